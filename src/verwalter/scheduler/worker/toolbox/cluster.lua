@@ -37,21 +37,39 @@ end
 -- `load`, { host = number }, how much else each host has to do.
 cluster.spread = place.spread
 
--- Where a schedule wants the instances of a daemon: { host = number }.
-local function told(schedule, role, daemon)
-    return func.map_pairs(function(_, node)
-        local there = ((node.roles or {})[role] or {}).daemons or {}
-        return there[daemon] and there[daemon].instances
-    end, schedule.nodes or {})
+-- For each parent what its machines have of each role, { role = { host = variables } }. There may be a thousand roles, and none of them
+-- goes through all machines by itself: `pairs` sorts.
+local function by_role(state)
+    return func.map(function(parent)
+        local result = {}
+        for host, node in pairs(parent.nodes or {}) do
+            for role, there in pairs(node.roles or {}) do
+                result[role] = result[role] or {}
+                result[role][host] = there
+            end
+        end
+        return result
+    end, state.parents)
+end
+
+-- Where one of these wants the instances of a daemon: { host = number }.
+local function told(roles, role, daemon)
+    return func.map_pairs(function(_, there) return ((there.daemons or {})[daemon] or {}).instances end, roles[role] or {})
+end
+
+local function placement(parents, role, daemon)
+    for _, roles in ipairs(parents) do
+        local placed = told(roles, role, daemon)
+        if next(placed) then return placed end
+    end
+    return {}
 end
 
 -- Where the instances of a daemon were: { host = number }. The newest schedule that knows the daemon counts.
 function cluster.placement(state, role, daemon)
-    for _, parent in ipairs(state.parents) do
-        local placed = told(parent, role, daemon)
-        if next(placed) then return placed end
-    end
-    return {}
+    return placement(func.map(function(parent)
+        return { [role] = func.map_pairs(function(_, node) return (node.roles or {})[role] end, parent.nodes or {}) }
+    end, state.parents), role, daemon)
 end
 
 local Plan = {}
@@ -70,7 +88,7 @@ function cluster.plan(state, options)
     local drained = moves.drained(state)
     local plan = {
         state = state, hosts = {}, load = {}, roles = {}, nodes = {}, versions = {}, changes = {}, problems = {},
-        zones = zones(state), drained = drained, left = {}, moving = {}, away = {},
+        zones = zones(state), drained = drained, left = {}, moving = {}, away = {}, parents = by_role(state),
     }
     for _, host in ipairs(cluster.alive(state)) do
         plan.nodes[host] = { roles = {} }
@@ -78,9 +96,22 @@ function cluster.plan(state, options)
     end
     plan.room = room.new(state, function(name)
         local role, daemon = name:match "^(.-)/(.*)$"
-        return role and told(state.parents[1], role, daemon) or {}
+        return role and told(plan.parents[1], role, daemon) or {}
     end, options and options.reserve)
     return setmetatable(plan, Plan)
+end
+
+-- Goes through all machines, once and only if a role asks for them: `machines` by name, those that are `silent`, and a list of the `unused` ones.
+function Plan:meet()
+    if self.machines then return end
+    self.machines, self.silent = {}, {}
+    for _, peer in pairs(self.state.peers) do
+        self.machines[peer.hostname] = peer
+        -- That a drained machine is switched off is no fault of a version.
+        self.silent[peer.hostname] = not peer.alive and not self.drained[peer.hostname] or nil
+    end
+    self.machines[self.state.current_host], self.silent[self.state.current_host] = self.state, nil
+    self.unused = func.keys(func.merge_tables(self.silent, self.drained))
 end
 
 -- Variables of a role on all machines.
@@ -97,14 +128,25 @@ function Plan:chooser(role, hosts, options)
     local function limits(before)
         if not options.needs then return options.at_most end
         local most = self.room:limits(hosts, options.needs, before)
-        local at_most = type(options.at_most) == "table" and options.at_most or {}
-        return func.map_pairs(function(host, number)
-            return math.min(number, at_most[host] or tonumber(options.at_most) or math.huge)
-        end, most)
+        local at_most, each = type(options.at_most) == "table" and options.at_most or {}, tonumber(options.at_most) or math.huge
+        for _, host in ipairs(options.at_most and hosts or {}) do most[host] = math.min(most[host], at_most[host] or each) end
+        return most
+    end
+    -- Most daemons stay as they are, which is known without a look at all machines.
+    local function stays(number, before)
+        if options.hosts or type(options.at_most) == "table" then return false end
+        for host, had in pairs(before) do
+            local is_usable = self.nodes[host] and not self.left[host]
+            if not is_usable or math.type(had) ~= "integer" or had < 1 or had > (options.at_most or had) then return false end
+            number = number - had
+        end
+        return number == 0
     end
     return function(number, before)
         local placed, missing
-        if moves.is_balanced(self.state, role) then
+        local is_balanced = moves.is_balanced(self.state, role)
+        if not is_balanced and stays(number, before) then return func.copy(before), 0 end
+        if is_balanced then
             -- What has more than there is room for may give some of it, if others have it.
             local strict = limits {}
             placed, missing = choose(number, before, strict)
@@ -148,12 +190,15 @@ end
 function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon
-    local allowed, hosts = {}, {}
-    for _, host in ipairs(options.hosts or self.hosts) do allowed[host] = true end
-    for _, host in ipairs(self.hosts) do
-        if allowed[host] then hosts[#hosts + 1] = host end
+    if not tonumber(count) then error(name .. ": a number of instances is expected, not " .. tostring(count), 2) end
+    count = math.floor(tonumber(count))
+    room.check(options.needs or {})
+    local hosts = self.hosts
+    if options.hosts then
+        local allowed = func.list_to_set(options.hosts)
+        hosts = func.filter(function(host) return allowed[host] end, hosts)
     end
-    local before = cluster.placement(self.state, role, daemon)
+    local before = placement(self.parents, role, daemon)
     self.room:take(name, nil)
     local spread = self:chooser(role, hosts, options)
     local placed, serving, missing
@@ -175,12 +220,25 @@ function Plan:spread(role, daemon, count, settings, options)
         roles[role].daemons[daemon] = there
     end
     if missing > 0 then
-        local why = "no place for " .. missing .. " of " .. count .. " instances"
-        if options.needs then why = why .. ": each needs " .. room.text(options.needs) end
+        local why = "no place for " .. missing .. " of " .. count .. " instances: " .. self:why_no_place(hosts, options)
         print(name .. ": " .. why)
         self.problems[name] = why
     end
     return serving, missing
+end
+
+-- What limits the instances of a daemon, which could use `hosts`.
+function Plan:why_no_place(hosts, options)
+    local texts = { options.needs and "each needs " .. room.text(options.needs) }
+    if type(options.at_most) == "number" then texts[#texts + 1] = ("a machine may have %g"):format(options.at_most) end
+    texts[#texts + 1] = #hosts == 1 and "1 machine can be used" or #hosts .. " machines can be used"
+    local unused = {}
+    self:meet()
+    for _, host in ipairs(options.hosts or self.unused) do
+        local is = self.drained[host] and "drained" or not self.nodes[host] and (self.machines[host] and "silent" or "no machine of the cluster")
+        if is and #unused < 5 then unused[#unused + 1] = host .. " is " .. is end
+    end
+    return table.concat(func.array_extend(texts, unused), "; ")
 end
 
 -- What may run twice for a moment: returns where it runs, where it serves, and how many have no place.
@@ -224,7 +282,7 @@ end
 function Plan:spread_once(role, daemon, count, spread, off_after)
     local name, state = role .. "/" .. daemon, self.state
     local placed, missing, place = once.place(state, role, daemon, count, {
-        told = func.map(function(parent) return told(parent, role, daemon) end, state.parents), spread = spread, off_after = off_after,
+        told = func.map(function(roles) return told(roles, role, daemon) end, self.parents), spread = spread, off_after = off_after,
     })
     self.once = self.once or {}
     self.once[name] = place
@@ -237,20 +295,22 @@ end
 -- An upgrade goes on when all instances of the new version have been ready for so long, seconds.
 local HEALTHY = 5
 
--- How the machines are that live, { host = { errors = number, applied = boolean, instances = those of the role, tells = boolean } }, and which do not answer,
--- { host = true }.
-local function conditions(state, hosts, role)
-    local result, silent = {}, {}
-    for _, peer in pairs(state.peers) do
-        result[peer.hostname] = peer
-        silent[peer.hostname] = not peer.alive or nil
+-- How the machines are that can be used, { host = { errors = number, applied = boolean, instances = those of the role } }, and which do not answer,
+-- { host = true }. Most roles are not being upgraded, and ask for none of it.
+function Plan:conditions(role)
+    self:meet()
+    local function condition(_, host)
+        local machine = self.nodes[host] and not self.left[host] and self.machines[host]
+        if not machine then return nil end
+        return { errors = machine.errors or 0, applied = machine.applied ~= false, instances = (machine.instances or {})[role] }
     end
-    result[state.current_host], silent[state.current_host] = state, nil
-    return func.map_to_dict(function(_, host)
-        local machine = result[host]
-        local all = machine.instances
-        return host, { errors = machine.errors or 0, applied = machine.applied ~= false, instances = (all or {})[role], tells = all ~= nil }
-    end, hosts), silent
+    return setmetatable({}, { __index = condition }), self.silent
+end
+
+-- The machines that have a role by now, or had it in the newest schedule.
+function Plan:hosts_of(role)
+    local before = (self.parents[1] or {})[role] or {}
+    return func.filter(function(host) return self.nodes[host].roles[role] or before[host] end, self.hosts)
 end
 
 -- The upgrade of a role as the newest parent knows it that does, and whether this machine may lack its versions: another one has decided it.
@@ -265,12 +325,11 @@ local function upgrade_before(state, role)
 end
 
 -- The variables of the versions that machines have.
-local function running(state, role)
+local function running(parents, role)
     local result = {}
-    for _, parent in ipairs(state.parents) do
-        for _, node in pairs(parent.nodes or {}) do
-            local there = (node.roles or {})[role]
-            if there and there.version and not result[there.version] then
+    for _, roles in ipairs(parents) do
+        for _, there in pairs(roles[role] or {}) do
+            if there.version and not result[there.version] then
                 result[there.version] = func.copy(there)
                 result[there.version].daemons = nil
             end
@@ -301,22 +360,26 @@ end
 -- how many seconds its instances have to be ready before that.
 function Plan:upgrade(role, versions, options)
     options, versions = options or {}, versions or {}
-    local names = version.version_numbers(versions)
-    local wanted = options.version or names[#names]
+    local wanted = options.version or version.newest(versions)
     local before, is_foreign = upgrade_before(self.state, role)
-    if is_foreign then versions = func.merge_tables(running(self.state, role), versions) end
-    -- The version to go back to was removed.
-    if before and not (versions[before.from] and versions[before.to]) then before = nil end
+    -- The file of a new version may have taken the place of the one before it.
+    local is_replaced = before and not versions[before.from] and version.compare(before.from, wanted)
+    if is_foreign or is_replaced then versions = func.merge_tables(running(self.parents, role), versions) end
+    -- The version to go back to was removed, or the one that was on its way.
+    if before and not versions[before.from] then before = nil end
+    if before and not versions[before.to] then before = { from = before.from, to = before.from } end
     local lacking = before and is_foreign and not options.version and version.compare(wanted, before.to) and self.state.current_host or nil
     if lacking then wanted = before.to end
-    self.versions[role] = {}
-    if not wanted then return end
-    local machines, silent = conditions(self.state, self.hosts, role)
-    -- That a drained machine is switched off is no fault of a version.
-    for host in pairs(self.drained) do silent[host] = nil end
+    self.versions[role] = function() end
+    if not wanted then return self:tell_no_version(role, versions) end
+    if not versions[wanted] then
+        self.problems[role] = "there is no version " .. tostring(wanted) .. ", which the scheduler asks for"
+        wanted = before and before.to or wanted
+    end
+    local machines, silent = self:conditions(role)
     local now, change = upgrade.step(before, {
         wanted = wanted, machines = machines, silent = silent, now = self.state.now, pause = options.pause or 0, healthy = options.healthy or HEALTHY,
-        retry = is_asked_for(self.state, role, wanted),
+        hosts = function() return self:hosts_of(role) end, retry = is_asked_for(self.state, role, wanted),
     })
     if lacking and before.lacking ~= lacking then
         self:change(role, before.to .. " stays, although " .. lacking .. ", which leads now, has no file of it")
@@ -326,9 +389,19 @@ function Plan:upgrade(role, versions, options)
     now.lacking = lacking
     self.upgrades = self.upgrades or {}
     self.upgrades[role] = now
-    for host in pairs(self.nodes) do
+    self.versions[role] = function(host)
         local name = upgrade.version(now, host)
-        self.versions[role][host] = func.merge_tables(versions[name], { version = name })
+        if not versions[name] then name = now.from end
+        return func.merge_tables(versions[name] or {}, { version = name })
+    end
+end
+
+-- A role without versions is nowhere. That is no mistake, unless there are files that were meant to be some.
+function Plan:tell_no_version(role, versions)
+    for name in pairs(versions) do
+        if tostring(name):find "^V?%d" then
+            self.problems[role] = name .. " is no name of a version, so the role runs nowhere: call it v" .. tostring(name):gsub("^V", "")
+        end
     end
 end
 
@@ -379,13 +452,15 @@ function Plan:schedule()
     self:remember_once()
     local drained = self:drains()
     self.problems = func.merge_tables(self.room:problems(), self.problems)
-    for role, versions in pairs(self.versions) do
-        for host, node in pairs(self.nodes) do
-            local there = node.roles[role]
-            node.roles[role] = there and versions[host] and func.merge_tables(versions[host], there)
+    for host, node in pairs(self.nodes) do
+        for role, there in pairs(node.roles) do
+            if self.versions[role] then
+                local variables = self.versions[role](host)
+                node.roles[role] = variables and func.merge_tables(variables, there)
+            end
         end
+        json.object(node.roles)
     end
-    for _, node in pairs(self.nodes) do json.object(node.roles) end
     return {
         roles = json.object(self.roles), nodes = json.object(self.nodes),
         upgrades = self.upgrades, once = self.once, drained = drained, moving = func.dict_or_nil(self.moving), away = func.dict_or_nil(self.away),

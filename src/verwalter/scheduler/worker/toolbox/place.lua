@@ -8,11 +8,11 @@ local place = {}
 -- How many instances each machine can have. There may be thousands of machines and daemons: what visits all machines does so in the order of a list,
 -- since `pairs` sorts.
 local function limits(hosts, at_most)
-    local result, each = {}, at_most or math.huge
+    local result, each, huge = {}, at_most or math.huge, math.huge
     if type(each) == "table" then
-        for _, host in ipairs(hosts) do result[host] = each[host] or math.huge end
+        for i = 1, #hosts do result[hosts[i]] = each[hosts[i]] or huge end
     else
-        for _, host in ipairs(hosts) do result[host] = each end
+        for i = 1, #hosts do result[hosts[i]] = each end
     end
     return result
 end
@@ -21,15 +21,30 @@ end
 local function by_zone(hosts, zones)
     if not zones then return { hosts } end
     local groups, known = {}, {}
-    for _, host in ipairs(hosts) do
-        local zone = zones[host] or ""
-        if not known[zone] then
-            known[zone] = {}
-            groups[#groups + 1] = known[zone]
+    for i = 1, #hosts do
+        local zone = zones[hosts[i]] or ""
+        local group = known[zone]
+        if not group then
+            group = {}
+            known[zone], groups[#groups + 1] = group, group
         end
-        table.insert(known[zone], host)
+        group[#group + 1] = hosts[i]
     end
     return groups
+end
+
+-- The `count` machines with the least load (`step` 1) or the most (-1), equals in their order. Few are wanted of many, and most loads are alike.
+local function first_by_load(hosts, load, step, count)
+    local alike, result = {}, {}
+    for i = 1, #hosts do
+        local key = (load[hosts[i]] or 0) * step
+        local some = alike[key]
+        if not some then alike[key] = { hosts[i] } elseif #some < count then some[#some + 1] = hosts[i] end
+    end
+    for _, some in pairs(alike) do
+        if #result < count then table.move(some, 1, #some, #result + 1, result) end
+    end
+    return result
 end
 
 -- Gives `count` instances to the machines that have the fewest (`step` 1), or takes them from those that have the most (`step` -1).
@@ -37,7 +52,8 @@ end
 local function adjust(hosts, placed, load, count, step, limit)
     while count > 0 do
         local level, group
-        for _, host in ipairs(hosts) do
+        for i = 1, #hosts do
+            local host = hosts[i]
             local n = placed[host]
             if step > 0 and n < limit[host] or step < 0 and n > 0 then
                 if not level or (level - n) * step > 0 then level, group = n, {} end
@@ -45,10 +61,8 @@ local function adjust(hosts, placed, load, count, step, limit)
             end
         end
         if not group then break end
-        if #group > count then
-            table.sort(group, function(a, b) return (load[a] or 0) * step < (load[b] or 0) * step end)
-        end
-        for i = 1, math.min(#group, count) do placed[group[i]] = placed[group[i]] + step end
+        local chosen = #group > count and first_by_load(group, load, step, count) or group
+        for i = 1, math.min(#group, count) do placed[chosen[i]] = placed[chosen[i]] + step end
         count = math.max(count - #group, 0)
     end
     return count
@@ -58,13 +72,13 @@ end
 local function adjust_zones(groups, placed, load, count, step, limit)
     if #groups == 1 then return adjust(groups[1], placed, load, count, step, limit) end
     local zones = func.map(function(hosts)
-        local zone = { hosts = hosts, number = 0, has = 0, room = 0, load = 0 }
-        for _, host in ipairs(hosts) do
-            zone.has = zone.has + placed[host]
-            zone.room = zone.room + (step > 0 and limit[host] - placed[host] or placed[host])
-            zone.load = zone.load + (load[host] or 0) / #hosts
+        local has, room, busy = 0, 0, 0
+        for i = 1, #hosts do
+            local host = hosts[i]
+            local n = placed[host]
+            has, room, busy = has + n, room + (step > 0 and limit[host] - n or n), busy + (load[host] or 0)
         end
-        return zone
+        return { hosts = hosts, number = 0, has = has, room = room, load = busy / #hosts }
     end, groups)
     while count > 0 do
         local best
@@ -83,8 +97,8 @@ end
 -- Without machines that get none.
 local function some(hosts, placed)
     local result = {}
-    for _, host in ipairs(hosts) do
-        if placed[host] > 0 then result[host] = placed[host] end
+    for i = 1, #hosts do
+        if placed[hosts[i]] > 0 then result[hosts[i]] = placed[hosts[i]] end
     end
     return result
 end
@@ -95,9 +109,11 @@ function place.spread(hosts, count, before, options)
     options = options or {}
     local limit, load = limits(hosts, options.at_most), options.load or {}
     local placed, missing = {}, count
-    for _, host in ipairs(hosts) do
-        placed[host] = math.min(math.tointeger(before and before[host]) or 0, limit[host])
-        missing = missing - placed[host]
+    for i = 1, #hosts do
+        local host = hosts[i]
+        local had = before and before[host]
+        had = had and math.min(math.tointeger(had) or 0, limit[host]) or 0
+        placed[host], missing = had, missing - had
     end
     local groups = by_zone(hosts, options.zones)
     if missing < 0 then

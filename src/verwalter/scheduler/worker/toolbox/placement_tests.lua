@@ -83,7 +83,8 @@ function tests.instances_go_where_there_is_room()
     same(web(schedule), { a = 1, b = 4 })
     assert(schedule.problems == nil)
     schedule = run { silent = { a = 1 } }
-    same({ web(schedule), schedule.problems }, { { b = 4 }, { ["shop/web"] = "no place for 1 of 5 instances: each needs 1000 MiB of memory" } })
+    local why = "no place for 1 of 5 instances: each needs 1000 MiB of memory; 2 machines can be used; a is silent"
+    same({ web(schedule), schedule.problems }, { { b = 4 }, { ["shop/web"] = why } })
     -- What runs goes on, although it needs more now.
     needs.memory, needs.cpus = 1500, 0.1
     schedule = run { silent = { a = 1 } }

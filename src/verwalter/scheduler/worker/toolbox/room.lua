@@ -41,23 +41,29 @@ function room:take(name, needs, placed)
     add(self.needs[name], 1)
 end
 
--- How many instances can be on each machine, { host = number }; `before`, those that are there, whether that is enough or not. A machine that
--- does not say what it has, as older releases do, has enough.
-function room:limits(hosts, needs, before)
-    local result = {}
+-- Raises an error unless these are needs.
+function room.check(needs)
     for kind, each in pairs(needs) do
         if not KINDS[kind] or type(each) ~= "number" or each < 0 then
             error("needs = { " .. tostring(kind) .. " = " .. tostring(each) .. " }: memory (MiB) or cpus, and a number, are expected", 0)
         end
     end
-    for _, host in ipairs(hosts) do
-        local most = math.huge
-        for kind, each in pairs(needs) do
-            local has = self.has[host][kind]
-            -- Fractions of processors are not exact.
-            if has and each > 0 then most = math.min(most, math.floor((has - self.used[host][kind]) / each + 1e-6)) end
-        end
-        result[host] = math.max(most, before[host] or 0)
+end
+
+-- How many instances can be on each machine, { host = number }; `before`, those that are there, whether that is enough or not. A machine that
+-- does not say what it has, as older releases do, has enough.
+function room:limits(hosts, needs, before)
+    local result = {}
+    local memory, cpus, huge, floor = needs.memory or 0, needs.cpus or 0, math.huge, math.floor
+    for i = 1, #hosts do
+        local host = hosts[i]
+        local has, used, most = self.has[host], self.used[host], huge
+        if memory > 0 and has.memory then most = (has.memory - used.memory) / memory end
+        if cpus > 0 and has.cpus and (has.cpus - used.cpus) / cpus < most then most = (has.cpus - used.cpus) / cpus end
+        -- Fractions of processors are not exact.
+        if most < huge then most = floor(most + 1e-6) end
+        local had = before[host] or 0
+        result[host] = most > had and most or had
     end
     return result
 end

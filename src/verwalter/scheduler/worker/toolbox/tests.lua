@@ -174,8 +174,8 @@ local function shop()
         end
         now.instances = errors.instances
         local plan = cluster.plan(now)
-        plan:spread("shop", "web", 3, { config = "web.yaml" }, { at_most = 1 })
-        plan:upgrade("shop", versions, { pause = 5, healthy = errors.healthy })
+        plan:spread("shop", "web", 3, { config = "web.yaml" }, { at_most = 1, hosts = errors.hosts })
+        plan:upgrade("shop", versions, { pause = 5, healthy = errors.healthy, version = errors.version })
         local result = json.decode(json.encode(plan:schedule()))
         parents, stamps = { result }, { { origin = leader } }
         return result
@@ -242,12 +242,59 @@ function tests.upgrades_go_on_when_instances_have_been_ready_for_long_enough()
     same(back.upgrades.shop.why, "its instances crash on b")
 end
 
-function tests.upgrades_wait_for_news_of_instances()
-    local run, nothing = shop(), { instances = {}, healthy = 8 }
+function tests.upgrades_wait_for_no_instances_where_there_are_none()
+    local run, nothing = shop(), { instances = {}, healthy = 60 }
     run(0, V1, nothing)
     run(1, V2, nothing)
-    same(images(run(8, V2, nothing)), { "i2", "i1", "i1" })
-    same(images(run(9, V2, nothing)), { "i2", "i2", "i1" })
+    same(images(run(6, V2, nothing)), { "i2", "i2", "i1" })
+end
+
+function tests.upgrades_pass_machines_without_the_role_over()
+    local run, only = shop(), { hosts = { "c" } }
+    run(0, V1, only)
+    same(run(1, V2, only).changes, { "shop: v2 on c" })
+    same(run(6, V2, only).changes, { "shop: v2 is on all machines" })
+end
+
+function tests.upgrades_say_what_they_wait_for_and_a_newer_version_overtakes_them()
+    local run, V3 = shop(), { v1 = V1.v1, v2 = V2.v2, v3 = { image = "i3" } }
+    local unready = { instances = { shop = { total = 2, ready = 1, crashing = 0 } } }
+    run(0, V1)
+    run(1, V2)
+    same(run(2, V2).upgrades.shop.waits, "there is a pause of 5 s after each machine")
+    run(6, V2)
+    same(run(100, V2, unready).upgrades.shop.waits, "1 of 2 instances are ready on a")
+    same(images(run(101, V3, unready)), { "i3", "i2", "i1" })
+    same(images(run(106, V3)), { "i3", "i3", "i1" })
+    same(images(run(111, V3)), { "i3", "i3", "i3" })
+    same(run(116, V3).upgrades.shop, { from = "v3", to = "v3" })
+    -- What the overtaken version has broken does not excuse the next one.
+    run = shop()
+    run(0, V1)
+    run(1, V2)
+    run(2, V3, { a = 1 })
+    run(3, V3, { a = 1 })
+    same(run(13, V3, { a = 1 }).changes, { "shop: v3 fails on a, back to v1" })
+end
+
+function tests.upgrades_take_their_time_when_a_file_takes_the_place_of_another()
+    local run, only = shop(), { v2 = V2.v2 }
+    run(0, V1)
+    same(images(run(1, only)), { "i2", "i1", "i1" })
+    run(2, only, { a = 1 })
+    same(images(run(12, only, { a = 1 })), { "i1", "i1", "i1" })
+    same(images(run(99, only)), { "i1", "i1", "i1" })
+end
+
+function tests.versions_that_are_none_are_named_and_releases_follow_their_candidates()
+    same(shop()(0, { ["1.2.0"] = {} }).problems, { shop = "1.2.0 is no name of a version, so the role runs nowhere: call it v1.2.0" })
+    local run = shop()
+    run(0, V1)
+    local pinned = run(1, V2, { version = "v7" })
+    same({ images(pinned), pinned.problems }, { { "i1", "i1", "i1" }, { shop = "there is no version v7, which the scheduler asks for" } })
+    for _, names in ipairs { { "v7.8-rc9", "v7.8-rc10" }, { "v7.8-rc.2", "v7.8" }, { "v2.8", "v2.8-9-gf", "v2.8-11-ga" }, { "v1.9", "v2-beta" } } do
+        same(require("toolbox/version").newest(func.list_to_set(names)), names[#names])
+    end
 end
 
 -- A disk that is full for a moment, or a command that works when it is tried again.

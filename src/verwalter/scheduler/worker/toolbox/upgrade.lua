@@ -2,7 +2,8 @@
 --
 -- The state of an upgrade is {from, to, done = {host = errors}, at = {host = ms}, since, well = {host = ms}, failing = {host = ms}, again}: which
 -- machines have the new version, how much was wrong on each before, when each got it and when the last one did, since when all instances of the role
--- are ready there, which are in trouble since when, and whether the version is tried for the second time. Between upgrades `from` and `to` are the
+-- are ready there, which are in trouble since when, and whether the version is tried for the second time. `waits` says why it does not go on;
+-- `between`, {host = {version, errors}}, are machines with a version that a newer one has overtaken. Between upgrades `from` and `to` are the
 -- same, `failed` is a version not to be tried again, `why` says what it did, and `missing` is a list of machines: when these answer again, it is.
 local func = require "toolbox/func"
 local upgrade = {}
@@ -34,31 +35,52 @@ local function failing(state, options)
     return result
 end
 
--- Whether a machine is still busy with what it has got. One on which something else fails never says that all is applied.
-local function is_busy(state, machines)
-    for host in pairs(state.done) do
-        local machine = machines[host]
-        if machine and not machine.applied and machine.errors == 0 then return true end
-    end
-    return false
-end
-
--- Since when all instances are ready on the machines that have the new version, and whether that has lasted long enough on each. A machine that knows
--- nothing of them is not waited for.
+-- Since when all instances are ready on the machines that have the new version. A machine says that all is applied when it has looked at them.
 local function watch(state, options)
-    local well, is_proved = {}, true
+    local well = {}
     for host in pairs(state.done) do
         local machine = options.machines[host]
         local there = machine and machine.instances
-        if there then
-            if machine.applied and there.ready == there.total then well[host] = (state.well or {})[host] or options.now end
-            if not well[host] or options.now - well[host] < options.healthy * 1000 then is_proved = false end
-        elseif machine and machine.tells and options.now - (state.at[host] or state.since) < options.healthy * 1000 then
-            -- They may have been started since it told last.
-            is_proved = false
-        end
+        if there and there.ready == there.total then well[host] = (state.well or {})[host] or machine.applied and options.now or nil end
     end
-    return func.dict_or_nil(well), is_proved
+    return func.dict_or_nil(well)
+end
+
+-- Whether the next machine has to wait, and why, if that is worth to be told: each other text is another schedule.
+local function waits(state, options)
+    local now, is_held = options.now, false
+    for host in pairs(state.failing or {}) do
+        return true, options.silent[host] and host .. " is silent" or "more is wrong on " .. host .. " than before"
+    end
+    for host in pairs(state.done) do
+        local machine, well = options.machines[host], (state.well or {})[host]
+        -- One on which something else fails never says that all is applied; one that knows nothing of instances is not asked for them.
+        local is_busy = machine and not machine.applied and machine.errors == 0
+        local there = machine and machine.instances
+        if not well and (is_busy or there) and now - (state.at[host] or state.since) >= LASTING then
+            if not there or there.ready == there.total then return true, host .. " has not applied all of its roles" end
+            return true, ("%d of %d instances are ready on %s"):format(there.ready, there.total, host)
+        end
+        is_held = is_held or is_busy or there and (not well or now - well < options.healthy * 1000)
+    end
+    if now - state.since < options.pause * 1000 then return true, ("there is a pause of %g s after each machine"):format(options.pause) end
+    return is_held
+end
+
+-- A version that comes during an upgrade may be the mend of the one before it: that spreads no further.
+local function overtake(state, wanted)
+    local between = func.map_pairs(function(_, errors) return { version = state.to, errors = errors } end, state.done)
+    return { from = state.from, to = wanted, done = {}, at = {}, between = func.merge_tables(state.between or {}, between) }
+end
+
+-- The machine whose turn it is: first those that have an overtaken version.
+local function next_host(state, hosts)
+    local first
+    for _, host in ipairs(hosts) do
+        if (state.between or {})[host] then return host end
+        first = first or not state.done[host] and host
+    end
+    return first
 end
 
 -- The state after a version has failed on a machine for too long, and what to tell.
@@ -89,9 +111,9 @@ end
 -- The next state; state is nil at first. Options:
 --
 --     wanted    the version that shall run
---     machines  { host = { errors = number, applied = boolean, instances = { total, ready, crashing }, tells = boolean } }: those that live, how
---               much is wrong there, whether all is in force, and how the instances of the role fare; nil: there are none, or the machine does
---               not tell
+--     machines  { host = { errors = number, applied = boolean, instances = { total, ready, crashing } } }: those that live, how much is wrong
+--               there, whether all is in force, and how the instances of the role fare; nil: there are none, or the machine does not tell
+--     hosts     a function that lists those of them which have the role; the others prove nothing about a version
 --     silent    { host = true }: those that do not answer
 --     now       ms
 --     pause     seconds that a machine has the new version at least before the next one gets it
@@ -113,27 +135,34 @@ function upgrade.step(state, options)
         state.at, state.failing = past(state.at, now), past(state.failing, now)
         state.well = state.well and past(state.well, now)
         state.failing = failing(state, options)
-        local is_proved
-        state.well, is_proved = watch(state, options)
+        state.well = watch(state, options)
         for host, since in pairs(state.failing or {}) do
             if now - since >= LASTING then return go_back(state, host, options) end
         end
         if wanted == state.from then return { from = wanted, to = wanted }, "back to " .. wanted end
-        if state.failing or now - state.since < options.pause * 1000 or is_busy(state, machines) or not is_proved then return state end
-    end
-    for _, host in ipairs(func.sorted(func.keys(machines))) do
-        if not state.done[host] then
-            state.done = func.merge_tables(state.done, { [host] = machines[host].errors })
-            state.at, state.since = func.merge_tables(state.at, { [host] = now }), now
-            return state, state.to .. " on " .. host .. (state.again and ", once more" or "")
+        if wanted ~= state.to then
+            state = overtake(state, wanted)
+        else
+            local is_held
+            is_held, state.waits = waits(state, options)
+            if is_held then return state end
         end
+    end
+    local host = next_host(state, options.hosts())
+    if host then
+        local between = func.copy(state.between or {})
+        state.done = func.merge_tables(state.done, { [host] = (between[host] or machines[host]).errors })
+        between[host] = nil
+        state.at, state.since, state.between = func.merge_tables(state.at, { [host] = now }), now, func.dict_or_nil(between)
+        return state, state.to .. " on " .. host .. (state.again and ", once more" or "")
     end
     return { from = state.to, to = state.to }, state.to .. " is on all machines"
 end
 
 -- The version that a machine has.
 function upgrade.version(state, host)
-    return state.done and state.done[host] and state.to or state.from
+    local between = state.between and state.between[host]
+    return between and between.version or state.done and state.done[host] and state.to or state.from
 end
 
 return upgrade

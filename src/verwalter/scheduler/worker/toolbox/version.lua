@@ -2,11 +2,16 @@
 local func = require "toolbox/func"
 local version = {}
 
+-- Numbers within a text count as such: rc9 is older than rc10.
+local function padded(text)
+    return (text:gsub("%d+", function(digits) return ("0"):rep(20 - #digits) .. digits end))
+end
+
 -- Letters and digits between other signs: v1.2-rc is 1, 2, rc.
 local function parts(text)
     local result = {}
     for part in text:gsub("^v", ""):gmatch "%w+" do
-        result[#result + 1] = part:find "^%d+$" and tonumber(part) or part
+        result[#result + 1] = part:find "^%d+$" and tonumber(part) or padded(part)
     end
     return result
 end
@@ -38,6 +43,25 @@ function version.version_numbers(runtime)
     for _, name in ipairs(names) do parts_of[name] = parts(name) end
     table.sort(names, function(a, b) return is_older(parts_of[a], parts_of[b]) end)
     return names, func.list_to_set(names)
+end
+
+-- What comes before a release, behind its name.
+local EARLY = { alpha = true, beta = true, dev = true, pre = true, rc = true }
+
+-- The newest version among the keys of a table, or nil. A release takes the place of its candidates, although v2-rc1 is sorted behind v2, as
+-- v2-5-g3f9a12c is.
+function version.newest(runtime)
+    local best, best_parts
+    for name in pairs(runtime) do
+        local first = type(name) == "string" and name:match "^v(%d+)"
+        -- There may be thousands, and most are old by their first number.
+        if first and not (best and type(best_parts[1]) == "number" and tonumber(first) < best_parts[1]) then
+            local own = parts(name)
+            if not best or not is_older(own, best_parts) then best, best_parts = name, own end
+        end
+    end
+    local release, word = (best or ""):match "^(v[%d.]*%d)[-._~]?(%a+)"
+    return release and EARLY[word:lower()] and runtime[release] ~= nil and release or best
 end
 
 -- The versions of a table, the newest first; the versions with their values; everything else.
