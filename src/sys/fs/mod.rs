@@ -26,7 +26,7 @@ pub use descent::Descent;
 pub use identity::{identity, Identity};
 pub use lock::{lock, lock_file, lock_waiting, Lock};
 pub use remove::{remove_at, remove_contents, remove_tree, take_away_at};
-pub use replace::{replace, replace_symlink, replace_symlink_at};
+pub use replace::{replace, replace_owned, replace_symlink, replace_symlink_at};
 pub use scratch::Scratch;
 pub use walk::{survey, walk, Moment, Visit};
 

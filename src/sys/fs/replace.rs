@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::fchown;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -18,11 +19,20 @@ const ATTEMPTS: u32 = 100;
 /// Makes `bytes` the content of the file `path`, mode exactly `mode`; whatever was there (a link too) is
 /// replaced.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    replace_owned(path, bytes, mode, None)
+}
+
+/// The same for a file of a user and a group, as far as this process may give one away.
+pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
     let (dir, name) = super::split(path)?;
     with_temporary(&dir, name, |dir, temporary| {
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
         let mut file = File::from(at::open(dir, temporary, flags, 0o600)?);
         let written = file.write_all(bytes).and_then(|()| {
+            if let Some((user, group)) = owner {
+                // An ordinary user may choose among his groups only.
+                let _ = fchown(&file, Some(user), Some(group)).or_else(|_| fchown(&file, None, Some(group)));
+            }
             nix::sys::stat::fchmod(&file, nix::sys::stat::Mode::from_bits_truncate(mode & 0o7777))?;
             file.sync_all()
         });

@@ -59,7 +59,7 @@ impl Templates {
             "hbs" | "handlebars" => {
                 format!("{name}: Handlebars is not supported: write it as a Jinja template, .j2, or as a Trimmer template, .trm")
             }
-            "trm" | "trimmer" | "tera" | "j2" => format!("{name} is not there"),
+            "trm" | "trimmer" | "tera" | "j2" => format!("{name} is not there, or cannot be used"),
             _ => format!("{name}: the name of a template ends in .trm (Trimmer), .j2 or .tera (Jinja)"),
         }
     }

@@ -34,6 +34,10 @@ impl Jinja {
         environment.set_fuel(Some(FUEL));
         environment.set_unknown_method_callback(method);
         environment.add_filter("pairs", pairs);
+        // As Jinja, Ansible and Tera call it.
+        for name in ["tojson", "to_json", "json_encode"] {
+            environment.add_filter(name, to_json);
+        }
         Jinja {
             folder: folder.into(),
             environment,
@@ -64,7 +68,12 @@ impl Jinja {
         let line = error.line().map_or(String::new(), |line| format!("{line}:"));
         let what = match (error.kind(), error.detail()) {
             (ErrorKind::UndefinedError, _) => {
-                "a variable is not there (its name is in this line)".to_string()
+                let template = self.environment.get_template(error.name().unwrap_or(name)).ok();
+                let text = template.as_ref().zip(error.line());
+                let text =
+                    text.and_then(|(template, line)| template.source().lines().nth(line.checked_sub(1)?));
+                let text: String = text.unwrap_or_default().trim().chars().take(200).collect();
+                format!("a variable is not there: {text}")
             }
             (kind, None) => kind.to_string(),
             (_, Some(detail)) => detail.to_string(),
@@ -94,6 +103,13 @@ fn pairs(value: JinjaValue) -> Result<JinjaValue, Error> {
         pairs.push(JinjaValue::from(vec![key, item]));
     }
     Ok(pairs.into())
+}
+
+fn to_json(value: JinjaValue) -> Result<String, Error> {
+    if value.is_undefined() {
+        return Err(ErrorKind::UndefinedError.into());
+    }
+    serde_json::to_string(&value).map_err(|e| Error::new(ErrorKind::BadSerialization, e.to_string()))
 }
 
 /// The methods of Python's objects that templates for Ansible use.
@@ -162,6 +178,7 @@ mod tests {
             ("{% if missing is defined %}yes{% else %}no{% endif %}", "no"),
             ("{{ missing | default('x') }}{{ daemons.get('nope', 'y') }}", "xy"),
             ("{% include 'part.j2' %}", "[<a>]"),
+            ("{{ name | tojson }} {{ list | to_json }}", "\"<a>\" [1,2]"),
             (
                 "{{ daemons.values() | length }}{{ daemons.keys() | join }}",
                 "2dbweb",
@@ -174,7 +191,11 @@ mod tests {
     #[test]
     fn mistakes_have_their_line_and_nothing_runs_for_ever() {
         for (text, part) in [
-            ("a\n{{ mising }}", "/t/x.j2:2: a variable is not there"),
+            (
+                "a\n{{ mising }}",
+                "/t/x.j2:2: a variable is not there: {{ mising }}",
+            ),
+            ("{{ mising | tojson }}", "a variable is not there"),
             ("a\n{% if %}", "/t/x.j2:2: "),
             ("{{ name.nope() }}", "no method nope"),
             (

@@ -163,7 +163,7 @@ impl Parser<'_> {
             } else if self.cursor.take("{#") {
                 match self.cursor.rest().find("#}") {
                     Some(end) => self.cursor.skip(end + 2),
-                    None => return fault(at, "the comment has no \"#}\""),
+                    None => return fault(at, "the comment has no \"#}\"; {{ \"{#\" }} prints these signs"),
                 }
             } else if self.cursor.rest().starts_with("###") {
                 self.cursor.skip(self.rest_of_line());

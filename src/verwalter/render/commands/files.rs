@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
 use super::pattern::Pattern;
-use crate::sys::fs::replace;
+use crate::sys::fs::replace_owned;
 
 /// The name and the text of each section.
 pub type Sections = Vec<(String, String)>;
@@ -20,8 +20,25 @@ pub fn copy(src: &Path, dest: &Path, mode: Option<u32>) -> Result<bool, String> 
     let Some(mode) = needed(dest, &bytes, mode) else {
         return Ok(false);
     };
-    replace(dest, &bytes, mode).map_err(|e| format!("{}: {e}", dest.display()))?;
+    write(dest, dest, &bytes, mode)?;
     Ok(true)
+}
+
+/// Writes a file at `path` that is to replace `dest`, with the owner of that: a service goes on reading what only it may read.
+fn write(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
+    let old = fs::symlink_metadata(dest).ok().filter(fs::Metadata::is_file);
+    let owner = old.map(|old| (old.uid(), old.gid()));
+    replace_owned(path, bytes, mode, owner).map_err(|e| {
+        let remedy = match e.raw_os_error() {
+            Some(libc::ENOENT) => ": its directory is missing; make it first, with !Cmd [mkdir, -p, …]",
+            Some(libc::EBUSY) => ": it is a mount point and cannot be replaced; mount its directory instead",
+            Some(libc::EACCES) => {
+                ": a file is replaced by a new one beside it, so its directory has to be writable"
+            }
+            _ => "",
+        };
+        format!("{}: {e}{remedy}", dest.display())
+    })
 }
 
 /// The permissions that a file shall get; `None`: the same file is there already.
@@ -85,7 +102,7 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
         };
         let temporary = beside(path);
         staged.push((temporary.clone(), path));
-        replace(&temporary, text.as_bytes(), mode).map_err(|e| format!("{}: {e}", path.display()))
+        write(&temporary, path, text.as_bytes(), mode)
     });
     let done = written.and_then(|()| {
         let rename = |(from, to): &(PathBuf, &PathBuf)| {
@@ -191,6 +208,25 @@ mod tests {
         assert_eq!(written, [t.0.join("a.conf"), t.0.join("b.conf")]);
         assert_eq!(names(), [".h.conf", "a.conf", "b.conf", "d.txt"]);
         assert_eq!(fs::read(t.0.join("a.conf")).unwrap(), b"new\n");
+    }
+
+    #[test]
+    fn a_file_keeps_its_owner_and_a_missing_directory_is_named() {
+        let t = Temp::new();
+        let (src, dest) = (t.0.join("src"), t.0.join("a.conf"));
+        fs::write(&src, "new").unwrap();
+        let why = copy(&src, &t.0.join("no/a.conf"), None).unwrap_err();
+        assert!(why.contains("its directory is missing"), "{why}");
+        fs::write(&dest, "old").unwrap();
+        // Only root can give a file away.
+        let _ = std::os::unix::fs::chown(&dest, Some(33), Some(34));
+        let owner = || fs::metadata(&dest).map(|m| (m.uid(), m.gid())).unwrap();
+        let before = owner();
+        assert_eq!(copy(&src, &dest, Some(0o600)), Ok(true));
+        assert_eq!(owner(), before);
+        let all = Pattern::parse(&format!("{}/(*).conf", t.0.display())).unwrap();
+        place(&cut("# FILE a\nnewer").unwrap(), &all, None).unwrap();
+        assert_eq!(owner(), before);
     }
 
     #[test]
