@@ -46,6 +46,9 @@ event() { on "$1" verwalter_ctl events | grep -q "$2"; }
     boot
     took 60 complete "${NAMES[@]}"
     took 30 well
+    # Only the end of a log is read.
+    truncate -s 10G "$CLUSTER/beta/log/lithos/stderr/site.log"
+    printf '\nits last words\n' >> "$CLUSTER/beta/log/lithos/stderr/site.log"
     # One end is no loop.
     on beta pkill -KILL -fxo '/bin/sleep 100000'
     sleep 2

@@ -212,6 +212,16 @@ for route in json.load(sys.stdin):
     [[ "$(other log/role/a/latest -H "Cluster-Login: ${address#*=}")" == *sesame* ]]
     # Root reads the files anyway: what looks at them on the machine goes on.
     [[ "$(ask log/role/a/latest)" == *sesame* && "$(ask schedule)" == *sesame* ]]
+    # What fails quotes values: a command by its output, a scheduler by its error.
+    printf '%s\n' 'templates: {note: note.trm}' 'commands: [!Sh "cat {{ files.note }}; exit 1"]' > conf/templates/note/v1/note.render.yaml
+    has() { ask status.gron | grep -q "$1.*sesame"; }
+    within 30 has 'own_roles.*error'
+    echo 'return { scheduler = function() error("sesame") end }' > conf/scheduler/v1/main.lua
+    within 30 has errors.scheduler
+    [[ "$(other status)" == *'"state":"failed"'* && "$(other status)" == *'"scheduler":"why is told to'* && "$(other status)" != *sesame* ]]
+    run ctl status --cluster-key key
+    [[ "$output" == *sesame* ]]
+    [ -z "$(find lib* log* -type f -perm /o+r ! -name '*.log' -exec grep -l sesame {} +)" ]
 }
 
 @test "pages of other names are refused to browsers; those of the operators are shown" {

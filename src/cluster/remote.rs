@@ -21,6 +21,19 @@ const SOON: u64 = 5000;
 /// Largest answer, bytes.
 const LARGEST: usize = 256 << 20;
 
+/// A question for `path`, with a pass if there is a key.
+pub fn with_pass(call: Call, key: Option<&Key>, path: &str) -> Call {
+    let Some(key) = key else {
+        return call;
+    };
+    let asked = Asked {
+        method: "GET",
+        path,
+        body: &[],
+    };
+    call.header("Authorization", &pass::for_request(key, asked, &end()))
+}
+
 /// The connections of a program.
 pub struct Remote {
     poller: Poller,
@@ -65,16 +78,7 @@ impl Remote {
     /// A question for a path without percent signs, with a pass: there may be secrets in the answer. An eavesdropper
     /// who repeats it has seen that already.
     pub fn question(&self, address: SocketAddr, path: &str) -> Call {
-        let call = get(address, path);
-        let Some(key) = &self.key else {
-            return call;
-        };
-        let asked = Asked {
-            method: "GET",
-            path,
-            body: &[],
-        };
-        call.header("Authorization", &pass::for_request(key, asked, &end()))
+        with_pass(get(address, path), self.key.as_ref(), path)
     }
 
     /// What is at a path of the API. Errors: the sentence of the daemon, or why it does not answer.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
+use crate::config::suggest::closest;
+
 /// The roles that are rendered on `hostname`, each with its variables: the keys of `nodes.HOSTNAME.roles`.
 ///
 /// Variables come from four objects, the first one that has a name wins: the role on this node, the `vars` of
@@ -53,6 +55,32 @@ pub fn names(data: &Map<String, Value>) -> Vec<String> {
 pub fn misfit(data: &Map<String, Value>) -> Option<String> {
     place_of_misfit(data)
         .map(|place| format!("`{place}` of the schedule counts for nothing: its keys have to be names"))
+        .or_else(|| misspelt(data))
+}
+
+/// What the scheduler finds wrong with the cluster, by subject: every machine can tell it, as long as the schedule is in force.
+pub fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, String)> + '_ {
+    let problems = schedule.get("problems").and_then(Value::as_object);
+    let all = problems.into_iter().flatten();
+    all.filter_map(|(subject, why)| Some((subject.clone(), why.as_str()?.to_string())))
+}
+
+/// A slip of the pen in a key that says what runs: the schedule is valid, and runs nothing there.
+fn misspelt(schedule: &Map<String, Value>) -> Option<String> {
+    let near = |all: &Map<String, Value>, key: &str| {
+        let names = all.keys().map(String::as_str);
+        let found =
+            (!all.contains_key(key)).then(|| closest(key, names.filter(|name| *name != "roles")))??;
+        Some(format!("{found}, and no {key}: nothing runs there"))
+    };
+    let mut nodes = schedule
+        .get("nodes")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
+    let below = nodes
+        .find_map(|(host, node)| Some(format!("nodes.{host} has {}", near(node.as_object()?, "roles")?)));
+    below.or_else(|| Some(format!("the scheduler returns {}", near(schedule, "nodes")?)))
 }
 
 fn place_of_misfit(data: &Map<String, Value>) -> Option<String> {
@@ -180,6 +208,25 @@ mod tests {
                 place,
                 "{data}"
             );
+        }
+    }
+
+    #[test]
+    fn a_slip_of_the_pen_that_stops_everything_is_told() {
+        let found = |schedule: Value| misfit(schedule.as_object().unwrap());
+        let why = found(json!({"nodes": {"a": {"roles": {}}, "b": {"rolls": {}}}}));
+        assert_eq!(
+            why.unwrap(),
+            "nodes.b has rolls, and no roles: nothing runs there"
+        );
+        assert!(found(json!({"node": {}}))
+            .unwrap()
+            .starts_with("the scheduler returns node,"));
+        for well in [
+            json!({"roles": {}}),
+            json!({"nodes": {"a": [], "b": {"vars": {}}}}),
+        ] {
+            assert_eq!(found(well), None);
         }
     }
 }

@@ -120,13 +120,13 @@ pub const TOOL: Tool<Opt> = Tool {
         Command {
             name: "status",
             about: "Say who leads, whether the schedule is in force, and what is wrong",
-            flags: &[NODE, JSON],
+            flags: &[NODE, JSON, SECRET],
             positionals: &[],
         },
         Command {
             name: "roles",
             about: "List roles with their versions and machines, and where they are not as they should be",
-            flags: &[NODE, JSON],
+            flags: &[NODE, JSON, SECRET],
             positionals: &[MAYBE_ROLE],
         },
         Command {

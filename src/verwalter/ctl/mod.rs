@@ -20,7 +20,7 @@ use super::remote;
 use super::schedule::difference::{changes, plain, text, Change};
 use crate::cli::output::{complain, print};
 use crate::cli::Parsed;
-use crate::cluster::remote::{get, value, Remote};
+use crate::cluster::remote::{value, Remote};
 use crate::cluster::{pass, Key as ClusterKey, KEY_FILE};
 
 /// Said where nothing can be done without one.
@@ -152,7 +152,9 @@ impl Node {
             Some((machine.get("hostname")?.as_str()?.to_string(), address))
         };
         let known: Vec<(String, SocketAddr)> = machines.iter().filter_map(known).collect();
-        let calls = known.iter().map(|(_, address)| get(*address, "/v1/status"));
+        let calls = known
+            .iter()
+            .map(|(_, address)| self.remote.question(*address, "/v1/status"));
         let answers = self.remote.ask(calls.collect());
         let values = answers.into_iter().map(|answer| answer.and_then(value));
         Ok(known.into_iter().map(|(name, _)| name).zip(values).collect())

@@ -182,6 +182,14 @@ impl Left {
 pub fn balance(node: &mut Node, role: Option<&str>, is_dry: bool) -> Result<i32, String> {
     let mut button = json!({ "action": "balance" });
     if let Some(role) = role {
+        let leader = node.leader()?;
+        let schedule = node.remote.get(leader, "/v1/schedule")?;
+        let names = schedule["data"].as_object().map(crate::verwalter::roles::names);
+        if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
+            return Err(format!(
+                "{role}: no role has this name: verwalter_ctl roles lists them"
+            ));
+        }
         button["role"] = role.into();
     }
     press(node, &json!({ "button": button }), is_dry)

@@ -100,6 +100,7 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&s
         let mut role = json!({ "role": name, "version": version, "nodes": nodes });
         let mut problems = problems(statuses, &name);
         problems.extend(given_up(schedule, &name));
+        problems.extend(on_its_way(schedule, &name));
         if !problems.is_empty() {
             role["problems"] = problems.into();
         }
@@ -143,6 +144,13 @@ fn given_up(schedule: &Map<String, Value>, role: &str) -> Option<String> {
     Some(format!(
         "{version} was given up{why}; to try it again: verwalter_ctl retry {role}"
     ))
+}
+
+/// An upgrade that waits, and for what.
+fn on_its_way(schedule: &Map<String, Value>, role: &str) -> Option<String> {
+    let upgrade = schedule.get("upgrades")?.get(role)?;
+    let (version, waits) = (upgrade.get("to")?.as_str()?, upgrade.get("waits")?.as_str()?);
+    Some(format!("the upgrade to {version} waits: {waits}"))
 }
 
 fn there(statuses: &Statuses, node: &str, role: &str) -> Value {

@@ -17,7 +17,7 @@ use crate::http::{is_forwarded, Id, Request, Response};
 use crate::verwalter::schedule::Schedule;
 
 /// What all clients may read of a schedule; `*` is any name.
-const SHOWN: [&[&str]; 17] = [
+const SHOWN: [&[&str]; 18] = [
     &["drained"],
     &["nodes", "*", "roles", "*", "version"],
     &["nodes", "*", "roles", "*", "daemons", "*", "image"],
@@ -34,8 +34,14 @@ const SHOWN: [&[&str]; 17] = [
     &["state", "*", "version"],
     &["upgrades", "*", "failed"],
     &["upgrades", "*", "to"],
+    &["upgrades", "*", "waits"],
     &["upgrades", "*", "why"],
 ];
+
+/// Errors in the status that quote the operators' files, or what their code has said.
+const QUOTING: [&str; 4] = ["query", "runtime", "scheduler", "scheduler_load"];
+/// What stands in their place.
+const CLOSED: &str = "why is told to those with the key of the cluster (in a browser: verwalter_ctl login)";
 
 /// Whether the answer to a call can have secrets in it as a whole; a schedule can be shown without them.
 fn has_secrets(call: Call) -> bool {
@@ -95,6 +101,22 @@ pub fn fetches(
         )),
         None => Ok(false),
     }
+}
+
+/// The status as all clients may read it: that something has failed, and not the values and the output that come with it.
+pub fn status(mut status: Value) -> Value {
+    let close = |text: Option<&mut Value>| {
+        if let Some(text) = text.filter(|text| text.is_string()) {
+            *text = CLOSED.into();
+        }
+    };
+    for subject in QUOTING {
+        close(status["errors"].get_mut(subject));
+    }
+    for role in status["own_roles"].as_array_mut().into_iter().flatten() {
+        close(role.get_mut("error"));
+    }
+    status
 }
 
 /// A schedule as all clients may read it, in its envelope.

@@ -9,7 +9,7 @@ use serde_json::{json, Value};
 
 use super::routes::{Call, ROUTES};
 use super::{access, charts, frontend, graphql, history, page, status, Daemon};
-use crate::cluster::Now;
+use crate::cluster::{remote, Now};
 use crate::http::{self, protect, Found, Id, Method, Ready, Request, Response};
 use crate::sys::path::Root;
 use crate::verwalter::logs::external::Folders;
@@ -70,6 +70,11 @@ fn respond(
     }
     access::check(daemon, client, request, *found.call, now)?;
     match value(daemon, *found.call, now)? {
+        Some(value)
+            if *found.call == Call::Status && access::reads(daemon, client, request, now).is_err() =>
+        {
+            Ok(Some(Response::value(&access::status(value), found.ending)))
+        }
         Some(value) => Ok(Some(Response::value(&value, found.ending))),
         None => call(daemon, client, request, &found, now),
     }
@@ -111,6 +116,10 @@ fn call(
         }
         Call::Peer => {
             let call = http::Call::new(Method::Get, peer(daemon, found.part("hostname"))?, "/v1/status");
+            // The other machine tells this one what this one would tell its client.
+            let key = daemon.options.keys.all().first();
+            let key = key.filter(|_| access::reads(daemon, client, request, now).is_ok());
+            let call = remote::with_pass(call, key, "/v1/status");
             return relay(daemon, call, client).map(|()| None);
         }
         Call::Query => {
@@ -299,10 +308,19 @@ fn busy() -> Response {
 }
 
 fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Response> {
+    let none = match source {
+        Source::Changes => {
+            "there is no such log: the scheduler has told of no changes; verwalter_ctl events has the history"
+        }
+        Source::Role(_) => {
+            "there is no such log: this machine has not had the role; verwalter_ctl roles tells where it is"
+        }
+        _ => "there is no such log (yet)",
+    };
     let file = reader::open(&daemon.options.logs, source, name);
     let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
     answer.map_err(|e| match e.kind() {
-        ErrorKind::NotFound => Response::error(404, "there is no such log (yet)"),
+        ErrorKind::NotFound => missing(none),
         _ => Response::error(500, &e.to_string()),
     })
 }

@@ -35,6 +35,8 @@ pub enum Opt {
     Cantal,
     /// `--lithos`
     Lithos,
+    /// `--time-limit`
+    Limit,
     /// `--cluster-name`
     Cluster,
     /// `--cluster-key`
@@ -74,6 +76,7 @@ pub const TOOL: Tool<Opt> = Tool {
             .takes("ip:port"),
         Flag::new(Opt::Lithos, &["--lithos"], "Metric files of lithos on this machine, which tell how services fare, without their ending (default /run/lithos/metrics)")
             .takes("path"),
+        Flag::new(Opt::Limit, &["--time-limit"], "Longest time for all commands of a role together (default 180)").takes("seconds"),
         Flag::new(Opt::Cluster, &["--cluster-name"], "Ignore machines with another cluster name").takes("name"),
         Flag::new(Opt::Secret, &["--cluster-key"], "File with the secret of the cluster; packets without it are ignored, requests that change something refused (default /etc/orchestration.key, if it is there)")
             .takes("file"),
@@ -150,6 +153,8 @@ pub struct Options {
     pub cantal: SocketAddr,
     /// Metric files of lithos, without their ending.
     pub lithos: PathBuf,
+    /// For all commands of a role, ms; `None`: as usual.
+    pub limit: Option<u64>,
     /// May be empty.
     pub cluster: String,
     /// Its secrets; empty: every program is trusted.
@@ -231,6 +236,7 @@ impl Options {
             proxy_path: proxy_path.map_err(|e| usage(format!("--proxy-path {e}")))?,
             cantal,
             lithos: path(Opt::Lithos, "/run/lithos/metrics"),
+            limit: last(Opt::Limit).map(limit).transpose().map_err(usage)?,
             cluster,
             keys,
             key_file: last(Opt::Secret),
@@ -241,6 +247,15 @@ impl Options {
             force_leader: parsed.has(Opt::ForceLeader),
             minority: parsed.has(Opt::Minority),
         })
+    }
+}
+
+fn limit(text: String) -> Result<u64, String> {
+    match text.parse::<u64>() {
+        Ok(seconds @ 1..=86_400) => Ok(seconds * 1000),
+        _ => Err(format!(
+            "--time-limit {text}: a number of seconds from 1 to 86400 is expected"
+        )),
     }
 }
 

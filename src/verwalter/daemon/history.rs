@@ -10,7 +10,7 @@ use super::instances::Instances;
 use super::network::{Network, ELECTION};
 use crate::cluster::Now;
 use crate::verwalter::events::{Event, Events};
-use crate::verwalter::instances::Trouble;
+use crate::verwalter::instances::{Trouble, SILENT};
 
 /// The events, and what was true when it was looked last.
 pub struct History {
@@ -112,13 +112,14 @@ impl History {
                 self.add(now.wall, &format!("{subject} {}", what.1));
             }
         }
-        for (subject, (node, _)) in before
+        for (subject, (node, text)) in before
             .iter()
             .filter(|(subject, _)| !present.contains_key(*subject))
         {
             // Nothing is known of what runs on a machine that is silent or was removed.
-            match is_known(node) && !present.contains_key(node) {
-                true if subject == node => self.add(now.wall, &format!("{subject} answers again")),
+            let is_silent = present.get(node).is_some_and(|(_, text)| text == SILENT);
+            match is_known(node) && !is_silent {
+                true if text == SILENT => self.add(now.wall, &format!("{subject} answers again")),
                 true => self.add(now.wall, &format!("{subject} is well again")),
                 false => {}
             }

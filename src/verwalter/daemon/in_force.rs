@@ -54,15 +54,17 @@ struct Unsaved {
 impl InForce {
     /// Errors name the missing directory.
     pub fn new(options: &Options, poller: &Poller, token: u64) -> Result<InForce, String> {
+        let usual = Settings::new(
+            &options.hostname,
+            &options.config,
+            &options.logs,
+            &options.storage,
+        );
         let settings = Settings {
             program: if options.sudo { Program::Sudo } else { Program::Own },
             dry_run: options.dry_run,
-            ..Settings::new(
-                &options.hostname,
-                &options.config,
-                &options.logs,
-                &options.storage,
-            )
+            limit: options.limit.unwrap_or(usual.limit),
+            ..usual
         };
         Ok(InForce {
             apply: Apply::new(settings, poller, token).map_err(|e| e.to_string())?,

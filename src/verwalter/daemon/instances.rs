@@ -48,6 +48,12 @@ pub struct Instances {
     /// Since when, ms.
     since: u64,
     silent: BTreeSet<MachineId>,
+    /// Whether this machine has errors.
+    ails: bool,
+    /// Machines with errors other than those of instances, such as a role that fails; only a leader knows them.
+    ailing: BTreeSet<String>,
+    /// Machines with a copy, as far as their packets come here.
+    twins: Vec<(String, String)>,
     troubles: Vec<Trouble>,
     /// What others fetch, and its number.
     told: (u64, Ready),
@@ -70,6 +76,9 @@ impl Instances {
             part: (false, None),
             since: 0,
             silent: BTreeSet::new(),
+            ails: false,
+            ailing: BTreeSet::new(),
+            twins: Vec::new(),
             troubles: Vec::new(),
             told: (0, Ready::new("application/json", Vec::new())),
             told_at: 0,
@@ -91,6 +100,11 @@ impl Instances {
         }
         self.was_in_force = is_in_force;
         is_in_force && self.look_at > now.steady
+    }
+
+    /// Whether this machine has errors other than those of instances. If it leads, all hear of that.
+    pub fn set_ails(&mut self, ails: bool) {
+        self.ails = ails;
     }
 
     /// Whether this machine knows all that another one has to tell.
@@ -126,13 +140,37 @@ impl Instances {
     }
 
     fn look(&mut self, network: &Network, now: Now) {
-        let own = self.lithos.look(now);
+        let ailing = self.find_ailing(network);
+        self.is_news |= ailing != self.ailing;
+        self.ailing = ailing;
+        let schedule = network.exchange().last().map(|schedule| schedule.data());
+        let roles = schedule.and_then(|data| data.get("nodes")?.get(&self.hostname)?.get("roles"));
+        let is_wanted = |role: &str| roles.is_some_and(|roles| roles.get(role).is_some());
+        let own = self.lithos.look(is_wanted, now);
+        let twins = network.twins(now.steady);
         let members = network.election().members().iter();
         let silent = members.filter(|member| self.part.0 && !member.answers);
         let silent: BTreeSet<MachineId> = silent.map(|member| member.id).collect();
-        self.is_news |= own != self.own || silent != self.silent;
-        (self.own, self.silent) = (own, silent);
+        self.is_news |= own != self.own || silent != self.silent || twins != self.twins;
+        (self.own, self.silent, self.twins) = (own, silent, twins);
         self.heard.retain(|id, _| network.peers().contains_key(id));
+    }
+
+    fn find_ailing(&self, network: &Network) -> BTreeSet<String> {
+        let ails = |member: &Member| {
+            let errors = network.exchange().report(member.id)?.errors as usize;
+            let name = &network.peers().get(&member.id).filter(|_| errors > 0)?.hostname;
+            let said = self.heard.get(&member.id).map(|(_, said)| &said.instances);
+            let ails = match self.is_up_to_date(member.id, network) {
+                true => errors > said.map_or(0, |said| instances::troubles(name, said).count()),
+                false => self.ailing.contains(name),
+            };
+            ails.then(|| name.clone())
+        };
+        let members = network.election().members().iter();
+        let others = members.filter(|member| self.part.0 && member.answers);
+        let own = (self.part.0 && self.ails).then(|| self.hostname.clone());
+        others.filter_map(ails).chain(own).collect()
     }
 
     /// Finds out what is wrong, and writes what others fetch.
@@ -144,6 +182,9 @@ impl Instances {
             instances: self.own.clone(),
             troubles: self.troubles.iter().filter(|_| self.part.0).cloned().collect(),
         };
+        // This machine knows which errors it has.
+        let own = ailing(&self.hostname);
+        self.troubles.retain(|trouble| *trouble != own);
         let text = canonical::text(&said);
         let number = number(text.as_bytes());
         if number != self.told.0 {
@@ -156,8 +197,14 @@ impl Instances {
     fn find(&self, network: &Network, members: &[Member]) -> Vec<Trouble> {
         let own = instances::troubles(&self.hostname, &self.own);
         let mut all: Vec<Trouble> = own.collect();
+        all.extend(self.twins.iter().map(|(node, text)| Trouble {
+            node: node.clone(),
+            text: text.clone(),
+            ..Trouble::default()
+        }));
         match self.part {
             (true, _) => {
+                all.extend(self.ailing.iter().map(|node| ailing(node)));
                 for (member, peer) in members
                     .iter()
                     .filter_map(|m| Some((m, network.peers().get(&m.id)?)))
@@ -165,7 +212,7 @@ impl Instances {
                     match (member.answers, self.heard.get(&member.id)) {
                         (false, _) => all.push(Trouble {
                             node: peer.hostname.clone(),
-                            text: "does not answer".into(),
+                            text: instances::SILENT.into(),
                             ..Trouble::default()
                         }),
                         (true, Some((_, said))) => {
@@ -177,16 +224,19 @@ impl Instances {
             }
             (false, Some(leader)) => {
                 let told = self.heard.get(&leader).map(|(_, said)| said.troubles.iter());
-                // What is true here is known best here.
+                // How instances fare here is known best here.
                 let others = told
                     .into_iter()
                     .flatten()
-                    .filter(|trouble| trouble.node != self.hostname);
+                    .filter(|trouble| trouble.node != self.hostname || trouble.is_copy());
                 all.extend(others.cloned());
             }
             (false, None) => {}
         }
         all.sort();
+        all.dedup();
+        // If there are too many, those of machines are told.
+        all.sort_by_key(|trouble| !trouble.role.is_empty());
         all.truncate(MOST_TROUBLES);
         all
     }
@@ -266,6 +316,14 @@ impl Instances {
             Some(id) => &self.heard.get(&id)?.1.instances,
         };
         (!services.is_empty()).then(|| instances::counts(services))
+    }
+}
+
+fn ailing(node: &str) -> Trouble {
+    Trouble {
+        node: node.into(),
+        text: format!("has errors, which its status tells: verwalter_ctl status --node {node}"),
+        ..Trouble::default()
     }
 }
 

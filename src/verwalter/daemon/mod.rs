@@ -81,12 +81,11 @@ const CLIENT: u8 = 2;
 const ASK_SOON: u64 = 1000;
 const ASK: u64 = 5000;
 /// Errors that others are not told of: a version that is being brought to all machines is not to blame for them.
-const NO_FAULT: [&str; 8] = [
+const NO_FAULT: [&str; 7] = [
     "alone",
     "carrier",
     "hostname",
     "logs",
-    "machine-id",
     "runtime",
     "scheduler",
     "scheduler_load",
@@ -294,6 +293,7 @@ impl Daemon {
         let (errors, failing) = (self.errors(now), self.in_force.failed().len());
         self.own_metrics
             .set(errors.len(), failing, self.network.peers().len());
+        self.instances.set_ails(errors.len() + failing > 0);
         let errors = errors
             .keys()
             .filter(|subject| !NO_FAULT.contains(subject))
@@ -321,7 +321,6 @@ impl Daemon {
         errors.extend(self.key_error.clone().map(|e| ("cluster-key", e)));
         errors.extend(self.network.error().map(|e| ("vote", e.to_string())));
         errors.extend(self.network.alone().map(|e| ("alone", e)));
-        errors.extend(self.network.twins(now.steady).map(|e| ("machine-id", e)));
         let own = (&*self.options.hostname, self.options.address);
         errors.extend(peers::one_name(self.network.peers(), own, now.wall).map(|e| ("hostname", e)));
         errors.extend(self.in_force.log_error().map(|e| ("logs", e.to_string())));

@@ -20,6 +20,7 @@ use crate::verwalter::election::{
 };
 use crate::verwalter::exchange::{self, Exchange};
 use crate::verwalter::facts::Facts;
+use crate::verwalter::instances::COPY;
 use crate::verwalter::schedule::Schedule;
 
 /// Packets read in one turn; others want theirs.
@@ -180,9 +181,16 @@ impl Network {
         self.error.as_deref()
     }
 
-    /// Which machines cannot take part because they have one id.
-    pub fn twins(&self, now: u64) -> Option<String> {
-        self.gate.twins(now)
+    /// The machines that have a copy, by name, with what to say about that.
+    pub fn twins(&self, now: u64) -> Vec<(String, String)> {
+        let twins = self.gate.twins(now).filter_map(|twins| {
+            let (copy, resident) = (twins.copy, twins.resident);
+            let text = format!(
+                "{COPY} at {copy}, which has the same id and takes no part while {resident} answers: give it its own /etc/machine-id"
+            );
+            Some((self.peers().get(&twins.id)?.hostname.clone(), text))
+        });
+        twins.collect()
     }
 
     /// From now on the cluster has these keys.
@@ -306,6 +314,10 @@ impl Network {
         let peers = self.peers.all();
         let ids: Vec<MachineId> = peers.keys().copied().collect();
         self.sources.retain(|id, _| peers.contains_key(id));
+        let listed = peers
+            .iter()
+            .filter_map(|(id, peer)| Some((*id, peer.address?.ip())));
+        self.gate.set_listed(listed.collect());
         let own = self.id;
         self.facts.retain(|id, _| *id == own || peers.contains_key(id));
         self.older.retain(|id| peers.contains_key(id));

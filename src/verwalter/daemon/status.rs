@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{json, Map, Value};
+use serde_json::{json, Value};
 
 use super::{access, Daemon};
 use crate::cluster::Now;
@@ -23,8 +23,9 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         .into_iter()
         .map(|(subject, why)| (subject.into(), why))
         .collect();
-    let problems: BTreeMap<String, String> = last.into_iter().flat_map(problems).collect();
+    let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
     errors.extend(problems.clone());
+    errors.extend(last.and_then(roles::misfit).map(|why| ("schedule".into(), why)));
     errors.extend(network.lacks_leader(now.steady).map(|why| ("leader".into(), why)));
     let troubles = daemon.instances.troubles();
     errors.extend(
@@ -40,6 +41,7 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "name": options.name,
         "hostname": options.hostname,
         "zone": options.zone,
+        "cantal_port": options.cantal.port(),
         "started": daemon.started.wall,
         "peers": network.peers().len(),
         "peers_timestamp": daemon.cantal.as_ref().ok(),
@@ -68,13 +70,6 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "schedule_id": exchange.stable().map(|schedule| &schedule.stamp().hash),
         "schedule_status": schedule_status(&election, exchange),
     })
-}
-
-/// What the scheduler finds wrong with the cluster, by subject: every machine can tell it, as long as the schedule is in force.
-fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, String)> + '_ {
-    let problems = schedule.get("problems").and_then(Value::as_object);
-    let all = problems.into_iter().flatten();
-    all.filter_map(|(subject, why)| Some((subject.clone(), why.as_str()?.to_string())))
 }
 
 /// The election as `/v1/election` shows it.

@@ -1,16 +1,19 @@
-//! The door for datagrams: opens packets, notices two machines with one id, and complains at most once a
+//! The door for datagrams: opens packets, lets only one of two machines with one id in, and complains at most once a
 //! minute.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::packet::{Codec, Packet, Refusal};
+use super::timing::LATER_ATTEMPT;
 use crate::cluster::{Keys, MachineId};
 
 /// Between two messages about the same kind of refusal, ms.
 const QUIET: u64 = 60_000;
-/// A machine may change its address; one that goes back and forth so often within [`QUIET`] is two machines.
-const SWITCHES: u32 = 3;
+/// An id belongs to the address at which it was heard within this time, ms: longer than any pause of a machine that takes part.
+const HELD: u64 = LATER_ATTEMPT.1 + 1000;
+/// A copy that was not heard for so long is gone, ms.
+const GONE: u64 = 3 * HELD;
 /// Senders that are remembered; far more than a cluster has.
 const SENDERS: usize = 10_000;
 
@@ -19,16 +22,31 @@ const SENDERS: usize = 10_000;
 pub struct Gate {
     codec: Codec,
     senders: BTreeMap<MachineId, Sender>,
+    /// Where cantal says that machines are. It keeps to an address as long as that answers.
+    listed: BTreeMap<MachineId, IpAddr>,
     complaints: Vec<Complaint>,
 }
 
 #[derive(Debug)]
 struct Sender {
+    /// The one that counts, and when it was heard last.
     address: IpAddr,
-    /// Where it was before.
-    other: IpAddr,
-    switches: u32,
-    switched: u64,
+    heard: u64,
+    /// Another one that has used the id, and when it did last.
+    other: Option<(IpAddr, u64)>,
+    /// When the other one was heard last, if this one was heard after it: a machine that moves does not come back.
+    doubled: Option<u64>,
+}
+
+/// Two machines with one id, as copies of a disk are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Twins {
+    /// What they have in common.
+    pub id: MachineId,
+    /// The one that takes part.
+    pub resident: IpAddr,
+    /// The one whose packets are refused.
+    pub copy: IpAddr,
 }
 
 #[derive(Debug)]
@@ -52,6 +70,11 @@ impl Gate {
         self.codec.keys = keys;
     }
 
+    /// From now on cantal knows the machines at these addresses.
+    pub fn set_listed(&mut self, listed: BTreeMap<MachineId, IpAddr>) {
+        self.listed = listed;
+    }
+
     /// The packet of a datagram. Errors: what to log, or nothing when that was said within the last minute.
     pub fn open(&mut self, datagram: &[u8], source: IpAddr, now: u64) -> Result<Packet, Option<String>> {
         let packet = self.codec.decode(datagram).and_then(|packet| {
@@ -61,40 +84,40 @@ impl Gate {
         packet.map_err(|refusal| self.complain(refusal, source, now))
     }
 
-    /// Refuses an id that is in use at two addresses. Neither machine counts then, as both could vote.
+    /// Refuses an id that is in use at another address. Of two machines that one counts which cantal lists, since all packets are
+    /// sent there; else the first.
     pub(super) fn know(&mut self, id: MachineId, source: IpAddr, now: u64) -> Result<(), Refusal> {
         if self.senders.len() >= SENDERS {
             self.senders.clear();
         }
         let sender = self.senders.entry(id).or_insert(Sender {
             address: source,
-            other: source,
-            switches: 0,
-            switched: now,
+            heard: now,
+            other: None,
+            doubled: None,
         });
-        if now >= sender.switched + QUIET {
-            sender.switches = 0;
+        if sender.address == source {
+            sender.doubled = sender.other.map(|(_, at)| at);
+        } else if now >= sender.heard + HELD || self.listed.get(&id) == Some(&source) {
+            (sender.address, sender.other, sender.doubled) = (source, None, None);
+        } else {
+            sender.other = Some((source, now));
+            return Err(Refusal::Twins);
         }
-        if sender.address != source {
-            sender.switches += 1;
-            sender.other = std::mem::replace(&mut sender.address, source);
-            sender.switched = now;
-        }
-        match sender.switches > SWITCHES {
-            true => Err(Refusal::Twins),
-            false => Ok(()),
-        }
+        sender.heard = now;
+        Ok(())
     }
 
-    /// Which machines are refused because they have one id; `None`: none in the last minute.
-    pub fn twins(&self, now: u64) -> Option<String> {
-        let mut senders = self.senders.values();
-        let twin = senders.find(|sender| sender.switches > SWITCHES && now < sender.switched + QUIET)?;
-        let addresses = [twin.address, twin.other];
-        let [first, second] = [addresses.iter().min()?, addresses.iter().max()?];
-        Some(format!(
-            "{first} and {second} have the same id, as copies of a disk do, and count for nothing: give each its own /etc/machine-id"
-        ))
+    /// The machines that have a copy at present.
+    pub fn twins(&self, now: u64) -> impl Iterator<Item = Twins> + '_ {
+        self.senders.iter().filter_map(move |(id, sender)| {
+            sender.doubled.filter(|at| now < at + GONE)?;
+            Some(Twins {
+                id: *id,
+                resident: sender.address,
+                copy: sender.other?.0,
+            })
+        })
     }
 
     fn complain(&mut self, about: Refusal, source: IpAddr, now: u64) -> Option<String> {

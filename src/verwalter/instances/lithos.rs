@@ -4,17 +4,28 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::{Instance, Services};
+use nix::errno::Errno;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+
+use super::{Instance, Services, UNKNOWN};
 use crate::cluster::Now;
+use crate::daemon::pid_file;
 use crate::metrics::instance::{self, Instance as Known};
 use crate::metrics::reader;
 use crate::metrics::values::Value;
+use crate::sys::proc::running_name;
+
+/// What lithos has said counts for so long after it has fallen silent, ms: it writes its files anew, or is started again.
+const LAPSE: u64 = 1500;
 
 /// The files, and what they said last.
 #[derive(Debug)]
 pub struct Lithos {
     prefix: PathBuf,
     known: BTreeMap<String, Seen>,
+    /// Since when nothing that it says is new.
+    lost: Option<Now>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -32,13 +43,42 @@ impl Lithos {
         Lithos {
             prefix,
             known: BTreeMap::new(),
+            lost: None,
         }
     }
 
-    /// All instances; none where lithos does not run, or is of a version that tells nothing of them.
-    pub fn look(&mut self, now: Now) -> Services {
-        let states = reader::read(&self.prefix).unwrap_or_default().into_iter();
-        let states = states.filter_map(|(about, value)| match value {
+    /// All instances; none where lithos has never run, or is of a version that tells nothing of them. When it tells no more, those
+    /// of the roles that are still wanted here are [`UNKNOWN`]: containers outlive a tree that is killed.
+    pub fn look(&mut self, is_wanted: impl Fn(&str) -> bool, now: Now) -> Services {
+        let read = reader::read(&self.prefix);
+        let is_told = read.is_ok() && !self.is_dead();
+        if let Ok(metrics) = read {
+            self.take(metrics, now);
+        }
+        self.lost = (!is_told).then(|| self.lost.unwrap_or(now));
+        let mut services = self.services(now);
+        if let Some(lost) = self.lost.filter(|lost| now.steady >= lost.steady + LAPSE) {
+            services.retain(|role, _| is_wanted(role));
+            for one in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
+                (one.state, one.since, one.crashes) = (UNKNOWN.into(), lost.wall, false);
+            }
+        }
+        services
+    }
+
+    /// Whether the tree that has written the files is gone. Its number stands beside them.
+    fn is_dead(&self) -> bool {
+        let pid = pid_file::read(&self.prefix.with_file_name("master.pid"));
+        pid.filter(|pid| *pid > 0)
+            .is_some_and(|pid| match running_name(pid) {
+                Some(name) => name != "lithos_tree",
+                // With hidepid only root sees it.
+                None => kill(Pid::from_raw(pid), None) != Err(Errno::EPERM),
+            })
+    }
+
+    fn take(&mut self, metrics: Vec<(String, Value)>, now: Now) {
+        let states = metrics.into_iter().filter_map(|(about, value)| match value {
             Value::State(since, text) => Some((name(&about)?, since, text)),
             _ => None,
         });
@@ -61,7 +101,6 @@ impl Lithos {
             };
             self.known.insert(name, seen);
         }
-        self.services(now)
     }
 
     fn services(&self, now: Now) -> Services {
@@ -123,7 +162,7 @@ mod tests {
     fn states_of_lithos_become_instances() {
         let t = Temp::new();
         let mut lithos = Lithos::new(t.0.join("metrics"));
-        assert!(lithos.look(at(0)).is_empty());
+        assert!(lithos.look(|_| true, at(0)).is_empty());
         let names = ["shop/web.10", "shop/web.9", "sql", "<b>/x.0"];
         let mut metrics = vec![Metric::counter("master", "restarts")];
         metrics.extend(names.map(Metric::state));
@@ -132,7 +171,7 @@ mod tests {
         for (index, text) in ["ready", crashing, "ready", "dances"].iter().enumerate() {
             writer.set_state(1, index, 1_000_500, text);
         }
-        let services = lithos.look(at(1000));
+        let services = lithos.look(|_| true, at(1000));
         assert_eq!(services.keys().collect::<Vec<_>>(), ["shop"]);
         let web = &services["shop"]["web"];
         let brief = |one: &Instance| (one.number, one.crashes, one.cause.clone());
@@ -142,13 +181,40 @@ mod tests {
         );
         // Half a text; then it has lived for long enough, although the clock was set back.
         writer.set_state(1, 1, 0, "reastarting");
-        assert!(lithos.look(at(2000))["shop"]["web"][0].crashes);
+        assert!(lithos.look(|_| true, at(2000))["shop"]["web"][0].crashes);
         let back = Now {
             wall: 5,
             steady: 9000,
         };
-        assert!(!lithos.look(back)["shop"]["web"][0].crashes);
+        assert!(!lithos.look(|_| true, back)["shop"]["web"][0].crashes);
+    }
+
+    #[test]
+    fn what_lithos_tells_no_more_is_unknown() {
+        let t = Temp::new();
+        let mut lithos = Lithos::new(t.0.join("metrics"));
+        let metrics = ["shop/web.0", "old/web.0"].map(Metric::state);
+        let writer = Writer::open(&t.0.join("metrics"), &metrics).unwrap();
+        (0..2).for_each(|index| writer.set_state(0, index, 5, "ready"));
+        let mut states = |ms| {
+            let services = lithos.look(|role| role == "shop", at(ms));
+            let all = services.values().map(|daemons| daemons["web"][0].state.clone());
+            all.collect::<Vec<_>>()
+        };
+        assert_eq!(states(0), ["ready", "ready"]);
+        // It was killed, and its number is that of another program, or of none.
+        for (pid, ms) in [(std::process::id(), 10_000), (999_999_999, 20_000)] {
+            std::fs::write(t.0.join("master.pid"), pid.to_string()).unwrap();
+            assert_eq!(states(ms), ["ready", "ready"]);
+            assert_eq!(states(ms + 2000), [UNKNOWN]);
+            std::fs::remove_file(t.0.join("master.pid")).unwrap();
+            assert_eq!(states(ms + 4000), ["ready", "ready"]);
+        }
+        // Files that make no sense, then none.
+        std::fs::write(t.0.join("metrics.meta"), "state 9999999: {").unwrap();
+        assert_eq!(states(30_000), ["ready", "ready"]);
+        assert_eq!(states(32_000), [UNKNOWN]);
         writer.remove();
-        assert!(lithos.look(at(9000)).is_empty());
+        assert_eq!(states(34_000), [UNKNOWN]);
     }
 }

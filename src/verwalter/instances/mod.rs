@@ -8,6 +8,13 @@ use std::collections::BTreeMap;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
+/// The state of an instance of which lithos has told once, and tells no more.
+pub const UNKNOWN: &str = "unknown";
+/// The text of a [`Trouble`] with a machine that the leader does not hear.
+pub const SILENT: &str = "does not answer";
+/// How the text begins that tells of two machines with one id.
+pub const COPY: &str = "has a copy";
+
 /// An instance, in the words of `metrics::instance`; of another machine perhaps in those of a later version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -52,6 +59,11 @@ pub struct Trouble {
 }
 
 impl Trouble {
+    /// Whether it tells of a copy of a machine, which only others can notice.
+    pub fn is_copy(&self) -> bool {
+        self.text.starts_with(COPY)
+    }
+
     /// What it is about: `shop/web on beta`, `beta`.
     pub fn subject(&self) -> String {
         match self.role.is_empty() {
@@ -88,6 +100,9 @@ pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item
 
 /// `None`: all are well, or have only just begun.
 fn trouble(instances: &[Instance]) -> Option<String> {
+    if instances.iter().any(|one| one.state == UNKNOWN) {
+        return Some("is unknown: lithos_tree does not run, or its metric files cannot be read".into());
+    }
     let late = "not ready";
     let bad: Vec<&Instance> = instances
         .iter()

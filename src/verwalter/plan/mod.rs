@@ -8,7 +8,7 @@ use serde_json::{json, Map, Value};
 
 use self::flags::{Opt, CHANGES, TOOL};
 use super::runtime::{self, known::Known};
-use super::schedule::difference::{changes, text, Change};
+use super::schedule::difference::{changes, plain, text, Change};
 use super::scheduler::trial::{self, Trial};
 use super::scheduler::worker::unread::FIELD;
 use super::scheduler::Limits;
@@ -36,6 +36,9 @@ pub fn main() -> i32 {
         let after = report.schedule.unwrap_or_default();
         if let Some(why) = roles::misfit(&after) {
             complain(&(why + "\n"));
+        }
+        for (subject, why) in roles::problems(&after) {
+            complain(&format!("{}\n", plain(&format!("{subject}: {why}"))));
         }
         let found = changes(&present(&state), &after);
         let shown = match parsed.has(Opt::Json) {

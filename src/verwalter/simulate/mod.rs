@@ -238,7 +238,16 @@ impl Story<'_> {
             Output::Text => {
                 let undecided = self.place.as_ref().and_then(|(_, world)| world.undecided());
                 let undecided = undecided.map(|why| why + "\n").unwrap_or_default();
-                print(&format!("{line}: {step}\n{}{undecided}", text(&changes))).map_err(|e| e.to_string())
+                let problems: String = self
+                    .place
+                    .iter()
+                    .flat_map(|(_, world)| world.problems())
+                    .collect();
+                print(&format!(
+                    "{line}: {step}\n{}{problems}{undecided}",
+                    text(&changes)
+                ))
+                .map_err(|e| e.to_string())
             }
             Output::Json => {
                 self.lines

@@ -161,18 +161,29 @@ fn a_machine_may_move_but_not_be_two() {
     let mut gate = Gate::default();
     let [one, two]: [IpAddr; 2] = ["127.0.0.1", "127.0.0.2"].map(|a| a.parse().unwrap());
     assert_eq!(gate.know(id(1), one, 0), Ok(()));
-    assert_eq!(gate.know(id(1), two, 1000), Ok(()));
-    assert_eq!(gate.know(id(1), two, 2000), Ok(()));
-    for (source, now) in [(one, 3000), (two, 3001)] {
-        assert_eq!(gate.know(id(1), source, now), Ok(()));
+    // It has got another address, after a boot or, as cantal knows, while it runs.
+    assert_eq!(gate.know(id(1), two, 6000), Ok(()));
+    gate.set_listed([(id(1), one)].into());
+    assert_eq!(gate.know(id(1), one, 6100), Ok(()));
+    assert_eq!(gate.know(id(1), one, 6500), Ok(()));
+    assert_eq!(gate.twins(6500).count(), 0);
+    // A copy is started. The one that was there goes on.
+    for now in (7000..70_000).step_by(1000) {
+        assert_eq!(gate.know(id(1), two, now), Err(Refusal::Twins));
+        assert_eq!(gate.know(id(1), one, now + 1), Ok(()));
     }
-    assert_eq!(gate.twins(4000), None);
-    assert_eq!(gate.know(id(1), one, 4000), Err(Refusal::Twins));
-    assert!(gate.twins(4000).unwrap().contains("have the same id"));
-    assert_eq!(gate.know(id(1), one, 63_999), Err(Refusal::Twins));
-    assert_eq!(gate.know(id(2), two, 64_000), Ok(()));
-    // One of them has another id now.
-    assert_eq!(gate.know(id(1), one, 64_000), Ok(()));
+    let found: Vec<_> = gate.twins(70_000).map(|t| (t.id, t.resident, t.copy)).collect();
+    assert_eq!(found, [(id(1), one, two)]);
+    // It has an id of its own now.
+    assert_eq!(gate.know(id(2), two, 70_000), Ok(()));
+    assert_eq!(gate.know(id(1), one, 85_000), Ok(()));
+    assert_eq!(gate.twins(85_000).count(), 0);
+    // A follower may hear the copy first.
+    let mut gate = Gate::default();
+    gate.set_listed([(id(1), one)].into());
+    assert_eq!(gate.know(id(1), two, 0), Ok(()));
+    assert_eq!(gate.know(id(1), one, 1), Ok(()));
+    assert_eq!(gate.know(id(1), two, 2), Err(Refusal::Twins));
 }
 
 #[test]

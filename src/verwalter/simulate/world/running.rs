@@ -7,6 +7,7 @@ use serde_json::{json, Map, Value};
 
 use super::{Machine, World};
 use crate::verwalter::roles;
+use crate::verwalter::schedule::difference::plain;
 
 impl World {
     /// How often something runs on machines that are on: `ROLE` counts machines, `ROLE/DAEMON` the instances
@@ -61,6 +62,17 @@ impl World {
         on.filter_map(|machine| machine.schedule.as_ref())
             .filter(|schedule| known.insert(Rc::as_ptr(schedule)))
             .find_map(|schedule| roles::misfit(schedule.data()))
+    }
+
+    /// What the schedules that are in force find wrong, a line each.
+    pub fn problems(&self) -> BTreeSet<String> {
+        let on = self.machines.iter().filter(|machine| machine.is_on);
+        let mut known = BTreeSet::new();
+        on.filter_map(|machine| machine.schedule.as_ref())
+            .filter(|schedule| known.insert(Rc::as_ptr(schedule)))
+            .flat_map(|schedule| roles::problems(schedule.data()))
+            .map(|(subject, why)| format!("! {}\n", plain(&format!("{subject}: {why}"))))
+            .collect()
     }
 
     /// What runs where, in the shape of a schedule.

@@ -1,0 +1,109 @@
+# Accidents on one machine: all others say what has happened, and what works goes on.
+# bats file_tags=root,young
+bats_require_minimum_version 1.5.0
+load machines.bash
+load servers.bash
+
+NAMES=(alpha beta gamma)
+
+setup() {
+    local name
+    image_plain "$BATS_TEST_TMPDIR/image"
+    cluster_begin "$BATS_TEST_TMPDIR/c" "$(dirname "$(command -v lithos_tree)")"
+    server_new "$BATS_TEST_TMPDIR/image" "${NAMES[@]}"
+    # A daemon is not started again while there is a file /run/off.
+    for name in "${NAMES[@]}"; do
+        # shellcheck disable=SC2016
+        sed -i '1a [ ! -e /run/off ] || exit; echo $$ > "/run/${0##*/}.pid"' "$CLUSTER/$name"/etc/boot.d/{lithos,cantal}
+    done
+    machine_start "${NAMES[@]}"
+    servers_join "${NAMES[@]}"
+    announce v1
+    took 60 complete "${NAMES[@]}"
+    took 30 well
+    LEADER=$(leader "${NAMES[@]}")
+    FOLLOWER=$(printf '%s\n' "${NAMES[@]}" | grep -vxm 1 "$LEADER")
+}
+teardown() {
+    if [ -z "${BATS_TEST_COMPLETED:-}" ]; then
+        tail -n 9 "$CLUSTER"/*/log/*.log
+        for name in "${NAMES[@]}"; do on "$name" verwalter_ctl status || true; done
+        on alpha verwalter_ctl events
+    fi
+    cluster_end
+}
+
+# says TEXT [NAME…]: these machines, or all, do, and that something is wrong.
+says() {
+    local name code text=$1; shift
+    [ $# != 0 ] || set -- "${NAMES[@]}"
+    for name in "$@"; do
+        code=0
+        on "$name" verwalter_ctl status > "$CLUSTER/said" || code=$?
+        [ "$code" = 10 ] && tr -s ' ' < "$CLUSTER/said" | grep -qE "$text" || return 1
+    done
+}
+well() {
+    local name
+    for name in "${NAMES[@]}"; do on "$name" verwalter_ctl status > /dev/null || return 1; done
+}
+event() { on "$1" verwalter_ctl events | grep -q "$2"; }
+off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
+
+@test "copies of two machines throw neither out, and one that gets its own id joins" {
+    server_new "$BATS_TEST_TMPDIR/image" delta epsilon
+    for pair in "$FOLLOWER delta" "$LEADER epsilon"; do
+        read -r from to <<< "$pair"
+        cp -a "$CLUSTER/$from/etc/machine-id" "$CLUSTER/$to/etc/"
+        cp -a "$CLUSTER/$from/lib/verwalter" "$CLUSTER/$to/lib/"
+        sed -i "s/^exec cantal-agent/& --join 10.77.0.11:22682 --join 10.77.0.12:22682 --join 10.77.0.13:22682/" "$CLUSTER/$to/etc/boot.d/cantal"
+    done
+    before=$(status "$LEADER" schedule_id)
+    machine_start delta epsilon
+    took 40 says "Error: $FOLLOWER has a copy at 10.77.0.14, .* own /etc/machine-id"
+    took 40 says "Error: $LEADER has a copy at 10.77.0.15, " "$FOLLOWER"
+    [ "$(leader "${NAMES[@]}")" = "$LEADER" ]
+    [ "$(status "$LEADER" schedule_id)" = "$before" ]
+    [ "$(instances delta epsilon)" = 0 ]
+    run ! event "$LEADER" 'does not answer'
+    machine_kill delta epsilon
+    printf '%032x\n' 4 > "$CLUSTER/delta/etc/machine-id"
+    machine_start delta
+    took 60 acquainted "${NAMES[@]}" delta
+    took 20 agree "${NAMES[@]}" delta
+}
+
+@test "instances whose lithos was killed are unknown, and a full disk is known on all machines" {
+    off "$FOLLOWER" lithos
+    took 15 says "Error: site/web on $FOLLOWER is unknown: lithos_tree does not run"
+    on "$LEADER" verwalter_ctl roles | grep -E '^site .* 4 of 6$'
+    on "$FOLLOWER" rm /run/off
+    took 30 well
+    complete "${NAMES[@]}"
+
+    # shellcheck disable=SC2016
+    on "$FOLLOWER" sh -ec 'cd /etc/lithos; cp -a processes /run/; mount -t tmpfs -o size=64k full processes; cp /run/processes/* processes
+        ! cat /dev/zero > processes/.filler' 2> /dev/null
+    cp -a "$BATS_TEST_TMPDIR"/image/export/images/{plain,next}
+    IMAGE=next announce v2
+    took 30 says "Role site failed: .*No space left|Error: $FOLLOWER has errors"
+    on "$LEADER" verwalter_ctl roles | grep -E "^  $FOLLOWER +failed: .*No space left"
+    took 20 complete "${NAMES[@]}"
+    on "$FOLLOWER" rm /etc/lithos/processes/.filler
+    took 60 well
+    took 10 event "$LEADER" "$FOLLOWER has errors"
+}
+
+# bats test_tags=long
+@test "without cantal for a minute the leader gives way, and nothing is moved" {
+    off "$LEADER" cantal
+    took 30 says 'Error: cantal ' "$LEADER"
+    took 15 says "Error: cantal |Error: $LEADER has errors"
+    sleep 50
+    complete "${NAMES[@]}"
+    took 10 leader "${NAMES[@]}"
+    on "$LEADER" rm /run/off
+    on "$FOLLOWER" cantal add-host "$(machine_address "$LEADER"):22682" || true
+    took 60 well
+    run ! event "$FOLLOWER" leaves
+}
