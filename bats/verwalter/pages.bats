@@ -96,6 +96,35 @@ with Browser() as browser:
 PY
 }
 
+@test "the first page says what crashes, whatever its name is, and leads to measurements and back" {
+    echo 'return { scheduler = function() return { nodes = { n1 = { roles = { ["<i>"] = { template = "containers/v1",
+        daemons = { web = { image = "<img src=x>" } } } } } } } end }' > conf/scheduler/v1/main.lua
+    # As lithos writes them.
+    python3 - <<'PY'
+import struct, time
+open("metrics.meta", "w").write('state 64: {"state":"<i>/<img src=x>.0"}\n')
+text = b"restarting, exit code 1, 27 restarts, every 2 s"
+open("metrics.values", "wb").write(struct.pack("=Q56s", int(time.time() * 1000), text))
+PY
+    daemon --lithos "$PWD/metrics"
+    python3 - <<'PY'
+import os
+from browser import Browser
+
+with Browser() as browser:
+    page = browser.open(os.environ["URL"], width=360)
+    page.wait(".problems", "<i>/<img src=x> on n1 crashes: exit code 1, 27 restarts")
+    page.wait("td.bad", "crashes on n1")
+    page.wait(".machine.bad", "<i> crashes")
+    assert page.run("[document.querySelector('main img, main i'), document.documentElement.scrollWidth <= innerWidth]") == [None, True]
+    page.click("a", "Measurements")
+    page.wait(".brand", "cantal")
+    page.click("nav a", "Back to verwalter")
+    page.click("nav a", "History")
+    page.wait("td", "<i>/<img src=x> on n1 crashes")
+PY
+}
+
 @test "with a key a login reads logs and presses buttons, and no other port of the machine gets it" {
     (umask 077; echo 'the first secret of all' > key)
     sed -n '/^```lua file=buttons.lua$/,/^```$/{/^```/d;p}' "$VAGGA_DOCS/verwalter-scheduler.md" > conf/scheduler/v1/main.lua

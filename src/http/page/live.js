@@ -65,6 +65,14 @@ if (/^\d+\.[0-9a-f]+$/.test(given)) {
   history.replaceState(null, "", location.pathname + location.search);
 }
 
+// A page of verwalter that leads to cantal says where it is, "8379/role/shop": on the same host, so no link can lead elsewhere.
+const from = new URLSearchParams(globalThis.location?.hash.slice(1)).get("verwalter");
+try {
+  if (/^\d*\//.test(from)) sessionStorage.setItem("verwalter", from);
+  const back = sessionStorage.getItem("verwalter");
+  if (back) document.querySelector("nav").append(el("a", { href: `${location.protocol}//${location.hostname}:${back}` }, "Back to verwalter"));
+} catch { /* A browser may be set to keep nothing. */ }
+
 function pass() {
   // A browser may be set to keep nothing.
   try { return localStorage.getItem("pass"); } catch { return null; }

@@ -1,5 +1,5 @@
 // What cantal knows about a role: a plot for each number, with a curve for each machine.
-import { el, live, show } from "./live.js";
+import { el, get, live, show } from "./live.js";
 import { plot } from "./plot.js";
 import { list, object } from "./schedule.js";
 
@@ -52,5 +52,7 @@ function draw(place, role, answer) {
 
 /** Draws into an element, again and again. */
 export function charts(place, role) {
-  live(`/v1/role_metrics/${encodeURIComponent(role)}`, 10, answer => draw(place, role, answer));
+  // Without cantal the rest of the page is as true as before.
+  const ask = () => get(`/v1/role_metrics/${encodeURIComponent(role)}`).catch(error => ({ error }));
+  live(ask, 10, answer => answer.error ? show(place, el("p", { class: "quiet" }, `No measurements: ${answer.error.message}`)) : draw(place, role, answer));
 }

@@ -5,7 +5,7 @@ import { table } from "./view.js";
 
 const main = document.querySelector("main");
 const MOST = 500;
-const find = el("input", { type: "search", placeholder: "Role, machine, version …", "aria-label": "Search" });
+const find = el("input", { type: "search", placeholder: "Role, machine …", "aria-label": "Search" });
 const rows = el("div");
 let events = [];
 

@@ -3,7 +3,7 @@
 //! | script | draws |
 //! |---|---|
 //! | `cluster`, `role`, `logs`, `events` | the page of that name |
-//! | `groups`, `charts`, `follow`, `instances` | parts of them: groups of services, curves, logs that go on, how services fare |
+//! | `groups`, `charts`, `follow`, `images`, `instances` | parts of them: groups of services, curves, logs that go on, deployed images, how services fare |
 //! | `act` | what a button would change, and presses it |
 //! | `placing` | buttons that drain a machine, and balance the work |
 //! | `schedule`, `view` | nothing by themselves: they read schedules, and show what several pages have |
@@ -25,7 +25,7 @@ const FRAME: Frame<'_> = Frame {
 };
 
 /// Their own files by their paths.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
     ("/charts.js", "text/javascript", include_str!("charts.js")),
@@ -33,6 +33,7 @@ const FILES: [(&str, &str, &str); 13] = [
     ("/events.js", "text/javascript", include_str!("events.js")),
     ("/follow.js", "text/javascript", include_str!("follow.js")),
     ("/groups.js", "text/javascript", include_str!("groups.js")),
+    ("/images.js", "text/javascript", include_str!("images.js")),
     ("/instances.js", "text/javascript", include_str!("instances.js")),
     ("/logs.js", "text/javascript", include_str!("logs.js")),
     ("/placing.js", "text/javascript", include_str!("placing.js")),

@@ -35,6 +35,12 @@ test("instances tell how they fare, and what the errors of a machine repeat is k
   assert.deepEqual([subject({ node: "beta", role: "shop", daemon: "web" }), subject({ node: "beta" })], ["shop/web on beta", "beta"]);
 });
 
+test("images are listed by application, the newest first, with those on their way", async () => {
+  const { rows } = await import("/images.js");
+  const answer = { "shop.aa": { version: "v9", by: "ci", machines: { alpha: 1 } }, "shop.bb": { version: "v10", machines: { alpha: 1, beta: 0.6 } }, "x.c": {} };
+  assert.deepEqual(rows(answer), [["shop.bb", "v10", "–", "alpha, beta (60 %)"], ["shop.aa", "v9", "ci", "alpha"]]);
+});
+
 test("the history is searched by words, the newest event first", async () => {
   const { found } = await import("/events.js");
   const events = [{ text: "Shop: v1 on beta" }, { text: "alpha leads" }, { text: "shop: v2 on beta" }];

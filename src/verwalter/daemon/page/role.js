@@ -4,15 +4,15 @@ import { charts } from "./charts.js";
 import { follow } from "./follow.js";
 import { groups } from "./groups.js";
 import { duration, el, live, post, show } from "./live.js";
-import { instance, instancesOf } from "./instances.js";
-import { about, brief, instances, list, object, places, text } from "./schedule.js";
-import { address, clock, home, more, numbers, since, table, troubled } from "./view.js";
+import { instance, instancesOf, trouble, troubles } from "./instances.js";
+import { about, brief, instances, list, object, places, text, upgrade } from "./schedule.js";
+import { address, clock, home, measurements, more, numbers, since, some, table, troubled } from "./view.js";
 
 const name = decodeURIComponent(location.pathname.replace(/^.*\/role\//, ""));
-const top = el("div"), curves = el("div"), own = el("div"), log = el("div");
+const top = el("div"), curves = el("div"), own = el("div"), output = el("div"), log = el("div");
 document.title = `${name} · verwalter`;
 show(document.querySelector("main"));
-document.querySelector("main").append(top, own, log, curves);
+document.querySelector("main").append(top, output, own, log, curves);
 
 const COLOURS = { __proto__: null, danger: "bad", warning: "warn", success: "good", primary: "primary" };
 
@@ -37,7 +37,7 @@ const buttons = (all, described, values = {}, action = {}) => list(described).ma
 /** A version that was given up is tried when an operator asks for it. */
 function again(all) {
   const version = text(object(object(all.data.upgrades)[name]).failed);
-  const retry = { id: "retry", title: "Try {version} again", description: "It was given up: the log of changes says why." };
+  const retry = { id: "retry", title: "Try {version} again", description: "It was given up." };
   return version ? button(all, retry, { version }, { version }) : null;
 }
 
@@ -76,7 +76,7 @@ function migration(all) {
 }
 
 /** How it is on this machine, and what can be done about that. */
-function here(own) {
+function here(own, status) {
   const id = encodeURIComponent(name);
   const order = (title, path, question) => {
     const onclick = () => ask(`${name}: ${title}`, question, () => post(`/v1/${path}/${id}`, null));
@@ -90,32 +90,33 @@ function here(own) {
     own.drift.length ? el("div", { class: "warn" }, `Changed by hand: ${own.drift.join(", ")}`) : null,
     own.is_held ? el("div", { class: "warn" }, "An earlier state holds until the schedule has a newer one, or it is rendered again.") : null,
     own.is_leaving ? null : el("p", { class: "buttons" }, order("Render again", "render", "As the schedule wants it, on this machine."),
-      order("Put back", "restore", `Put the state back that ${name} had on this machine before?`)),
+      order("Put back", "restore", `Put the state back that ${name} had on this machine before?`),
+      measurements(status, `/groups?${new URLSearchParams({ "groups.find": `lithos.${name}:` })}`)),
   ];
 }
 
 /** Where which of its daemons runs. */
 function running(all) {
-  const rows = places(all.data, name).flatMap(([host, daemons]) => {
+  const rows = all.places.flatMap(([host, daemons]) => {
     const node = all.peers.find(peer => peer.hostname === host);
     const wrong = node?.alive === false ? `silent${since(Date.now(), node.since)}` : all.failed.includes(host) ? "failed" : null;
     const where = () => [node ? el("a", { href: home(node.name, address(name)) }, host) : host,
       wrong ? el("span", { class: "bad" }, ` ${wrong}`) : null];
     const each = daemons.length ? daemons : [[null, {}]];
     return each.map(([daemon, about]) => el("tr", {}, el("td", {}, where()),
-      el("td", {}, daemon ?? "–", el("div", { class: "quiet" }, text(about.image))),
+      el("td", {}, daemon ?? "–", el("div", { class: "quiet" }, text(about.image) ?? text(object(all.data.nodes[host].roles[name]).version))),
       el("td", { class: "number" }, daemon === null ? "–" : instances(about)),
       el("td", {}, list(object(all.fares.get(host))[daemon]).map(one => instance(object(one), Date.now()))),
       el("td", {}, daemon === null ? null : buttons(all, all.about.frontend.daemon_actions, { daemon, host }, { host, daemon }))));
   });
-  return rows.length ? table(["Machine", "Daemon", "Instances", "State", ""], rows) : el("p", { class: "quiet" }, "It runs nowhere.");
+  return rows.length ? some(rows, 20, part => table(["Machine", "Daemon", "Instances", "State", ""], part)) : el("p", { class: "quiet" }, "It runs nowhere.");
 }
 
 /** Only the leader takes actions. */
 function elsewhere(leader) {
   if (!leader) return el("p", { class: "warn" }, "No machine leads: buttons wait for an election.");
   const there = el("a", { href: home(leader.name, address(name)) }, `on the page of ${leader.hostname}`);
-  return el("p", { class: "warn" }, "The scheduler's buttons work ", there, ", which leads.");
+  return el("p", { class: "quiet" }, "The scheduler's buttons work ", there, ", which leads.");
 }
 
 async function draw(status) {
@@ -123,13 +124,21 @@ async function draw(status) {
   const said = about(data, name), waiting = pending.map(action => action?.button);
   const statuses = [...await troubled(peers), [status.hostname, status]];
   const failed = statuses.filter(([, { own_roles }]) => own_roles.some(role => role.role === name && role.error)).map(([host]) => host);
-  const fares = await instancesOf(name, places(data, name).map(([host]) => host), status, peers);
-  const all = { name, data, leads, failed, fares, peers, about: said, pending: waiting, press };
+  const sick = troubles(status).filter(({ role }) => role === name), progress = upgrade(data, name);
+  // Machines with trouble come first: only the first are asked for their instances.
+  const first = new Set([...sick.map(({ node }) => node), ...failed, ...peers.filter(peer => peer.alive === false).map(peer => peer.hostname)]);
+  const sorted = places(data, name).sort(([a], [b]) => first.has(b) - first.has(a));
+  const fares = await instancesOf(name, sorted.map(([host]) => host), status, peers);
+  const problems = Object.entries(object(status.problems)).filter(([about]) => about.split("/")[0] === name);
+  const all = { name, data, leads, failed, fares, places: sorted, peers, about: said, pending: waiting, press };
   const known = status.own_roles.find(role => role.role === name);
   show(top,
     el("h1", {}, said.title, said.badge ? el("span", { class: "badge" }, said.badge) : null,
       said.version ? el("span", { class: "quiet" }, ` ${said.version}`) : null),
     leads ? null : elsewhere(leader),
+    problems.map(([about, why]) => el("p", { class: "bad" }, `${about}: ${why}`)),
+    some(sick, 5, part => part.map(one => el("p", { class: "bad" }, trouble(one, peers.find(peer => peer.hostname === one.node))))),
+    progress ? el("p", { class: progress[0] }, progress[1]) : null,
     known?.error ? el("p", { class: "bad" }, el("a", { href: "#here" }, "Failed on this machine"),
       `: ${known.error.split("\n")[0]}`) : null,
     said.shortinfo.length ? el("p", {}, numbers(said.shortinfo)) : null,
@@ -138,7 +147,10 @@ async function draw(status) {
     el("p", { class: "buttons" }, buttons(all, said.frontend.global_actions), again(all)),
     (KINDS[said.kind] ?? versions)(all),
     el("h2", {}, "Where it runs"), running(all));
-  show(own, known ? here(known) : null);
+  show(own, known ? here(known, status) : null);
+  if (Object.hasOwn(object(status.instances), name) && !output.firstChild) {
+    output.append(el("h2", {}, `What its containers write on ${status.hostname}`), follow(`/v1/log/containers/${encodeURIComponent(name)}`));
+  }
   if (known && !log.firstChild) log.append(follow(`/v1/log/role/${encodeURIComponent(name)}/latest`));
 }
 

@@ -20,7 +20,23 @@ export function roleNames(data) {
 /** The machines of a role with its daemons there: [["alpha", [["web", {instances: 2}]]]]. */
 export function places(data, role) {
   const all = Object.entries(object(data.nodes)).filter(([, node]) => Object.hasOwn(object(object(node).roles), role));
-  return all.map(([host, node]) => [host, daemons(object(node.roles[role]))]).sort(([a], [b]) => a.localeCompare(b));
+  return all.map(([host, node]) => [host, daemons(object(node.roles[role]))]).sort(([a], [b]) => byName(a, b));
+}
+
+/** m2 comes before m10. */
+export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
+
+/** What the toolbox says of the upgrade of a role, `[mark, text]`; null: there is nothing to say. */
+export function upgrade(data, name) {
+  const { to, failed, why, waits } = object(object(data.upgrades)[name]);
+  if (text(failed)) return ["warn", `${failed} was given up${text(why) ? `: ${why}` : ""}`];
+  return text(waits) ? ["warn", `the upgrade to ${text(to)} waits: ${waits}`] : null;
+}
+
+/** The versions that machines have of a role: during an upgrade two. */
+function versionsOf(data, name) {
+  const all = Object.values(object(data.nodes)).map(node => text(object(object(object(node).roles)[name]).version));
+  return [...new Set(all.filter(Boolean))].sort(byName).join(", ") || null;
 }
 
 export const daemons = role => Object.entries(object(role.daemons)).map(([name, daemon]) => [name, object(daemon)]);
@@ -40,7 +56,7 @@ export function about(data, name) {
     kind: text(frontend.kind) ?? "example",
     title: text(said("title")) ?? name,
     badge: text(said("badge")),
-    version: text(state.version) ?? text(role.version),
+    version: text(state.version) ?? text(role.version) ?? versionsOf(data, name),
     versions: list(role.versions).map(text).filter(Boolean),
     shortinfo: list(said("shortinfo")),
     info: Object.entries(said("info") ?? {}).map(([key, value]) => Array.isArray(value) && value.length === 2 ? value : [key, value]),

@@ -11,18 +11,40 @@ async function maybe(url) {
   return response.ok ? response.json() : null;
 }
 
+let known = {};
+
 /** What pages show besides the status: the other machines, the data of the schedule, and the actions that wait for it. */
 export async function more(status) {
-  const urls = ["/v1/peers", status.roles ? "/v1/schedule" : null, "/v1/pending_actions"];
+  // The schedule of a large cluster is megabytes, and seldom another one.
+  const isKnown = status.schedule_id && status.schedule_id === known.hash;
+  const urls = ["/v1/peers", status.roles && !isKnown ? "/v1/schedule" : null, "/v1/pending_actions"];
   const [peers, schedule, pending] = await Promise.all(urls.map(maybe));
-  return { peers: list(peers), data: object(schedule?.data), pending: Object.values(object(pending)) };
+  if (!isKnown) known = object(schedule);
+  // Only the leader asks all machines. The others have from it which are silent, and which have errors.
+  const told = list(status.troubles).map(object).filter(({ role }) => !role);
+  const having = text => new Set(told.filter(one => String(one.text).startsWith(text)).map(({ node }) => node));
+  const silent = having("does not answer"), ailing = having("has errors");
+  const peer = one => ({ ...one, alive: one.alive ?? (status.leader ? !silent.has(one.hostname) : null), ails: ailing.has(one.hostname) });
+  return { peers: list(peers).map(peer), data: object(known.data), pending: Object.values(object(pending)) };
 }
 
 /** What other machines with errors say of themselves, by their short names. */
 export async function troubled(peers) {
-  const some = list(peers).filter(peer => peer.errors && peer.alive !== false).slice(0, 10);
+  const some = list(peers).filter(peer => peer.ails && peer.alive !== false).slice(0, 10);
   const said = await Promise.all(some.map(peer => maybe(`/v1/peer/${encodeURIComponent(peer.hostname)}/status`)));
   return new Map(some.map((peer, index) => [peer.hostname, said[index]]).filter(([, status]) => status));
+}
+
+/** A link to a page of this machine's cantal, which then has one that leads back. */
+export function measurements(status, path) {
+  const back = new URLSearchParams({ verwalter: `${location.port}${location.pathname}` });
+  return el("a", { href: `${location.protocol}//${location.hostname}:${Number(status.cantal_port)}${path}#${back}` }, "Measurements");
+}
+
+/** The first of many things, and the others behind a line that opens. */
+export function some(all, most, wrap) {
+  const rest = all.length > most + 1 ? all.slice(most) : [];
+  return [wrap(rest.length ? all.slice(0, most) : all), rest.length ? el("details", {}, el("summary", {}, `${rest.length} more`), wrap(rest)) : null];
 }
 
 /** A page of another machine. */
