@@ -2,14 +2,17 @@
 of its own (unshare --net). FOLDER is left as it was. The times need a machine with nothing else to do.
 
 Shown are the time and memory of a run of the scheduler, how late heartbeats are meanwhile, how long it takes until 100 machines have the
-schedule, and what moves while it stays the same.
+schedule, what moves while it stays the same, what the first page costs a browser, and the processor time of schedulers with many roles or versions.
 """
 
+import contextlib
+import ctypes
 import http.server
 import json
 import multiprocessing
 import os
 import pathlib
+import resource
 import shutil
 import signal
 import socket
@@ -21,7 +24,9 @@ import urllib.request
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "bats/cluster"))
+sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "bats/fixtures"))
 import witness  # noqa: E402
+from browser import Browser  # noqa: E402
 
 MACHINES, ROLES, FOLLOWERS = 1000, 10, 100
 HEARTBEAT = 400
@@ -41,10 +46,24 @@ return { scheduler = function(state)
 end }
 """
 
+# Each application in the metadata is a role, with its newest version.
+APPLICATIONS = """
+local cluster = require "toolbox/cluster"
+return { scheduler = function(state)
+    local plan = cluster.plan(state)
+    for role, versions in pairs(state.runtime) do
+        plan:role(role, { template = "note" })
+        plan:spread(role, "web", 3, { config = "/config/web.yaml" }, { needs = { memory = 100 } })
+        plan:upgrade(role, versions)
+    end
+    return plan:schedule()
+end }
+"""
+
 TEMPLATE = """
 templates: {note: note.trm}
 commands:
-- !Copy {src: "{{ files.note }}", dest: "%s/{{ node }}.{{ role }}", mode: 0644}
+- !Copy {src: "{{ files.note }}", dest: "%s/{{ role }}", mode: 0644}
 """
 
 
@@ -184,6 +203,39 @@ def line(name, value, unit, promise=""):
     print(f"  {name:<46} {value:8.0f} {unit:<3} {promise}", flush=True)
 
 
+def page():
+    with Browser() as browser:
+        # The first one starts the browser's processes.
+        browser.open(f"http://{LEADER}:{PORT}/api").wait("h1")
+        first = browser.open(f"http://{LEADER}:{PORT}/")
+        first.wait("h2", f"{MACHINES} machines")
+        line("the first page is drawn", first.run("performance.now()"), "ms", "1000")
+        first.ask("HeapProfiler.collectGarbage")
+        heap = first.ask("Runtime.getHeapUsage")
+        line("its memory, scripts and elements", (heap["usedSize"] + heap.get("embedderHeapUsedSize", 0)) / 1e6, "MB", "20")
+
+
+def applications(folder, machines, roles, versions):
+    """Processor time of the first run of a scheduler, which places everything, and of the next; with reading the state and printing the result."""
+    (folder / "many/scheduler/v1").mkdir(parents=True, exist_ok=True)
+    (folder / "many/scheduler/v1/main.lua").write_text(APPLICATIONS)
+    runtime = {f"app{a}": {f"v{n // 100 + 1}.{n % 100}.0": {"image": f"app{a}.{n}"} for n in range(versions)} for a in range(roles)}
+    machine = {"alive": True, "errors": 0, "applied": True, "memory": 8000, "cpus": 4}
+    others = {identity(n): {"hostname": f"m{n}", "zone": f"z{n % 3}", **machine} for n in range(2, machines + 1)}
+    state = {"now": 0, "current_host": "m1", "current_id": identity(1), "parents": [], "actions": {}, "runtime": runtime, "peers": others}
+    ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # PR_SET_CHILD_SUBREAPER: the scheduler's own process counts, too
+    for run in "first", "next":
+        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        command = [os.environ["VAGGA_BIN"] + "/verwalter", "--config-dir", folder / "many", "--try-scheduler", "-"]
+        made = subprocess.run(command, input=json.dumps(state), stdout=subprocess.PIPE, text=True, check=True)
+        with contextlib.suppress(ChildProcessError):
+            while os.wait():
+                pass
+        took = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+        line(f"{machines} machines, {roles} roles of {versions} versions: {run}", took * 1000, "ms", "2000")
+        state["parents"] = [json.loads(made.stdout)]
+
+
 class Bench:
     def __init__(self, folder):
         self.folder, self.pings, self.daemons = folder, [], []
@@ -238,6 +290,8 @@ class Bench:
         line("the latest heartbeat meanwhile", self.late(), "ms", "50")
         self.spread()
         self.follow()
+        if shutil.which("chromium"):
+            page()
 
     def follow(self):
         """A real machine follows: how long it takes to have the next schedule on its disk, and what moves while that stays."""
@@ -276,6 +330,9 @@ def main():
     folder = pathlib.Path(sys.argv[1]) / "schedule"
     folder.mkdir()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    print("== processor time of a scheduler with zones, room and upgrades")
+    applications(folder, 1000, 1000, 1)
+    applications(folder, 10, 10, 20_000)
     bench = Bench(folder)
     try:
         print(f"== the schedule of {MACHINES} machines with {ROLES} roles each")
