@@ -201,6 +201,37 @@ PY
     has "$OUT/app.log.1" '^the same error again$'
 }
 
+@test "without any key a flood does not keep the disk full, and what was stored before stays" {
+    mkdir -p "$OUT"
+    mount -t tmpfs -o size=8m logs "$OUT"
+    seq 100000 | tee stored > "$OUT/app.log"
+    shell web 'yes the same error again | head -c 20000000; while sleep 0.1; do echo beat; done'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    start_tree
+    within 30 has "$OUT/app.log" '^beat$'
+    eventually has "$L/log/master.log" 'app.log has grown beyond 1 MiB and is now .*app.log.first'
+    cmp -n "$(wc -c < stored)" stored "$OUT/app.log.first"
+    has_room() { [ "$(df --output=avail "$OUT" | tail -n 1)" -ge 1024 ]; }
+    eventually has_room
+}
+
+@test "large logs of former times are put aside whole, those of lithos too, but none that logrotate looks after" {
+    mount -t tmpfs -o size=16m logs "$L/log"
+    mkdir "$OUT"
+    echo 'output-log: process' | sandbox
+    shell web 'echo beat; exit 7' 'restart-timeout: 0.2'
+    printf '%s: {image: img.v1, config: /config/web.yaml}\n' web other | processes
+    seq 300000 | tee stored "$OUT"/app.{web,other}.log "$L/log/app.log" > "$L/log/master.log"
+    touch "$OUT/app.other.log.1.gz"
+    start_tree
+    eventually has "$L/log/master.log" 'app.web.log.first: that file stays'
+    eventually has "$L/log/app.log" 'exited with code 7'
+    eventually has "$OUT/app.web.log" '^beat$'
+    for log in "$OUT"/app.{web.log.first,other.log} "$L"/log/{app,master}.log.first; do
+        cmp -n "$(wc -c < stored)" stored "$log"
+    done
+}
+
 @test "logs are rotated by size while the process goes on writing to them, and the oldest go" {
     printf 'output-rotate-size: 20000\noutput-rotate-keep: 2\n' | sandbox
     shell web 'n=0; while true; do n=$((n + 1)); echo line $n of the process; [ $((n % 500)) = 0 ] && sleep 0.3; done'

@@ -44,6 +44,13 @@ impl Watch {
         Ok(Watch { fd, events: EVENTS })
     }
 
+    /// Tells of the next write to a file of each directory, and of no other until that is added again.
+    /// Errors as those of [`Watch::new`].
+    pub fn for_next_write() -> io::Result<Watch> {
+        let events = libc::IN_MODIFY | libc::IN_ONESHOT | libc::IN_ONLYDIR;
+        Watch::new().map(|watch| Watch { events, ..watch })
+    }
+
     /// Watches one more directory; links are followed. Errors: ENOENT, ENOTDIR, EACCES, ENOSPC
     /// (`fs.inotify.max_user_watches`).
     pub fn add(&mut self, dir: &Path) -> io::Result<()> {

@@ -1,6 +1,8 @@
 //! What supervisors say, and what becomes of the output of processes: the form of its lines, and the files
 //! that are put aside.
 
+pub mod growth;
+pub mod limit;
 pub mod lines;
 pub mod renewal;
 pub mod rotation;

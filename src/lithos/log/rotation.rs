@@ -40,6 +40,15 @@ pub struct Rule {
     pub keep: u32,
 }
 
+impl Rule {
+    /// No key says when: the file has the [limit](super::limit) of all logs.
+    pub const NONE: Rule = Rule {
+        size: None,
+        age: None,
+        keep: 0,
+    };
+}
+
 /// The files of all sandboxes.
 #[derive(Debug, Default)]
 pub struct Rotation {
@@ -52,8 +61,7 @@ pub struct Rotation {
 
 impl Rotation {
     /// The files there are now.
-    pub fn set(&mut self, rules: Rules) {
-        let rules: BTreeMap<_, _> = rules.into_values().flatten().collect();
+    pub fn set(&mut self, rules: BTreeMap<PathBuf, Rule>) {
         self.since.retain(|path, _| rules.contains_key(path));
         self.rules = rules;
     }
@@ -295,7 +303,7 @@ mod tests {
     fn rotation(path: &Path, size: Option<u64>, age: Option<Duration>, keep: u32) -> Rotation {
         let mut rotation = Rotation::default();
         let files = BTreeMap::from([(path.to_path_buf(), Rule { size, age, keep })]);
-        rotation.set([("app".to_string(), files)].into());
+        rotation.set(files);
         rotation
     }
 

@@ -45,7 +45,7 @@ pub struct Configuration {
     /// What the files of the entries that could be read say now, by `SB/PROC`: container file and sandbox.
     #[serde(skip)]
     origins: BTreeMap<String, (u64, u64)>,
-    /// Output logs that are to be rotated.
+    /// The logs of sandboxes, and when they are put aside.
     pub rotated: Rules,
 }
 
@@ -209,19 +209,20 @@ impl Reader<'_> {
     }
 
     fn note_rotation(&mut self, name: &str, sandbox: &Sandbox, processes: &Processes) {
-        let rule = Rule {
-            size: sandbox.output_rotate_size,
-            age: sandbox.output_rotate_age.map(Duration::from_millis),
-            keep: sandbox.output_rotate_keep,
+        let rule = match (sandbox.output_rotate_size, sandbox.output_rotate_age) {
+            (None, None) => Rule::NONE,
+            (size, age) => Rule {
+                size,
+                age: age.map(Duration::from_millis),
+                keep: sandbox.output_rotate_keep,
+            },
         };
-        if rule.size.is_none() && rule.age.is_none() {
-            return;
-        }
         let log = |process: &String| {
             let log = output_log_name(sandbox.output_log, name, process);
             (self.master.stdio_log_dir.join(log), rule)
         };
-        let files = processes.keys().map(log).collect();
+        let own = (sandbox.log_file(name, self.master), Rule::NONE);
+        let files = [own].into_iter().chain(processes.keys().map(log)).collect();
         self.rotated.insert(name.to_string(), files);
     }
 

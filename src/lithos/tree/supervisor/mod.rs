@@ -111,8 +111,8 @@ impl Supervisor {
         }
         let actions = self.lifecycle.tick(monotonic::millis());
         self.act(actions);
-        let dir = &self.loaded.master.stdio_log_dir;
-        self.logs.look(&self.containers, dir, &self.journal);
+        self.logs
+            .look(&self.containers, &self.loaded.master, &self.journal);
         self.publish();
     }
 
@@ -127,6 +127,8 @@ impl Supervisor {
             names.push(name);
             signs.push(sign);
         }
+        // It only wakes us: logs are looked at after each turn.
+        fds.extend(self.logs.fd());
         let ready = match poll::wait(&fds, self.deadline()) {
             Ok(ready) => ready,
             Err(e) => {
@@ -228,7 +230,9 @@ impl Supervisor {
     fn helper_ended(&mut self, pid: i32) -> bool {
         self.reader.is(pid)
             || self.containers.remover_ended(pid)
-            || self.logs.helper_ended(pid, &self.journal)
+            || self
+                .logs
+                .helper_ended(pid, &self.loaded.master, &mut self.journal)
     }
 
     fn hear(&mut self, name: &str) {
@@ -311,7 +315,7 @@ impl Supervisor {
         let runtime = &self.loaded.master.runtime_dir;
         let (rules, e) = last_good::rotation(runtime, read.rotated, &read.readings);
         e.iter().for_each(|e| self.journal.warn(e));
-        self.logs.set(rules);
+        self.logs.set(rules, &self.loaded.master);
         let actions = self.lifecycle.configure(&read.readings, monotonic::millis());
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
             self.journal.error(&format!("last good configuration: {e}"));

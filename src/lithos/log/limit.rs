@@ -1,0 +1,231 @@
+//! The limit of logs that no key rotates. Beyond it a log is renamed, which takes no room, and its writers
+//! are [given](super::renewal) a new one.
+//!
+//! Operators have not asked for this, so what they may have counted on stays: the first part, with all that an
+//! earlier version has stored, is never replaced, and logs that another program rotates are left alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+
+/// A log may take one of so many parts of its file system…
+const SHARE: u64 = 20;
+/// …but at least and at most so many bytes.
+const LEAST: u64 = 1 << 20;
+const MOST: u64 = 1 << 30;
+/// An old log that is younger shows that something rotates: the longest period in common use is a month.
+const ROTATED_WITHIN: Duration = Duration::from_secs(40 * 86_400);
+
+/// The logs that have the limit.
+#[derive(Debug, Default)]
+pub struct Limits {
+    /// `None`: not looked at yet.
+    logs: BTreeMap<PathBuf, Option<Seen>>,
+}
+
+/// A log at the last look.
+#[derive(Debug, Clone, Copy, Default)]
+struct Seen {
+    inode: u64,
+    size: u64,
+    /// Its size when it was found too large. If it stays, it has to grow as much again before the next try.
+    tried: u64,
+}
+
+/// A log beyond its limit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Large {
+    /// The log.
+    pub path: PathBuf,
+    /// Bytes.
+    limit: u64,
+    /// So many bytes it had at the look before, or at the first one.
+    before: u64,
+}
+
+impl Limits {
+    /// The logs there are now.
+    pub fn set(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
+        let seen = |path: PathBuf| (self.logs.get(&path).copied().flatten(), path);
+        let logs = paths.into_iter().map(seen).map(|(seen, path)| (path, seen));
+        self.logs = logs.collect();
+    }
+
+    /// Where they grow. A device in place of a log does not.
+    pub fn directories(&self) -> BTreeSet<PathBuf> {
+        let grows = |path: &&PathBuf| fs::symlink_metadata(path).map_or(true, |about| about.is_file());
+        let logs = self.logs.keys().filter(grows);
+        logs.filter_map(|path| Some(path.parent()?.to_path_buf()))
+            .collect()
+    }
+
+    /// Those to [`put_aside`].
+    pub fn due(&mut self) -> Vec<Large> {
+        let mut due = Vec::new();
+        for (path, last) in &mut self.logs {
+            let about = fs::symlink_metadata(path).ok().filter(|about| about.is_file());
+            let (inode, size) = about.map_or((0, 0), |about| (about.ino(), about.size()));
+            let (before, mut tried) = match *last {
+                None => (size, 0),
+                Some(last) if last.inode == inode && last.size <= size => (last.size, last.tried),
+                Some(_) => (0, 0),
+            };
+            let grown = size - tried;
+            let limit = (grown > LEAST).then(|| limit_of(path));
+            if let Some(limit) = limit.filter(|limit| grown > *limit) {
+                tried = size;
+                let path = path.clone();
+                due.push(Large { path, limit, before });
+            }
+            *last = Some(Seen { inode, size, tried });
+        }
+        due
+    }
+}
+
+/// Size of the file system of a file, and what is left of it, in bytes; `None`: it does not tell.
+fn disk(path: &Path) -> Option<(u64, u64)> {
+    let disk = statvfs(path).ok().filter(|disk| disk.blocks() > 0)?;
+    #[allow(clippy::unnecessary_cast)] // The types differ between architectures.
+    let bytes = |blocks| (blocks as u64).saturating_mul(disk.fragment_size() as u64);
+    Some((bytes(disk.blocks()), bytes(disk.blocks_available())))
+}
+
+fn limit_of(path: &Path) -> u64 {
+    disk(path).map_or(MOST, |(size, _)| (size / SHARE).clamp(LEAST, MOST))
+}
+
+/// A log under its new name.
+#[derive(Debug)]
+pub struct Aside {
+    log: Large,
+    path: PathBuf,
+    is_first: bool,
+}
+
+/// Renames a log. `None`: another program rotates it. Errors: a line for the log of the tree.
+pub fn put_aside(log: &Large) -> Result<Option<Aside>, String> {
+    if is_rotated(&log.path) {
+        return Ok(None);
+    }
+    let named = |end: &str| {
+        let mut name = log.path.clone().into_os_string();
+        name.push(end);
+        PathBuf::from(name)
+    };
+    let is_first = fs::symlink_metadata(named(".first")).is_err();
+    let path = named(if is_first { ".first" } else { ".previous" });
+    fs::rename(&log.path, &path).map_err(|e| {
+        let (name, limit) = (log.path.display(), log.limit >> 20);
+        format!("{name} has grown beyond {limit} MiB, and cannot be renamed: {e}")
+    })?;
+    let log = log.clone();
+    Ok(Some(Aside { log, path, is_first }))
+}
+
+/// Whether there is a recent `LOG.1`, `LOG.2.gz` or `LOG-20261123`, as logrotate(8) and its like make them.
+fn is_rotated(log: &Path) -> bool {
+    let (Some(dir), Some(name)) = (log.parent(), log.file_name()) else {
+        return false;
+    };
+    fs::read_dir(dir).into_iter().flatten().flatten().any(|entry| {
+        let other = entry.file_name();
+        let end = other.as_bytes().strip_prefix(name.as_bytes());
+        let is_stale = || {
+            let changed = entry.metadata().and_then(|about| about.modified());
+            changed.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > ROTATED_WITHIN))
+        };
+        matches!(end, Some([b'.' | b'-', b'0'..=b'9', ..])) && !is_stale()
+    })
+}
+
+impl Aside {
+    /// When its writers have a new log: makes room if a flood has taken all. The result is a line for the log
+    /// of the tree, if there is something to know.
+    pub fn finish(&self) -> Option<String> {
+        let (log, aside) = (self.log.path.display(), self.path.display());
+        let is_full = disk(&self.path).is_some_and(|(_, left)| left < self.log.limit);
+        let what = match is_full.then(|| self.cut()) {
+            None if self.is_first => {
+                format!("that file stays, of later ones only the newest, {log}.previous")
+            }
+            None => return None,
+            Some(Ok(0)) => "the disk is nearly full, delete that file if you can do without".to_string(),
+            Some(Ok(lost)) => format!("the disk was full, so its last {lost} bytes were dropped"),
+            Some(Err(e)) => format!("the disk is nearly full, and that file cannot be cut: {e}"),
+        };
+        Some(format!(
+            "{log} has grown beyond {} MiB and is now {aside}: {what} (output-rotate-size of a sandbox sets another limit for its output)",
+            self.log.limit >> 20
+        ))
+    }
+
+    /// Drops what is beyond the limit and has come since the look before. Returns how many bytes those were.
+    fn cut(&self) -> io::Result<u64> {
+        let file = OpenOptions::new()
+            .write(true)
+            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
+            .open(&self.path)?;
+        let stored = if self.is_first { self.log.before } else { 0 };
+        let kept = stored.max(self.log.limit);
+        let lost = file.metadata()?.size().saturating_sub(kept);
+        if lost > 0 {
+            file.set_len(kept)?;
+        }
+        Ok(lost)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::Temp;
+    use std::fs::File;
+    use std::time::SystemTime;
+
+    /// It takes no room.
+    fn sparse(path: &Path, size: u64) {
+        File::create(path).unwrap().set_len(size).unwrap();
+    }
+
+    #[test]
+    fn the_first_part_stays_and_of_the_others_the_newest() {
+        let dir = Temp::new();
+        let path = dir.0.join("app.log");
+        let mut limits = Limits::default();
+        limits.set([path.clone()]);
+        assert_eq!(limits.due(), []);
+        sparse(&path, LEAST);
+        assert_eq!(limits.due(), []);
+        for more in 1..=3 {
+            sparse(&path, MOST + more);
+            put_aside(&limits.due()[0]).unwrap().unwrap();
+            assert_eq!(limits.due(), []);
+        }
+        let size = |name| fs::metadata(dir.0.join(name)).unwrap().len() - MOST;
+        assert_eq!((size("app.log.first"), size("app.log.previous")), (1, 3));
+    }
+
+    #[test]
+    fn a_log_that_is_rotated_stays_until_that_has_ended() {
+        for old in ["app.log.1", "app.log.2.gz", "app.log-20261123"] {
+            let dir = Temp::new();
+            let path = dir.0.join("app.log");
+            let old = File::create(dir.0.join(old)).unwrap();
+            sparse(&path, MOST + 1);
+            let mut limits = Limits::default();
+            limits.set([path]);
+            let due = limits.due();
+            assert!(put_aside(&due[0]).unwrap().is_none());
+            assert_eq!(limits.due(), [], "not at every look");
+            old.set_modified(SystemTime::now() - 2 * ROTATED_WITHIN).unwrap();
+            assert!(put_aside(&due[0]).unwrap().is_some());
+        }
+    }
+}
