@@ -214,6 +214,7 @@ YAML
         run --separate-stderr timeout 20 vagga "$name"
         [ "$status" -eq 0 ] || { echo "$name: $output $stderr"; false; }
         [ "${lines[0]}" = row ]
+        lacks "$stderr" SIGTERM
     done
     vagga services > services 2>&1 3>&- &
     services=$!

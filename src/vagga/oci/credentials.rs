@@ -103,6 +103,9 @@ pub fn usual(places: &[PathBuf]) -> Option<String> {
     places.iter().find_map(of_file)
 }
 
+/// Where podman keeps the files of users without `XDG_RUNTIME_DIR`.
+const SESSIONS: &str = "/run/containers";
+
 /// Where the files are, by the variables of the environment: `REGISTRY_AUTH_FILE` alone, else the usual
 /// places. `uid`: the user on the host.
 pub fn places(variable: &dyn Fn(&str) -> Option<PathBuf>, uid: u32) -> Vec<PathBuf> {
@@ -110,7 +113,7 @@ pub fn places(variable: &dyn Fn(&str) -> Option<PathBuf>, uid: u32) -> Vec<PathB
         return vec![path];
     }
     let below = |name: &str, path: &str| variable(name).map(|dir| dir.join(path));
-    let session = || Some(PathBuf::from(format!("/run/containers/{uid}/auth.json")));
+    let session = || Some(PathBuf::from(format!("{SESSIONS}/{uid}/auth.json")));
     [
         below("XDG_RUNTIME_DIR", "containers/auth.json").or_else(session),
         below("XDG_CONFIG_HOME", "containers/auth.json"),
@@ -137,6 +140,8 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
             .map(Some)
             .map_err(|e| fail(format!("not a file of credentials: {e}"))),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
+        // One `sudo podman` closes the directory to all others, whether or not they have a file there.
+        Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(SESSIONS) => Ok(None),
         // `sudo docker login` leaves such files. Most images can be read without them.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
             log::warn!("{}: {e}; going on without it", path.display());

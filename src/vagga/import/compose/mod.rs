@@ -156,7 +156,8 @@ fn written(
     }
     if count > 0 {
         told.push(format!(
-            "{count} things are not as in {names}: see the comments in vagga.yaml."
+            "{count} {} not as in {names}: see the comments in vagga.yaml.",
+            if count == 1 { "thing is" } else { "things are" }
         ));
     }
     for service in &left_out {

@@ -236,12 +236,12 @@ impl Launcher {
         }
     }
 
-    /// Services without a user are asked to stop.
+    /// Services without a user are asked to stop, without a word of a signal that was never sent.
     fn attend_users(&mut self, group: &mut Group, roster: &mut Roster<'_>) {
         let ready = group.is_ready();
         let abandoned = self.door.as_mut().is_some_and(|door| door.attend(ready));
         if abandoned && !group.is_stopping() {
-            self.event(group, roster, Event::Signal(libc::SIGTERM));
+            self.event(group, roster, Event::Abandoned(libc::SIGTERM));
         }
         self.answer(group, roster);
     }

@@ -66,7 +66,7 @@ pub enum Event {
     Taken(usize),
     /// Another terminal asks for this.
     Asked(usize, Wish),
-    /// vagga has to end because of this signal.
+    /// vagga has to end because of this signal, or with SIGTERM since its services are not needed any more.
     Abandoned(i32),
     /// The deadline has passed.
     Deadline,
