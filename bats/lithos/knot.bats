@@ -45,7 +45,7 @@ SH
     run inside m
     contains "$output" "tmp is writable"
     lacks "$output" "wrote "
-    contains "$output" $'\n777\n'
+    contains "$output" $'\n1777\n'
     contains "$output" "text"
     contains "$output" "localhost"
     grep -q '^/ ro,nosuid,nodev' <<< "$output"
@@ -324,4 +324,38 @@ SH
     [ "$(home)" = "HOME=/data/web $usual " ]
     [ "$(home 'user-id: 5')" = "HOME=/ $usual " ]
     [ "$(home 'environ: {HOME: /tmp, PATH: /bin}')" = 'HOME=/tmp PATH=/bin ' ]
+}
+
+@test "a user whom the image does not know has a name, unless a volume brings the users" {
+    printf 'root:x:0:0::/root:/bin/sh\nweb:x:1:1::/data/web:/bin/sh' > "$IMAGE/etc/passwd"
+    mkdir "$L/host/etc"; echo 'theirs:x:5:5::/:' > "$L/host/etc/passwd"
+    echo "readonly-paths: {/etc: $L/host/etc}" | sandbox
+    name() { script n "$@" <<< 'whoami; id -u web 2> /dev/null'; inside n | tr '\n' ' '; }
+    [ "$(name)" = 'web 1 ' ]
+    [ "$(name 'user-id: 5')" = 'user5 1 ' ]
+    [ "$(name 'user-id: 5' 'volumes: {/etc/passwd: !Readonly /etc/passwd}')" = 'theirs ' ]
+}
+
+@test "a !Tmpfs has the owner that is named, and at /tmp the sticky bit" {
+    script t 'volumes: {/tmp: !Tmpfs {}, /mnt: !Tmpfs {}, /data: !Tmpfs {user: 1, group: 2, mode: 0o755}}' <<< 'stat -c "%a %u:%g" /tmp /mnt /data'
+    run -0 inside t
+    [ "$output" = $'1777 0:0\n777 0:0\n755 1:2' ]
+    script t 'user-id: 0' 'volumes: {/tmp: !Tmpfs {}}' <<< 'stat -c %a /tmp'
+    [ "$(inside t)" = 777 ]
+    script t 'volumes: {/data: !Tmpfs {user: 100}}' <<< true
+    run -1 inside t
+    contains "$output" 'user 100 or group 0 is not in uid-map'
+}
+
+@test "a program reaches the syslog of the machine by a volume at /dev/log" {
+    [ -x /usr/bin/python3 ] || skip 'no /usr/bin/python3'
+    touch "$L/dev/log"
+    echo "readonly-paths: {/syslog: $L/host}" | sandbox
+    listen='import os, socket; s = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM); os.umask(0); s.bind("log"); print(s.recv(999))'
+    (cd "$L/host"; exec python3 -c "$listen" > heard 3>&-) &
+    pid=$!
+    eventually test -S "$L/host/log"
+    script s 'volumes: {/dev/log: !Readonly /syslog/log}' <<< 'logger hello'
+    run -0 inside s
+    eventually grep hello "$L/host/heard"
 }

@@ -201,3 +201,29 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
     umount -l /run
     [ "$(grep nameserver "$L/log/stderr/app.log")" = 'nameserver 10.88.0.1' ]
 }
+
+# The remedies of docs/troubleshooting.md, for programs that are given capabilities elsewhere.
+# bats test_tags=root
+@test "a program may ping, and use a tunnel that the operator has made for it" {
+    [ -c /dev/net/tun ] || skip 'no tunnels here'
+    mkdir "$L/dev/net"; mknod -m 666 "$L/dev/net/tun" c 10 200
+    service web ''
+    sed -i '/^arguments/d' "$IMAGE/config/web.yaml"
+    echo 'arguments: [-S, -E, /fixtures/tunnel.py]' >> "$IMAGE/config/web.yaml"
+    cat > "$L/host/fixtures/tunnel.py" <<'PY'
+import fcntl, socket, struct, time
+ping = socket.socket(socket.AF_INET, socket.SOCK_DGRAM, socket.IPPROTO_ICMP)
+ping.sendto(struct.pack("!BBHHH", 8, 0, 0, 0, 1), ("10.88.0.1", 0))
+print("answer of", ping.recvfrom(64)[1][0], flush=True)
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 1, 0x1000
+fcntl.ioctl(open("/dev/net/tun", "r+b", 0), TUNSETIFF, struct.pack("16sH22x", b"tun0", IFF_TUN | IFF_NO_PI))
+print("tunnel", flush=True)
+time.sleep(1000)
+PY
+    bridged "after-setup-command: [$(command -v ip), tuntap, add, tun0, mode, tun, user, '10001']"
+    { service_paths; echo 'sysctls: {net.ipv4.ping_group_range: 0 0}'; } >> "$L/sandboxes/app.yaml"
+    one
+    start_tree
+    eventually grep -x tunnel "$L/log/stderr/app.log" || { cat "$L"/log/*.log "$L/log/stderr/app.log"; false; }
+    grep -x 'answer of 10.88.0.1' "$L/log/stderr/app.log"
+}

@@ -35,6 +35,20 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     ss -Hltn 'sport = :17013' | grep -qF '[::1]:17013'
 }
 
+@test "one socket takes both families of addresses, from the version on that asks for it" {
+    connects() { (: < "/dev/tcp/$1/17023") 2> /dev/null; }
+    sleeper six 'tcp-ports: {17023: {fd: 3, host: "::"}}'
+    sleeper both 'tcp-ports: {17023: {fd: 3, host: "::", ipv6-only: false}}'
+    echo 'web: {image: img.v1, config: /config/six.yaml}' | processes
+    start_tree
+    eventually connects ::1
+    run ! connects 127.0.0.1
+    echo 'web: {image: img.v1, config: /config/both.yaml}' | processes
+    reload
+    eventually connects 127.0.0.1
+    connects ::1
+}
+
 # bats test_tags=root
 @test "nobody is refused during reloads and an upgrade" {
     sleeper web 'tcp-ports: {17014: {fd: 5}}'

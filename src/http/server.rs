@@ -92,6 +92,7 @@ impl Server {
             reuse_addr: true,
             reuse_port: false,
             non_block: true,
+            dual_stack: false,
             backlog: 1024,
         };
         let listener = TcpListener::from(listen::tcp(address, &options)?);

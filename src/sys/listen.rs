@@ -18,11 +18,13 @@ pub struct Options {
     pub reuse_port: bool,
     /// `O_NONBLOCK`.
     pub non_block: bool,
+    /// Not `IPV6_V6ONLY`: a socket at `::` takes connections of IPv4, too.
+    pub dual_stack: bool,
     /// Connections that wait for accept(2).
     pub backlog: i32,
 }
 
-/// Opens, binds and listens; close-on-exec. An IPv6 address is only that, also `::`.
+/// Opens, binds and listens; close-on-exec. `net.ipv6.bindv6only` of the machine does not matter.
 ///
 /// Errors: EADDRINUSE, EACCES (ports below 1024), EADDRNOTAVAIL.
 pub fn tcp(address: SocketAddr, options: &Options) -> io::Result<OwnedFd> {
@@ -37,13 +39,13 @@ pub fn tcp(address: SocketAddr, options: &Options) -> io::Result<OwnedFd> {
     // SAFETY: the kernel has just given us this descriptor.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     if address.is_ipv6() {
-        set(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY)?;
+        set(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, !options.dual_stack)?;
     }
     if options.reuse_addr {
-        set(&fd, libc::SOL_SOCKET, libc::SO_REUSEADDR)?;
+        set(&fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, true)?;
     }
     if options.reuse_port {
-        set(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT)?;
+        set(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)?;
     }
     bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
     // SAFETY: integer arguments only.
@@ -109,8 +111,8 @@ fn filesystem_group(gid: u32) -> u32 {
     unsafe { libc::syscall(libc::SYS_setfsgid, gid) as u32 }
 }
 
-fn set(fd: &OwnedFd, level: i32, option: i32) -> io::Result<()> {
-    let one: libc::c_int = 1;
+fn set(fd: &OwnedFd, level: i32, option: i32, on: bool) -> io::Result<()> {
+    let value = libc::c_int::from(on);
     let size = std::mem::size_of::<libc::c_int>() as libc::socklen_t;
     // SAFETY: a readable integer of the size told.
     check(unsafe {
@@ -118,7 +120,7 @@ fn set(fd: &OwnedFd, level: i32, option: i32) -> io::Result<()> {
             fd.as_raw_fd(),
             level,
             option,
-            std::ptr::from_ref(&one).cast(),
+            std::ptr::from_ref(&value).cast(),
             size,
         )
     })
@@ -135,6 +137,7 @@ mod tests {
             reuse_addr: true,
             reuse_port: true,
             non_block: false,
+            dual_stack: false,
             backlog: 5,
         };
         for host in ["127.0.0.1:0", "[::1]:0"] {
@@ -157,6 +160,7 @@ mod tests {
             reuse_addr: true,
             reuse_port: false,
             non_block: false,
+            dual_stack: false,
             backlog: 5,
         };
         let free = tcp("127.0.0.1:0".parse().unwrap(), &options).unwrap();
@@ -185,6 +189,7 @@ mod tests {
             reuse_addr: true,
             reuse_port: false,
             non_block: false,
+            dual_stack: false,
             backlog: 7,
         };
         let mine = nix::unistd::getuid();

@@ -159,6 +159,8 @@ keys! {
         fd: u16 as DESCRIPTOR,
         /// Address to listen on, of IPv4 or IPv6.
         host: IpAddr = "0.0.0.0",
+        /// `false`: a socket at `::` takes connections of IPv4, too.
+        ipv6_only: bool = true,
         /// Connections that may wait.
         listen_backlog: u32 as DIGITS = 128,
         /// Option SO_REUSEADDR of the socket.
@@ -178,6 +180,7 @@ impl TcpPort {
         TcpPort {
             fd,
             host: Ipv4Addr::UNSPECIFIED.into(),
+            ipv6_only: true,
             reuse_addr: true,
             reuse_port: false,
             set_non_block: false,
@@ -238,8 +241,12 @@ keys! {
     pub struct Tmpfs {
         /// Most bytes it can hold.
         size: u64 as SIZE = 100 << 20,
-        /// Permissions.
-        mode: u32 as MODE = 0o777,
+        /// Permissions; by default `0o777`, or `0o1777` at `/tmp`, `/var/tmp` and `/dev/shm` if the process is not root.
+        mode: Option<u32> as MODE,
+        /// User, as it is inside; by default root.
+        user: Option<u32> as ID,
+        /// Group, as it is inside; by default that of root.
+        group: Option<u32> as ID,
     }
 }
 

@@ -127,7 +127,12 @@ fn tags_without_value() {
     let size = 100 << 20;
     assert_eq!(
         volume("/a"),
-        Volume::Tmpfs(container::Tmpfs { size, mode: 0o777 })
+        Volume::Tmpfs(container::Tmpfs {
+            size,
+            mode: None,
+            user: None,
+            group: None
+        })
     );
     assert!(matches!(volume("/b"), Volume::Persistent(p) if p.path == Path::new("/") && !p.mkdir));
     assert!(matches!(volume("/d"), Volume::Persistent(p) if p.path == Path::new("/db")));

@@ -131,6 +131,10 @@ fn check_owner(sandbox: &Sandbox, container: &Container, volume: &Volume) -> Opt
             let owner = state_access(sandbox, container, v, effective_ids(sandbox, container)?).owner;
             (owner.uid, owner.gid)
         }
+        Volume::Tmpfs(v) if v.user.or(v.group).is_some() => {
+            let process = effective_ids(sandbox, container)?;
+            (v.user.unwrap_or(process.uid), v.group.unwrap_or(process.gid))
+        }
         _ => return None,
     };
     let (uids, gids) = maps(sandbox, container);

@@ -25,6 +25,7 @@ const OPTIONS: listen::Options = listen::Options {
     reuse_addr: true,
     reuse_port: false,
     non_block: true,
+    dual_stack: false,
     backlog: 128,
 };
 

@@ -74,6 +74,7 @@ pub fn compose(s: &Sources<'_>) -> Result<Design, String> {
     let settings = settings(s, &network);
     let own = hosts::own_line(settings.host_name.as_ref(), &network);
     let mut files = hosts::files(s.sandbox, s.container, s.facts, own)?;
+    files.extend(s.facts.account.passwd.clone());
     let mut ops = kernel_mounts(s.master, &ids, bridged);
     ops.extend(shared_memory(s, &ids));
     let mut directories = Vec::new();
@@ -189,7 +190,7 @@ fn process(s: &Sources<'_>, ids: &Ids, bridged: bool) -> Process {
 /// Later entries replace earlier ones.
 fn environment(s: &Sources<'_>) -> (Vec<(String, String)>, Vec<String>) {
     let term = s.facts.term.clone().unwrap_or_else(|| "dumb".into());
-    let home = s.facts.home.clone().unwrap_or_else(|| "/".into());
+    let home = s.facts.account.home.clone().unwrap_or_else(|| "/".into());
     let usual = [("TERM", term), ("HOME", home), ("PATH", PATH.into())];
     let mut all: BTreeMap<String, String> = usual.map(|(name, value)| (name.into(), value)).into();
     if has_own_memory(s) {
@@ -221,6 +222,7 @@ fn sockets(s: &Sources<'_>, bridged: bool) -> Vec<Socket> {
                 reuse_addr: socket.reuse_addr,
                 reuse_port: socket.reuse_port,
                 non_block: socket.set_non_block,
+                dual_stack: !socket.ipv6_only,
                 backlog: i32::try_from(socket.listen_backlog).unwrap_or(i32::MAX),
             },
             inside,

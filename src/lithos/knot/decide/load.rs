@@ -13,11 +13,12 @@ use crate::lithos::config::{self, Container, Master, ProcessKind, Sandbox};
 use crate::lithos::image::{trust::Look, Image};
 use crate::lithos::instance::origin::Origin;
 use crate::lithos::instance::{Instance, InstanceName};
+use crate::lithos::knot::decide::account::Account;
 use crate::lithos::knot::decide::compose::compose;
 use crate::lithos::knot::decide::design::Design;
+use crate::lithos::knot::decide::hosts;
 use crate::lithos::knot::decide::sources::{Facts, Sources};
 use crate::lithos::knot::decide::timezone::Zone;
-use crate::lithos::knot::decide::{home, hosts};
 use crate::lithos::{image, policy};
 use crate::sys::fs::Kind;
 use crate::sys::names;
@@ -119,10 +120,10 @@ impl Loaded {
         };
         let zone = self.container.timezone.as_ref();
         let zone = zone.map(|name| Zone::find(name, image)).transpose()?;
-        let uid = policy::effective_ids(&self.sandbox, &self.container).map(|ids| ids.uid);
-        let is_wanted = !self.container.environ.contains_key("HOME");
+        let ids = policy::effective_ids(&self.sandbox, &self.container);
+        let account = ids.map(|ids| Account::of(image, etc.as_ref(), &self.container, ids));
         Ok(Facts {
-            home: uid.filter(|_| is_wanted).and_then(|uid| home::of(image, uid)),
+            account: account.unwrap_or_default(),
             has_hosts: ordinary("hosts"),
             has_resolv_conf: ordinary("resolv.conf"),
             has_localtime: zone.is_some() && ordinary("localtime"),

@@ -1,8 +1,8 @@
 //! What a container is to be, from the files that describe it. Nothing is made here.
 
+pub mod account;
 pub mod compose;
 pub mod design;
-pub mod home;
 pub mod hosts;
 pub mod load;
 pub mod profile;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use crate::lithos::config::{Container, Master, Sandbox};
 use crate::lithos::instance::Effective;
+use crate::lithos::knot::decide::account::Account;
 use crate::lithos::knot::decide::hosts;
 use crate::lithos::knot::decide::timezone::Zone;
 
@@ -22,8 +23,8 @@ pub struct Facts {
     pub has_localtime: bool,
     /// `TERM` of the process that starts the container.
     pub term: Option<String>,
-    /// Home directory of the process's user, looked up where the container file names none.
-    pub home: Option<String>,
+    /// What the image says about the user of the process.
+    pub account: Account,
     /// The device directory has a place for shared memory, as `lithos_mkdev` makes it.
     pub has_shm: bool,
 }

@@ -14,6 +14,8 @@ use crate::sys::mount::Flags;
 
 /// Where POSIX shared memory is, see shm_overview(7).
 const SHM: &str = "/dev/shm";
+/// Directories that have the sticky bit on every machine. Programs check it: Ruby takes no other `/tmp`.
+const STICKY: [&str; 3] = ["/tmp", "/var/tmp", SHM];
 
 /// What shm_open(3) and sem_open(3) need. It is memory of the container, which may fill half of what it has,
 /// as on a machine (tmpfs(5)). A volume can take its place.
@@ -60,12 +62,18 @@ pub fn mount(
         Volume::Persistent(v) => (persistent(s, ids, v, directories), writable),
         Volume::Statedir(v) => (state_directory(s, ids, v, directories), writable),
         Volume::Tmpfs(v) => {
+            // Beside root there may be other users, who have always been able to remove one another's files.
+            let is_sticky = ids.uid != 0 && STICKY.iter().any(|dir| point == Path::new(dir));
+            let usual = tmpfs_owner(ids);
             return Ok(Op::Tmpfs {
                 target: point.into(),
                 size: Some(v.size),
-                mode: v.mode,
-                owner: tmpfs_owner(ids),
-            })
+                mode: v.mode.unwrap_or(if is_sticky { 0o1777 } else { 0o777 }),
+                owner: Owner {
+                    uid: v.user.or(usual.uid),
+                    gid: v.group.or(usual.gid),
+                },
+            });
         }
     };
     let place = place.map_err(|why| format!("volume {}: {why}", point.display()))?;

@@ -77,6 +77,7 @@ fn port(Listener { port, socket }: &Listener, uid: u32, gid: u32) -> Port {
         reuse_addr: socket.reuse_addr,
         reuse_port: socket.reuse_port,
         non_block: socket.set_non_block,
+        dual_stack: !socket.ipv6_only,
         backlog: i32::try_from(socket.listen_backlog).unwrap_or(i32::MAX),
         uid,
         gid,

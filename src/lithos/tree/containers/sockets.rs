@@ -18,6 +18,9 @@ use crate::sys::{listen, pidfd, proc};
 pub struct Key {
     sandbox: String,
     address: SocketAddr,
+    /// It cannot be changed once a socket listens.
+    #[serde(default)]
+    dual_stack: bool,
 }
 
 /// All open sockets.
@@ -36,6 +39,7 @@ fn keys(instance: &Instance) -> impl Iterator<Item = (Key, &Port)> {
             let key = Key {
                 sandbox: sandbox.to_string(),
                 address: port.address,
+                dual_stack: port.dual_stack,
             };
             (key, port)
         })
@@ -134,6 +138,7 @@ fn listen(port: &Port) -> Result<OwnedFd, String> {
         reuse_addr: port.reuse_addr,
         reuse_port: port.reuse_port,
         non_block: port.non_block,
+        dual_stack: port.dual_stack,
         backlog: port.backlog,
     };
     listen::tcp_owned(port.address, &options, port.uid, port.gid)
@@ -173,6 +178,7 @@ mod tests {
                 reuse_addr: true,
                 reuse_port: false,
                 non_block: false,
+                dual_stack: false,
                 backlog: 8,
                 uid: nix::unistd::getuid().as_raw(),
                 gid: nix::unistd::getgid().as_raw(),

@@ -92,6 +92,9 @@ pub struct Port {
     pub reuse_port: bool,
     /// `O_NONBLOCK`.
     pub non_block: bool,
+    /// Not `IPV6_V6ONLY`.
+    #[serde(default)]
+    pub dual_stack: bool,
     /// Argument of listen(2).
     pub backlog: i32,
     /// Owner of the socket's inode on the host.
