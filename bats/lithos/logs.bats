@@ -206,8 +206,11 @@ PY
     mount -t tmpfs -o size=8m logs "$OUT"
     seq 100000 | tee stored > "$OUT/app.log"
     shell web 'yes the same error again | head -c 20000000; while sleep 0.1; do echo beat; done'
-    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    # By a tree that has been reloaded.
+    processes < /dev/null
     start_tree
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    reload
     within 30 has "$OUT/app.log" '^beat$'
     eventually has "$L/log/master.log" 'app.log has grown beyond 1 MiB and is now .*app.log.first'
     cmp -n "$(wc -c < stored)" stored "$OUT/app.log.first"

@@ -44,11 +44,11 @@ impl Watch {
         Ok(Watch { fd, events: EVENTS })
     }
 
-    /// Tells of the next write to a file of each directory, and of no other until that is added again.
-    /// Errors as those of [`Watch::new`].
-    pub fn for_next_write() -> io::Result<Watch> {
+    /// Of each directory added from here on it tells the next write to a file, and no other until that is added
+    /// again.
+    pub fn for_next_write(self) -> Watch {
         let events = libc::IN_MODIFY | libc::IN_ONESHOT | libc::IN_ONLYDIR;
-        Watch::new().map(|watch| Watch { events, ..watch })
+        Watch { events, ..self }
     }
 
     /// Watches one more directory; links are followed. Errors: ENOENT, ENOTDIR, EACCES, ENOSPC

@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use crate::daemon::handover::{claim, pass};
 use crate::sys::inotify::Watch;
 
 /// Time between two looks.
@@ -24,11 +25,23 @@ pub struct Growth {
 impl Growth {
     /// The directories there are now; what is in them may have grown.
     pub fn set(&mut self, directories: BTreeSet<PathBuf>) {
+        let watch = self.watch.take().or_else(|| Watch::new().ok());
         *self = Growth {
             directories,
-            watch: Watch::for_next_write().ok(),
+            watch: watch.map(Watch::for_next_write),
             looks_at: Some(Instant::now()),
         };
+    }
+
+    /// Marks the watch for the next program (or takes that back); its number. Closing it would hold up each
+    /// reload for some 20 ms, in which the kernel waits for its readers.
+    pub fn pass(&self, on: bool) -> Option<i32> {
+        pass(self.watch.as_ref()?.as_fd(), on)
+    }
+
+    /// Takes over that of the former program.
+    pub fn inherit(&mut self, number: Option<i32>) {
+        self.watch = claim(number).map(Watch::from);
     }
 
     /// When to ask again.

@@ -33,7 +33,7 @@ pub struct OutputLogs {
     /// All others.
     limits: Limits,
     /// When those are worth a look.
-    growth: Growth,
+    pub growth: Growth,
     /// Containers may write to logs that were deleted or renamed: they are looked at next.
     renews: bool,
     /// The process that looks after logs at the moment.

@@ -392,6 +392,7 @@ impl Supervisor {
             lifecycle: self.lifecycle.clone(),
             lives,
             sockets,
+            log_watch: self.logs.growth.pass(on),
             standbys: BTreeMap::new(),
             pid_file: pass(self.pid_file.fd(), on)?,
         })

@@ -241,9 +241,11 @@ impl Supervisor {
                     lifecycle,
                     lives,
                     sockets,
+                    log_watch,
                     standbys,
                     ..
                 } = state;
+                self.logs.growth.inherit(log_watch);
                 self.lifecycle = lifecycle;
                 standbys.into_values().for_each(takeover::former::Standby::end);
                 for (name, pid) in self.containers.inherit(lives, sockets, &self.journal) {

@@ -32,6 +32,9 @@ pub struct State {
     pub sockets: Vec<(Key, i32)>,
     /// The locked pid file.
     pub pid_file: i32,
+    /// What tells of writes to logs.
+    #[serde(default)]
+    pub log_watch: Option<i32>,
     /// Containers that waited beside others, of older versions.
     #[serde(default, skip_serializing)]
     pub standbys: BTreeMap<String, Standby>,
