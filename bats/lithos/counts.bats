@@ -63,9 +63,6 @@ kinds() { sed -E 's/^[0-9]+ +([a-z0-9_]+).*/\1/' "$L/start" | sort | uniq -c | s
 # Context switches of processes since their start: a process that is not woken up makes none.
 switches() { for pid; do grep ctxt "/proc/$pid/status" | sed "s/^/$pid /"; done; }
 
-# Longer than the tree pauses between two looks at logs that grow.
-sleeps() { local before; before=$(switches "$TREE"); sleep 2.5; [ "$before" = "$(switches "$TREE")" ]; }
-
 # several COUNT: containers of every way of output and readiness, COUNT of the plain one.
 several() {
     sleeper web
@@ -77,7 +74,7 @@ several() {
     start_tree
     eventually running $(($1 + 2))
     # Until nothing is pending: what is not ready in time is given up, and the logs that say so are looked at.
-    within 30 sleeps
+    within 30 tree_sleeps
 }
 
 # bats test_tags=root

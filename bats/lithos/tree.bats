@@ -133,7 +133,7 @@ setup() {
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' | processes
     start_tree
     eventually running 2
-    sleep 1
+    within 30 tree_sleeps
     timeout 3 strace -o "$L/calls" -p "$TREE" || true
     # The call it waits in is shown when strace begins.
     [ "$(grep -cv '^strace\|ppoll' "$L/calls" || true)" -eq 0 ]

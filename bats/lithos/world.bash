@@ -15,6 +15,13 @@ start_tree() {
 
 tree_is_up() { [ "$(cat "$L/run/master.pid")" = "$TREE" ] && [ -e "$L/run/last-good/entries.json" ]; }
 
+# Longer than it pauses between two looks at logs that grow.
+tree_sleeps() {
+    local before; before=$(grep ctxt "/proc/$TREE/status")
+    sleep 2.5
+    [ "$before" = "$(grep ctxt "/proc/$TREE/status")" ]
+}
+
 stop_tree() {
     [ -z "$TREE" ] || kill -TERM "$TREE" 2>/dev/null || true
     [ -z "$TREE" ] || wait "$TREE" || true
