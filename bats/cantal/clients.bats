@@ -145,3 +145,71 @@ metrics.values: {"group":"web","le":"sum","metric":"size"} Float(2000000.0)
 T
     env -u CANTAL_PATH ./program
 }
+
+@test "workers in C that begin at the same moment all publish" {
+    command -v cc >/dev/null || skip 'there is no C compiler'
+    cat > program.c <<'C'
+#include "cantal.h"
+#include <sys/wait.h>
+static const struct cantal_metric table[] = { { CANTAL_COUNTER, "web", "requests" } };
+int main(void)
+{
+    int ready[2], done[2];
+    char byte = 0;
+    if (pipe(ready) || pipe(done))
+        return 1;
+    for (int i = 0; i < 30; i++) {
+        if (fork())
+            continue;
+        close(done[1]);
+        cantal_open(table, 1)[0].count++;
+        return write(ready[1], &byte, 1) != 1 || read(done[0], &byte, 1) != 0;
+    }
+    for (int i = 0; i < 30 && read(ready[0], &byte, 1) == 1; i++) {}
+    int failed = system("cantal *.values | grep -c 'Counter(1)'");
+    close(done[1]);
+    while (wait(NULL) > 0) {}
+    return failed;
+}
+C
+    cc -std=gnu11 -Wall -Wextra -Werror -I "$CLIENTS/c" -o program program.c
+    for _ in {1..10}; do [ "$(CANTAL_PATH=$PWD/metrics ./program)" = 30 ]; done
+    [ "$(ls)" = $'program\nprogram.c' ]
+}
+
+# served SERVER…: its workers count 200 requests, each in files of its own.
+served() {
+    command -v "$1" > /dev/null || skip "no $1 here"
+    cat > app.py <<'PY'
+import cantal, os
+metrics = cantal.Metrics()
+requests = metrics.counter("web", "requests", test=os.environ["NET"])
+metrics.start()
+def application(environment, start):
+    requests.add()
+    start("200 OK", [])
+    return [b"%d\n" % os.getpid()]
+PY
+    NET=$NET CANTAL_PATH=$PWD/metrics PYTHONPATH=$CLIENTS/python PYTHONDONTWRITEBYTECODE=1 "$@" > server.log 2>&1 3>&- &
+    AGENTS+=($!)
+    agent 1 --interval 200
+    within 30 curl -fs "http://$NET.1:8000/" -o first
+    curl -fsS --no-progress-meter --parallel --parallel-immediate --parallel-max 8 "http://$NET.1:8000/[1-199]" > others
+    expected=$(sort first others | uniq -c | awk '{print $1}' | sort)
+    counted() {
+        [ "$(cantal query requests "test=$NET" --agent "$(at 1)" | awk '$1 > 0 {print $1}' | sort)" = "$expected" ]
+    }
+    eventually counted
+}
+
+@test "workers of gunicorn count for themselves" {
+    served gunicorn --bind "$NET.1:8000" --workers 3 app
+}
+
+@test "workers of gunicorn that are forked with the application count for themselves" {
+    served gunicorn --bind "$NET.1:8000" --workers 3 --preload app
+}
+
+@test "workers of uWSGI count for themselves" {
+    served uwsgi_python3 --http-socket "$NET.1:8000" --master --die-on-term --processes 3 --wsgi-file app.py
+}

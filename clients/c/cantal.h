@@ -38,6 +38,7 @@
 #include <string.h>
 #include <sys/file.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum cantal_kind { CANTAL_COUNTER, CANTAL_LEVEL, CANTAL_FLOAT };
@@ -135,51 +136,55 @@ static int cantal_describe(const struct cantal_metric *table, size_t count,
     return cantal_finish(file, 2);
 }
 
-/* Whether a process that lives publishes there: it holds a lock. */
-static int cantal_is_taken(const char *path)
+/* Gives .tmp the name of the values at a path, unless a process that lives publishes there: it holds a lock. */
+static int cantal_claim(const char *path)
 {
-    char values[sizeof cantal_files[0]];
-    snprintf(values, sizeof values, "%s.values", path);
-    int file = open(values, O_RDONLY | O_CLOEXEC);
-    if (file < 0)
-        return 0;
-    int is_taken = flock(file, LOCK_EX | LOCK_NB) != 0;
-    close(file);
-    return is_taken;
+    snprintf(cantal_files[1], sizeof cantal_files[1], "%s.values", path);
+    snprintf(cantal_files[2], sizeof cantal_files[2], "%s.meta", path);
+    int old = open(cantal_files[1], O_RDONLY | O_CLOEXEC);
+    if (old >= 0) {
+        struct stat about;
+        /* Without a name it has been cleared away by another process already. */
+        if (!flock(old, LOCK_EX | LOCK_NB) && !fstat(old, &about) && about.st_nlink) {
+            unlink(cantal_files[2]);
+            unlink(cantal_files[1]);
+        }
+        close(old);
+    }
+    return !link(cantal_files[0], cantal_files[1]);
 }
 
 /* Memory of so many bytes, which is a file if it can be. */
 static cantal_value *cantal_publish(const struct cantal_metric *table, size_t count,
                                     const struct cantal_histogram *histograms, size_t histogram_count, size_t size)
 {
-    static const char *const endings[] = { ".tmp", ".values", ".meta" };
     const char *path = getenv("CANTAL_PATH");
     char own[sizeof cantal_files[0] - 8];
     if (!path || !*path || strlen(path) > sizeof own - 12)
         return (cantal_value *)calloc(1, size);
-    if (cantal_is_taken(path)) {
-        snprintf(own, sizeof own, "%s.%d", path, (int)getpid());
-        path = own;
-    }
-    for (int i = 0; i < 3; i++) {
-        snprintf(cantal_files[i], sizeof cantal_files[i], "%s%s", path, endings[i]);
-        unlink(cantal_files[i]);
-    }
+    snprintf(own, sizeof own, "%s.%d", path, (int)getpid());
+    snprintf(cantal_files[0], sizeof cantal_files[0], "%s.tmp", own);
+    unlink(cantal_files[0]);
     void *memory = MAP_FAILED;
-    FILE *file = fopen(cantal_files[0], "w+x");
-    if (file) {
-        for (size_t i = 0; i < size; i++)
-            putc(0, file);
-        if (!fflush(file))
-            memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, fileno(file), 0);
-        /* It stays open, and locked, until the process ends. */
-        int lock = fcntl(fileno(file), F_DUPFD_CLOEXEC, 0);
-        if (lock >= 0)
-            flock(lock, LOCK_EX | LOCK_NB);
-        if (cantal_finish(file, 1) || memory == MAP_FAILED || cantal_describe(table, count, histograms, histogram_count))
-            unlink(cantal_files[0]);
+    /* It stays open, and locked, until the process ends; it is locked before it has its name. */
+    int file = open(cantal_files[0], O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0666);
+    if (file < 0)
+        return (cantal_value *)calloc(1, size);
+    flock(file, LOCK_EX | LOCK_NB);
+    /* Written, since a hole on a full disk would end the program later. */
+    void *zeros = calloc(1, size);
+    int is_named = zeros && write(file, zeros, size) == (ssize_t)size && (cantal_claim(path) || cantal_claim(own));
+    free(zeros);
+    unlink(cantal_files[0]);
+    if (is_named) {
         cantal_owner = getpid();
         atexit(cantal_close);
+        /* By its last name, under which others find the memory of a process. */
+        int named = open(cantal_files[1], O_RDWR | O_CLOEXEC);
+        memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, named, 0);
+        close(named);
+        if (memory == MAP_FAILED || cantal_describe(table, count, histograms, histogram_count))
+            unlink(cantal_files[0]);
     }
     return memory == MAP_FAILED ? (cantal_value *)calloc(1, size) : (cantal_value *)memory;
 }

@@ -30,7 +30,16 @@ import json
 import mmap
 import os
 import struct
+import sys
+import threading
 import time
+
+
+class Owned(mmap.mmap):
+    """Memory that is false in every process but its own. uWSGI forks without telling Python."""
+
+    def __bool__(self):
+        return self.pid == os.getpid()
 
 
 class Number:
@@ -85,7 +94,7 @@ class Metrics:
         default = os.path.join(os.environ.get("XDG_RUNTIME_DIR") or "/tmp", "cantal.%d.%d" % (os.getuid(), os.getpid()))
         # Programs that this one starts must not take its files for theirs.
         self.path = self.shared = path or os.environ.pop("CANTAL_PATH", None) or default
-        self.fields, self.lines, self.lock = [], [], None
+        self.fields, self.lines, self.lock, self.renewing = [], [], None, {}
 
     def counter(self, group, metric, **more):
         """A count that only grows."""
@@ -137,9 +146,11 @@ class Metrics:
             self._create(own, size)
         # By its last name, under which others find the memory of a process.
         with open(self.path + ".values", "r+b") as file:
-            offset, memory = 0, mmap.mmap(file.fileno(), size)
+            offset, memory = 0, (Owned if "uwsgi" in sys.modules else mmap.mmap)(file.fileno(), size)
+        if isinstance(memory, Owned):
+            memory.pid = os.getpid()
         for field in self.fields:
-            field.memory, field.offset = memory, offset
+            field.offset, field.memory = offset, memory
             offset += field.size
         with open(self.path + ".tmp", "w") as file:
             file.write("".join(self.lines))
@@ -151,6 +162,8 @@ class Metrics:
         try:
             with open(path + ".values", "rb") as file:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                if not os.fstat(file.fileno()).st_nlink:  # Another process has cleared it away, and may have taken the name.
+                    return False
                 for ending in (".meta", ".values"):
                     os.path.exists(path + ending) and os.unlink(path + ending)
         except FileNotFoundError:
@@ -184,7 +197,11 @@ class Metrics:
     def _renew(self):
         if not self.lock:
             raise RuntimeError("call start() of the metrics before a number is changed")
-        self._publish()
+        # By the process: a lock of the parent may have been held at the fork.
+        with self.renewing.setdefault(os.getpid(), threading.Lock()):
+            if not self.fields[0].memory:
+                self._forked()
+                self._publish()
         return self.fields[0].memory
 
     def _remove(self, ending):
