@@ -133,7 +133,7 @@ fn call(
         Call::RoleLog => log(daemon, Source::Role(found.part("role")), found.part("file"))?,
         Call::ContainerLog => containers(found.part("role"))?,
         Call::ExternalLog => external(daemon, found.part("name"), found.part("path"))?,
-        Call::Backup => old_schedule(daemon, found.part("name"))?,
+        Call::Backup => old_schedule(daemon, found.part("name"), request)?,
         Call::Leader => leader(daemon)?,
         Call::Force => act(daemon, |daemon| {
             daemon.in_force.force(now.steady);
@@ -227,10 +227,16 @@ fn last(daemon: &Daemon) -> Result<&Rc<Schedule>, Response> {
     last.ok_or_else(|| missing("there is no schedule yet"))
 }
 
-fn old_schedule(daemon: &Daemon, name: &str) -> Result<Response, Response> {
+fn old_schedule(daemon: &Daemon, name: &str, request: &Request) -> Result<Response, Response> {
     let path = backup::path(&daemon.options.storage, name);
     let file = path.and_then(|path| std::fs::File::open(path).ok());
     let file = file.ok_or_else(|| missing("there is no such backup"))?;
+    // Clients that say nothing take every coding (RFC 9110, 12.5.3).
+    if request.headers.get("accept-encoding") == Some("identity") {
+        let text = std::io::read_to_string(flate2::read::GzDecoder::new(file));
+        let text = text.map_err(|e| Response::error(500, &e.to_string()))?;
+        return Ok(Response::bytes(200, "application/json", text));
+    }
     let answer =
         Response::file("application/json", file).map_err(|e| Response::error(500, &e.to_string()))?;
     Ok(answer.header("Content-Encoding", "gzip"))

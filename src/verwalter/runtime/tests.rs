@@ -44,7 +44,7 @@ fn yaml_has_the_values_of_an_ordinary_reader() {
         }
         seen += 1;
     }
-    assert_eq!(seen, 48);
+    assert_eq!(seen, 50);
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl Jinja {
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
         let added = self
             .environment
-            .add_template_owned(name.to_string(), with_pairs(text));
+            .add_template_owned(name.to_string(), from_tera(text));
         added.map_err(|e| self.explain(name, &e))
     }
 
@@ -82,14 +82,40 @@ impl Jinja {
     }
 }
 
-/// `for key, value in object` visits keys and values, as in Tera. Lines stay where they are.
-fn with_pairs(text: &str) -> String {
-    let two_names =
-        Regex::new(r"(\{%[-+]?\s*for\s+\w+\s*,\s*\w+\s+in\s+)([^%]+?)((?:\s+if\s[^%]*)?\s*[-+]?%\})");
-    match two_names {
-        Ok(two_names) => two_names.replace_all(text, "$1($2)|pairs$3").into_owned(),
-        Err(_) => text.into(),
-    }
+/// As in Tera `for key, value in object` visits keys and values, and the argument of `default` may be called `value`. Lines stay where
+/// they are, and so does all that is `raw`.
+fn from_tera(text: &str) -> String {
+    let raw = r"\{%[-+]?\s*raw\s*[-+]?%\}(?s:.*?)\{%[-+]?\s*endraw";
+    let two_names = r"(\{%[-+]?\s*for\s+\w+\s*,\s*\w+\s+in\s+)([^%]+?)((?:\s+if\s[^%]*)?\s*[-+]?%\})";
+    let replace = |text: &str, pattern: &str, with: &str| {
+        let one = |found: &regex::Captures<'_>| {
+            let mut text = String::new();
+            found.expand(if found.get(1).is_some() { with } else { "$0" }, &mut text);
+            text
+        };
+        Regex::new(&format!("{raw}|{pattern}"))
+            .map_or(text.into(), |all| all.replace_all(text, one).into_owned())
+    };
+    replace(
+        &replace(text, two_names, "$1($2)|pairs$3"),
+        r"(\|\s*default\s*\(\s*)value\s*=",
+        "$1",
+    )
+}
+
+/// The commonest methods of Python's texts. `None`: it is none of them, or has other arguments.
+fn method_of_text(text: &str, name: &str, arguments: &[JinjaValue]) -> Option<JinjaValue> {
+    let words: Option<Vec<&str>> = arguments.iter().map(JinjaValue::as_str).collect();
+    Some(match (name, &words?[..]) {
+        ("upper", []) => text.to_uppercase().into(),
+        ("lower", []) => text.to_lowercase().into(),
+        ("strip", []) => text.trim().into(),
+        ("split", []) => text.split_whitespace().collect(),
+        ("split", [between]) if !between.is_empty() => text.split(between).collect(),
+        ("startswith", [begin]) => text.starts_with(begin).into(),
+        ("endswith", [end]) => text.ends_with(end).into(),
+        _ => return None,
+    })
 }
 
 /// The keys of an object with their values; what is none stays.
@@ -133,10 +159,12 @@ fn method(
             let other = rest.first().cloned().unwrap_or(().into());
             Ok(if item.is_undefined() { other } else { item })
         }
-        _ => Err(Error::new(
-            ErrorKind::UnknownMethod,
-            format!("there is no method {name}"),
-        )),
+        _ => {
+            let found = value
+                .as_str()
+                .and_then(|text| method_of_text(text, name, arguments));
+            found.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, format!("there is no method {name}")))
+        }
     }
 }
 
@@ -159,6 +187,12 @@ mod tests {
     fn what_is_written_for_tera_and_ansible_works() {
         for (text, expected) in [
             ("{{ name }}\n", "<a>\n"),
+            ("{{ missing | default(value='y') }}", "y"),
+            ("{% raw %}{% for k, v in x %}{% endraw %}", "{% for k, v in x %}"),
+            (
+                "{{ 'a,b'.split(',')[1].upper() }}{% if name.startswith('<') %}!{% endif %}",
+                "B!",
+            ),
             (
                 "{% for k, d in daemons %}{{ k }}={{ d.image }} {% endfor %}",
                 "db=v2 web=v1 ",

@@ -113,7 +113,13 @@ impl Code {
     ///
     /// Errors: there is none; what to do.
     pub fn find(&self, name: &str) -> Result<Source<'_>, String> {
-        let key = key(name);
+        // As in Lua a dot may stand for a directory.
+        let nested = name.strip_suffix(".lua").unwrap_or(name).replace('.', "/");
+        let key = if self.files.contains_key(&nested) {
+            nested
+        } else {
+            key(name)
+        };
         if let Some(text) = self.files.get(&key) {
             let file = format!("{NAME}/{key}.lua");
             let shipped = false;
@@ -196,6 +202,7 @@ mod tests {
         let keys: Vec<&String> = code.files.keys().collect();
         assert_eq!(keys, ["lib/a", "main"]);
         assert_eq!(code.find("main").unwrap().text, b"\nreturn 1");
+        assert_eq!(code.find("lib.a").unwrap().file, "scheduler/v1/lib/a.lua");
         assert_eq!(code.find("toolbox/json").unwrap().file, "toolbox/json.lua");
         std::os::unix::fs::symlink("../secret.lua", t.0.join("v1/leak.lua")).unwrap();
         let error = read().unwrap_err();
