@@ -54,11 +54,11 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     HOST=$(uname -n | tr . _)
     mkdir config
     printf 'host: %s\ninterval: 2\nenable-application-metrics: yes\n' "$NET.9" > config/wrong.carbon.yaml
-    printf 'host: %s\ninterval: 2\nenable-application-metrics: true\n' "$NET.9" > config/graphite.carbon.yaml
+    printf 'host: %s\ninterval: 2\nenable-application-metrics: true\nonly: [machine.memory.Mem*, machine.cpu.*, apps.*]\n' "$NET.9" > config/graphite.carbon.yaml
     server
     agent 1 --interval 1000 --cluster-name prod --config-dir "$PWD/config"
     grep -q 'wrong.carbon.yaml:3' 1.log
-    eventually stored machine.memory.MemTotal 3
+    within 30 stored machine.memory.MemTotal 3
     eventually stored apps.cantal.groups.agent.series 3
     stop_server
     eventually holds 1 /status.json 'a["carbon"][0]["behind"] > 5'
@@ -72,9 +72,9 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     mkdir config
     server
     agent 1 --interval 1000 --cluster-name prod --config-dir "$PWD/config"
-    printf 'host: %s\ninterval: 2\nprotocol: pickle\n' "$NET.9" > config/graphite.carbon.yaml
+    printf 'host: %s\ninterval: 2\nprotocol: pickle\nonly: [machine.memory.*]\n' "$NET.9" > config/graphite.carbon.yaml
     kill -HUP "${AGENTS[0]}"
-    eventually stored machine.memory.MemTotal 3
+    within 30 stored machine.memory.MemTotal 3
     holds 1 /status.json 'a["carbon"][0]["port"] == 2004'
     # What is wrong is named, and changes nothing.
     echo 'hosst: x' > config/graphite.carbon.yaml
@@ -83,4 +83,18 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     eventually grep -q 'graphite.carbon.yaml:1:.*this carbon server stays as it was' 1.log
     grep -q 'alerts.yaml: rule full .*: 0 rules are in force' 1.log
     eventually stored machine.memory.MemTotal 6
+}
+
+# bats test_tags=root
+@test "every address of a name is tried, and only the chosen names are sent" {
+    HOST=$(uname -n | tr . _)
+    mkdir config
+    printf 'host: graphite\ninterval: 2\nonly: [machine.cpu.*]\n' > config/graphite.carbon.yaml
+    printf '%s graphite\n' "$NET.7" "$NET.8" "$NET.9" > hosts
+    server
+    # shellcheck disable=SC2016 # For the inner shell.
+    unshare --mount sh -c 'mount --bind hosts /etc/hosts && exec cantal-agent --host "$0" -i 1000 -n prod -c config' "$NET.1" 2> 1.log 3>&- &
+    AGENTS+=($!)
+    within 30 stored machine.cpu.user 2
+    [ "$(ls "storage/whisper/cantal/prod/$HOST/machine")" = cpu ]
 }

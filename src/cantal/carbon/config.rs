@@ -25,6 +25,8 @@ keys! {
         enable_cgroup_stats: bool,
         /// Send what programs outside of groups publish.
         enable_application_metrics: bool,
+        /// Of all that send only these names, in which `*` stands for anything: `machine.cpu.*`.
+        only: Vec<String>,
     }
 }
 
@@ -34,6 +36,20 @@ keys! {
 }
 
 impl Config {
+    /// Whether a name is to be sent.
+    pub fn wants(&self, name: &str) -> bool {
+        let fits = |pattern: &String| {
+            let Some((pattern, end)) = pattern.rsplit_once('*') else {
+                return pattern == name;
+            };
+            let mut parts = pattern.split('*');
+            let rest = parts.next().and_then(|begin| name.strip_prefix(begin));
+            let rest = parts.fold(rest, |rest, part| Some(rest?.split_once(part)?.1));
+            rest.is_some_and(|rest| rest.ends_with(end))
+        };
+        self.only.is_empty() || self.only.iter().any(fits)
+    }
+
     /// Where it listens.
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(match self.protocol {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use super::config::Config;
 use crate::cantal::history::{History, Key, Kind, View};
+use crate::cantal::query::Number;
 use crate::metrics::meta::{BOUND, SUM};
 
 /// What each process adds to its group: the metric, its name for carbon.
@@ -77,7 +78,9 @@ pub fn points(history: &History, window: Window, config: &Config) -> Vec<(String
             Place::Other(name) => *sums.entry(name).or_default() += value,
         }
     }
-    sums.into_iter().filter(|(_, value)| value.is_finite()).collect()
+    sums.into_iter()
+        .filter(|(name, value)| value.is_finite() && config.wants(name))
+        .collect()
 }
 
 /// Where a series goes.
@@ -130,13 +133,20 @@ impl Place {
                 name,
             ));
         }
-        // Names of sensors are no numbers.
-        let is_name = matches!(metric, "sensor.chip" | "sensor.label");
+        // Names of sensors, disks and interfaces are no numbers.
+        let is_name = matches!(metric, "sensor.chip" | "sensor.label")
+            || metric.ends_with(".info")
+            || metric.ends_with(".physical");
         if cgroup.is_some() || is_name || !config.enable_machine_metrics {
             return None;
         }
         let of = PARTS.iter().filter_map(|name| key.get(name));
         let of = of.chain(key.get("type").filter(|_| metric == "interrupts"));
+        // All of these have the same word for a device.
+        let of = of.chain(
+            key.get("mountpoint")
+                .filter(|_| key.get("fstype") == Some("tmpfs")),
+        );
         let of: String = of.map(|name| format!(".{}", word(name))).collect();
         Some(Place::Other(format!("machine.{}{of}", path(metric))))
     }
@@ -157,8 +167,7 @@ fn value(view: &View<'_>, window: Window) -> Option<f64> {
     let mut before = *known.next()?;
     let mut grown = 0.0;
     for now in known {
-        // Smaller: the program began again from 0.
-        grown += now.checked_sub(before).unwrap_or(*now) as f64;
+        grown += Number::Counter(*now).change(Number::Counter(before)).float();
         before = *now;
     }
     Some(grown * 1000.0 / window.ms.max(1) as f64)
@@ -200,7 +209,51 @@ mod tests {
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::Value;
 
+    #[test]
+    fn names_can_be_chosen_and_file_systems_in_memory_are_not_added_up() {
+        let history = history(|history, _| {
+            for metric in ["cpu.user", "cpu.idle", "load_avg_1min", "load_avg_5min"] {
+                history.record(&[("metric", metric)], Value::Integer(1));
+            }
+            for place in ["/run", "/tmp"] {
+                let key = [
+                    ("device", "tmpfs"),
+                    ("fstype", "tmpfs"),
+                    ("metric", "filesystem.free"),
+                    ("mountpoint", place),
+                ];
+                history.record(&key, Value::Integer(1));
+            }
+        });
+        let only = [
+            "machine.cpu.u*",
+            "machine.load_avg_1min",
+            "*.filesystem.*._tmp",
+            "machine.load",
+        ]
+        .map(String::from)
+        .into();
+        let window = Window {
+            newest: 0,
+            oldest: 5,
+            ms: 10_000,
+        };
+        let names: Vec<_> = points(&history, window, &Config { only, ..ALL })
+            .into_iter()
+            .map(|point| point.0)
+            .collect();
+        assert_eq!(
+            names,
+            [
+                "machine.cpu.user",
+                "machine.filesystem.free.tmpfs._tmp",
+                "machine.load_avg_1min"
+            ]
+        );
+    }
+
     const ALL: Config = Config {
+        only: Vec::new(),
         host: String::new(),
         protocol: Protocol::plaintext,
         port: None,

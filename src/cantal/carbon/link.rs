@@ -21,6 +21,8 @@ pub struct Link {
     poller: Poller,
     token: u64,
     state: State,
+    /// Addresses of its name that have not been tried yet, the next one last.
+    untried: Vec<IpAddr>,
     /// What the server has not taken yet.
     rest: Vec<u8>,
     /// Pause before the next attempt.
@@ -48,6 +50,7 @@ impl Link {
             poller: poller.clone(),
             token,
             state: State::Pausing(now),
+            untried: Vec::new(),
             rest: Vec::new(),
             pause: PAUSE.0,
         }
@@ -95,7 +98,10 @@ impl Link {
             State::Open(..) => self.flush(now).map_err(|e| e.to_string()),
             _ => Ok(()),
         };
-        let why = result.err()?;
+        let mut why = result.err()?;
+        while let Some(address) = self.untried.pop() {
+            why = self.connect(address, now).err()?;
+        }
         self.rest.clear();
         self.stop_asking();
         self.state = State::Pausing(now + self.pause);
@@ -143,8 +149,9 @@ impl Link {
                 // It says everything at once, at its end.
                 let output = child.wait_with_output().map_err(|e| e.to_string())?;
                 let text = String::from_utf8_lossy(&output.stdout);
-                let address = names::listed(&text).into_iter().next();
-                self.connect(address.ok_or("this name cannot be resolved")?, now)
+                self.untried = names::listed(&text).into_iter().rev().collect();
+                let address = self.untried.pop().ok_or("this name cannot be resolved")?;
+                self.connect(address, now)
             }
             State::Connecting(stream, until) => match connect::is_connected(&stream) {
                 Ok(true) => {
@@ -152,6 +159,7 @@ impl Link {
                         .change(&stream, self.token, Interest::Read)
                         .map_err(|e| e.to_string())?;
                     self.state = State::Open(stream, now);
+                    self.untried.clear();
                     Ok(())
                 }
                 Ok(false) => {
