@@ -167,3 +167,19 @@ PY
     grep -q 'machine-id.*a new one at each start' 1.log
     eventually holds 1 /all_processes.json "[(p['uid'], p['rss'] > 0, p['read_bytes']) for p in a['all'] if p['pid'] == $BASHPID] == [(0, True, None)]"
 }
+
+# bats test_tags=root
+@test "an agent at all addresses of IPv6 is reached by IPv4, too, and journald learns the levels of its lines" {
+    [ -e /proc/net/if_inet6 ] || skip 'no IPv6 here'
+    mkdir config
+    echo 'rules: {full: {metric: x}}' > config/alerts.yaml
+    cat > inner <<'S'
+. "$VAGGA_BATS/wait.bash"
+ip link set lo up
+: > inner.log
+JOURNAL_STREAM=$(stat -c %d:%i inner.log) cantal-agent --host :: --bind-localhost --config-dir config 2>> inner.log &
+for address in '[::1]' 127.0.0.1 127.0.0.2; do eventually curl -fsg "http://$address:22682/status.json"; done
+grep -q '^<4>.*WARN.*rule full' inner.log
+S
+    unshare --net --pid --fork --kill-child --mount-proc bash -e inner 3>&-
+}

@@ -100,7 +100,7 @@ impl Journal {
             self.append(level, &text);
         }
         if self.stderr {
-            say_aloud(&line(level, &text));
+            say_aloud(&format!("{}{}", priority(level), line(level, &text)));
         }
     }
 
@@ -150,6 +150,21 @@ fn say_aloud(line: &str) {
         if !poll::is_writable(stderr.as_fd()) || stderr.write_all(part).is_err() {
             return;
         }
+    }
+}
+
+/// What a line on standard error begins with so that journald knows its level (sd-daemon(3)); nothing where that is another file.
+pub fn priority(level: Level) -> &'static str {
+    let is_journal = |named: String| {
+        let stderr = crate::sys::at::fstat(io::stderr().as_fd());
+        stderr.is_ok_and(|stat| named == format!("{}:{}", stat.dev, stat.ino))
+    };
+    match level {
+        _ if !std::env::var("JOURNAL_STREAM").is_ok_and(is_journal) => "",
+        Level::Error => "<3>",
+        Level::Warn => "<4>",
+        Level::Info => "<6>",
+        Level::Debug | Level::Trace => "<7>",
     }
 }
 

@@ -97,6 +97,12 @@ impl Schema {
             Ok(text) => (200, text),
             Err(text) => (400, text),
         };
-        Response::bytes(status, "application/json", text)
+        // Only with this type do clients read the mistakes in an answer of 400.
+        const OWN: &str = "application/graphql-response+json";
+        let is_taken = request
+            .headers
+            .get("accept")
+            .is_some_and(|types| types.contains(OWN));
+        Response::bytes(status, if is_taken { OWN } else { "application/json" }, text)
     }
 }

@@ -101,6 +101,10 @@ impl Server {
         let token = self.part | self.listeners.len() as u64;
         self.poller.add(&listener, token, Interest::Read)?;
         self.listeners.push(listener);
+        // `::` means all addresses, as it does for packets. Where another program has the port for IPv4, IPv6 is left.
+        if address.is_ipv6() && address.ip().is_unspecified() {
+            let _ = self.listen(SocketAddr::from(([0, 0, 0, 0], address.port())));
+        }
         Ok(address)
     }
 

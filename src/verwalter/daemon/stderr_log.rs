@@ -4,6 +4,7 @@
 use log::{LevelFilter, Log, Metadata, Record};
 
 use crate::cli::output::complain;
+use crate::daemon::journal::priority;
 use crate::sys::calendar::Date;
 
 struct Messages;
@@ -37,7 +38,8 @@ impl Log for Messages {
         // What others sent must not begin lines of its own, nor move a terminal.
         let clean = |c: char| if c.is_control() { ' ' } else { c };
         let text: String = record.args().to_string().trim_end().chars().map(clean).collect();
-        complain(&format!("{} {}:{module}: {text}\n", Date::now(), record.level()));
+        let (level, now) = (record.level(), Date::now());
+        complain(&format!("{}{now} {level}:{module}: {text}\n", priority(level)));
     }
 
     fn flush(&self) {}
