@@ -1,4 +1,4 @@
-# Numbers that are wrong, and machines that fall silent.
+# What is wrong, by rules and without any, and machines that fall silent.
 # bats file_tags=ranges
 load cantal.bash
 
@@ -15,6 +15,7 @@ alerts() { run "-$1" cantal alerts --agent "$(at 1)"; }
     mkdir config
     cat > config/alerts.yaml <<'Y'
 run: ls -l /proc/self/fd > descriptors; echo "$CANTAL_ALERT $CANTAL_STATE $CANTAL_VALUE" >> told
+built-in: false
 rules:
   long-queue:
     metric: queue
@@ -56,11 +57,66 @@ Y
     grep -q 'alerts.yaml: rule full needs `above` or `below`: 0 rules are in force' 1.log
 }
 
-@test "a machine that falls silent is logged, and told" {
-    agent 1 --cluster-name shop
-    agent 2 --cluster-name shop --join "$(at 1)"
-    eventually grep -q 'Machine n2 answers' 1.log
-    kill -9 "${AGENTS[1]}"
-    within 30 grep -q 'Machine n2 does not answer' 1.log
-    holds 1 /v2/events '[(e["subject"], e["is_wrong"]) for e in a["events"]] == [("n2", True), ("n2", False)]'
+@test "a misspelt metric is told at once" {
+    mkdir config
+    printf 'built-in: false\nrules:\n  low: {metric: memory.MemAvailabel, below: 1}\n' > config/alerts.yaml
+    agent 1 --config-dir "$PWD/config"
+    said='there is no metric memory.MemAvailabel; did you mean memory.MemAvailable?'
+    eventually grep -qF "alerts.yaml: rule low: $said" 1.log
+    alerts 0
+    [ "${lines[1]}" = "unmatched: low: $said" ]
+}
+
+@test "the death of a machine and its return are told by one of the others" {
+    mkdir config
+    # shellcheck disable=SC2016 # For the shell of the agent.
+    echo 'run: test $CANTAL_ALERT != machine-silent || echo "$CANTAL_STATE $CANTAL_TEXT" >> told' > config/alerts.yaml
+    machine() { agent "$1" --interval 500 --config-dir "$PWD/config" --cluster-name shop --join "$(at 2)"; }
+    for n in 1 2 3; do machine "$n"; done
+    for n in 2 3; do within 30 grep -q 'Machine n1 answers' "$n.log"; done
+    within 30 grep -q 'Machine n2 answers' 3.log
+    # It is the one that speaks for all.
+    kill -9 "${AGENTS[0]}"
+    for n in 2 3; do within 40 grep -q 'Machine n1 does not answer' "$n.log"; done
+    holds 3 /v2/events '[e["is_wrong"] for e in a["events"] if e["subject"] == "n1"] == [True, False]'
+    run -2 cantal alerts --agent "$(at 3)"
+    [[ $output == *'critical: machine-silent: Machine n1 does not answer'* ]]
+    machine 1
+    for n in 2 3; do within 30 holds "$n" /v2/alerts 'all(one["rule"] != "machine-silent" for one in a["alerts"])'; done
+    eventually grep -q ^ok told
+    diff told - <<< $'critical Machine n1 does not answer\nok Machine n1 answers'
+}
+
+# bats test_tags=root
+@test "without any rule a disk that is full or read-only is an alert, and one that is gone has no numbers" {
+    cat > inner <<'S'
+. "$VAGGA_BATS/wait.bash"
+ip link set lo up
+mkdir full failing
+for place in full failing; do mount -t tmpfs -o size=2m tmpfs $place; done
+cantal-agent --interval 200 --config-dir none 2> inner.log &
+says() { cantal alerts | grep -F "$1"; }
+measured() { cantal query filesystem.size "mountpoint=$PWD/failing" | grep .; }
+eventually measured
+not says "$PWD"
+head -c 2M /dev/zero > full/file
+mount -o remount,ro failing
+eventually says "critical: disk-full: $PWD/full is 100 % full, 0 MiB left"
+eventually says "critical: disk-read-only: $PWD/failing has become read-only"
+umount failing
+within 5 not measured
+not says "$PWD/failing"
+S
+    unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc bash -e inner 3>&-
+}
+
+@test "a scheduler that fails is on its way to be an alert" {
+    command -v verwalter > /dev/null || skip 'verwalter is not built'
+    mkdir -p conf/scheduler/v1 lib log
+    echo 'return { scheduler = function() error("no") end }' > conf/scheduler/v1/main.lua
+    agent 1 --interval 200 --cluster-name shop
+    CANTAL_PATH=$PWD/metrics verwalter --config-dir conf --storage-dir lib --log-dir log --host "$NET.1" --cantal "$(at 1)" --hostname n1 \
+        --override-machine-id "$(printf '%032x' 1)" 2> verwalter.log 3>&- &
+    PROGRAM=$!
+    within 40 holds 1 /v2/alerts 'any("not applied the schedule, the scheduler fails" in one["text"] for one in a["waiting"] + a["alerts"])'
 }

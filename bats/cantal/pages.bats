@@ -175,3 +175,60 @@ PY
     done
     [ "$(curl -s -o /dev/null -w '%{http_code} %{redirect_url}' "http://$(at 1)/tools/cantal")" = "308 http://$(at 1)/tools/cantal/" ]
 }
+
+@test "the first page tells whether all is well, and on which machine it is not" {
+    mkdir well wrong
+    echo 'built-in: false' | tee well/alerts.yaml > wrong/alerts.yaml
+    agent 1 --interval 300 --cluster-name shop --config-dir "$PWD/well"
+    agent 2 --interval 300 --cluster-name shop --config-dir "$PWD/wrong" --join "$(at 1)"
+    PROGRAM=${AGENTS[1]}
+    see <<'PY'
+import os, signal
+page = browser.open(home, width=360)
+page.wait(".verdict.good", "All is well on this machine and the other one.")
+assert page.run("[...document.querySelectorAll('header nav a')].every(a => a.getBoundingClientRect().right <= 360)"), "all of the menu is seen"
+with open("wrong/alerts.yaml", "a") as file:
+    file.write("rules: {old: {metric: uptime, above: 0}}\n")
+os.kill(pid, signal.SIGHUP)
+page.click(".verdict.bad a", "n2: old: metric=uptime is")
+page.wait("h1", "n2")
+page.click(".verdict a", "old: metric=uptime is")
+page.wait("td", "critical")
+PY
+}
+
+@test "pages and subscriptions work behind nginx with TLS, set up as the manual says" {
+    command -v nginx > /dev/null || skip 'no nginx here'
+    agent 1 --interval 300
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout key.pem -out cert.pem 2> openssl.log
+    cat > nginx.conf <<C
+daemon off; master_process off; pid $PWD/nginx.pid; events {}
+http {
+    access_log off;
+    $(for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path $PWD/$kind;"; done)
+    server {
+        listen $NET.9:8443 ssl; ssl_certificate $PWD/cert.pem; ssl_certificate_key $PWD/key.pem;
+        $(sed -n '/^location \/cantal/,/^}/p' "$VAGGA_DOCS/cantal.md" | sed "s/127.0.0.1:22682/$(at 1)/")
+    }
+}
+C
+    nginx -e "$PWD/nginx.log" -c "$PWD/nginx.conf" 3>&- &
+    AGENTS+=($!)
+    eventually curl -kfs "https://$NET.9:8443/cantal/status.json"
+    sed "s/PROXY/$NET.9:8443/g" > page <<'PY'
+browser.ask("Security.setIgnoreCertificateErrors", ignore=True)
+page = browser.open("https://PROXY/cantal/")
+page.wait(".legend li", "user")
+page.click("nav a", "Cluster")
+page.wait(".tile", "Processors")
+said = page.run("""new Promise((done, fail) => {
+    const socket = new WebSocket("wss://PROXY/cantal/graphql", "graphql-transport-ws"), send = one => socket.send(JSON.stringify(one));
+    socket.onerror = () => fail(new Error("refused"));
+    socket.onopen = () => send({type: "connection_init"});
+    socket.onmessage = ({data}) => data.includes("connection_ack")
+        ? send({type: "subscribe", id: "1", payload: {query: "subscription { status { version } }"}}) : done(data);
+})""")
+assert '"version"' in said and "error" not in said, said
+PY
+    see < page
+}

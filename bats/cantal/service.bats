@@ -27,7 +27,7 @@ setup() {
     cat > inner <<'S'
 . "$VAGGA_BATS/wait.bash"
 ip link set lo up
-for place in /run /var/lib; do mount -t tmpfs tmpfs $place; done
+for place in /run /var/lib /var/log; do mount -t tmpfs tmpfs $place; done
 mkdir -p /etc/default
 mount --bind default /etc/default
 get() { curl -fsS --max-time 5 "http://127.0.0.1:22682$1"; }
@@ -38,6 +38,7 @@ sh cantal status
 echo 'rules: {full: {metric: x, above: 1}}' > config/alerts.yaml
 sh cantal reload
 eventually rules 1
+eventually grep -q "rule full: nothing on this machine has the metric x" /var/log/cantal.log
 before=$(cat /run/cantal-agent.pid)
 sh cantal restart
 eventually rules 1

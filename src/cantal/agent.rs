@@ -2,16 +2,16 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-use super::alerts::{Alert, Alerts};
+use super::alerts::Alerts;
 use super::api::Reply;
 use super::carbon::Carbon;
 use super::events::Event;
 use super::fan_out::FanOut;
 use super::flags::Options;
-use super::gossip::{Change, Gossip, Identity, LARGEST};
+use super::gossip::{Gossip, Identity, LARGEST};
 use super::graphql::{Answers, SCHEMA};
 use super::history::{self, History};
 use super::host::{announced, descriptors, host_name};
@@ -81,7 +81,7 @@ impl Agent {
         server.listen(options.address).map_err(taken(options.address))?;
         let host = options.address.ip();
         let local = SocketAddr::new([127, 0, 0, 1].into(), options.address.port());
-        if options.bind_localhost && host != local.ip() && host != IpAddr::from([0, 0, 0, 0]) {
+        if options.bind_localhost && host != local.ip() && !host.is_unspecified() {
             server.listen(local).map_err(taken(local))?;
         }
         let mut clock = Clock::default();
@@ -324,38 +324,11 @@ impl Agent {
 
     /// Tells of machines that fell silent or came back, and of numbers that are wrong or right again.
     fn watch(&mut self, now: Now) {
-        self.known.events.reap();
-        let machines = self.known.gossip.as_mut().map(|gossip| gossip.changes(now));
-        for (name, change) in machines.unwrap_or_default() {
-            let event = Event::machine(now.wall, &name, change);
-            // Others hear it: that it is cut off from here alone is in the log.
-            let alert = match change {
-                Change::Cut => None,
-                change => self.known.alerts.machine(&name, change == Change::Silent, now),
-            };
-            let speaks = self
-                .known
-                .gossip
-                .as_ref()
-                .is_some_and(|gossip| gossip.speaks_for_all(now));
-            if let Some(alert) = alert.filter(|_| speaks) {
-                self.run_command(&alert, &event.text);
-            }
+        for event in self.known.watch(now) {
             self.tell(event);
         }
-        for alert in self.known.alerts.check(&self.known.history, now) {
-            let event = Event::alert(now.wall, &alert);
-            self.run_command(&alert, &event.text);
-            self.tell(event);
-        }
-    }
-
-    /// Runs the command of the operator, if there is one.
-    fn run_command(&mut self, alert: &Alert, text: &str) {
-        let command = self.known.alerts.command();
-        let run = command.map(|command| self.known.events.run(command, alert, text));
-        if let Some(Err(why)) = run {
-            self.say("commands about alerts", &why);
+        for line in self.known.alerts.remarks() {
+            self.journal.warn(&line);
         }
     }
 

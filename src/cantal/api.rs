@@ -148,7 +148,10 @@ impl Known {
             since: now.date(alert.since),
         };
         let (on, waiting): (Vec<_>, Vec<_>) = self.alerts.iter().map(one).partition(|one| one.alert.is_on);
-        Response::json(&json!({ "rules": self.alerts.rules(), "alerts": on, "waiting": waiting }))
+        let unmatched = self.alerts.unmatched(&self.history);
+        Response::json(
+            &json!({ "rules": self.alerts.rules(), "alerts": on, "waiting": waiting, "unmatched": unmatched }),
+        )
     }
 
     fn status(&self, ending: &str, now: Now) -> Response {

@@ -2,17 +2,12 @@
 //! are kept.
 
 use std::collections::VecDeque;
-use std::process::{Child, Command, Stdio};
 
 use serde_derive::Serialize;
 
-use super::alerts::config::Severity;
-use super::alerts::Alert;
 use super::gossip::Change;
 
 const MOST: usize = 1000;
-/// Commands that may run at once.
-const COMMANDS: usize = 20;
 
 /// Something that happened.
 #[derive(Debug, Clone, Serialize)]
@@ -44,33 +39,12 @@ impl Event {
             text: format!("Machine {name} {text}"),
         }
     }
-
-    /// An alert.
-    pub fn alert(time: u64, alert: &Alert) -> Event {
-        let names: Vec<_> = alert
-            .key
-            .pairs()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
-        let names = names.join(" ");
-        let text = match alert.is_on {
-            true => format!("Alert {}: {names} is {}", alert.rule, alert.value),
-            false => format!("Alert {} has ended: {names}", alert.rule),
-        };
-        Event {
-            time,
-            subject: alert.rule.clone(),
-            is_wrong: alert.is_on,
-            text,
-        }
-    }
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Events {
     all: VecDeque<Event>,
-    running: Vec<Child>,
 }
 
 impl Events {
@@ -85,37 +59,5 @@ impl Events {
             self.all.pop_front();
         }
         self.all.push_back(event);
-    }
-
-    /// Lets commands go that have ended.
-    pub fn reap(&mut self) {
-        self.running
-            .retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-    }
-
-    /// Runs the command of the operator about an alert, without waiting for it. Errors are for the log.
-    pub fn run(&mut self, command: &str, alert: &Alert, text: &str) -> Result<(), String> {
-        self.reap();
-        if self.running.len() >= COMMANDS {
-            return Err(format!(
-                "{COMMANDS} alert commands are still running: none is started for {}",
-                alert.rule
-            ));
-        }
-        let severity = match alert.severity {
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
-        };
-        let child = Command::new("/bin/sh")
-            .args(["-c", command])
-            .env("CANTAL_ALERT", &alert.rule)
-            .env("CANTAL_STATE", if alert.is_on { severity } else { "ok" })
-            .env("CANTAL_VALUE", alert.value.to_string())
-            .env("CANTAL_TEXT", text)
-            .stdin(Stdio::null())
-            .spawn();
-        self.running
-            .push(child.map_err(|e| format!("the alert command cannot be started: {e}"))?);
-        Ok(())
     }
 }

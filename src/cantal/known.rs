@@ -1,8 +1,11 @@
 //! What the agent knows, which requests are answered from.
 
+use std::cmp::Reverse;
+
+use super::alerts::built_in::Facts;
 use super::alerts::Alerts;
 use super::carbon::Carbon;
-use super::events::Events;
+use super::events::{Event, Events};
 use super::gossip::Gossip;
 use super::history::History;
 use super::scan::Scan;
@@ -49,6 +52,49 @@ impl Known {
         self.gossip
             .as_ref()
             .map_or_else(|| self.names[0].clone(), |gossip| gossip.me().id.to_string())
+    }
+
+    /// Looks for what is wrong, after a scan. Returns what has happened.
+    pub fn watch(&mut self, now: Now) -> Vec<Event> {
+        let changes = self
+            .gossip
+            .as_mut()
+            .map(|gossip| gossip.changes(now))
+            .unwrap_or_default();
+        let gossip = self.gossip.as_ref();
+        self.alerts.hear(
+            &changes,
+            || gossip.is_some_and(|gossip| gossip.speaks_for_all(now)),
+            now,
+        );
+        let facts = Facts {
+            history: &self.history,
+            disks: self.scan.disks(),
+            clock: gossip.and_then(|gossip| gossip.clock_error(now)),
+            runs: &|pid| self.scan.has_process(pid),
+        };
+        let machines = changes
+            .iter()
+            .map(|(name, change)| Event::machine(now.wall, name, *change));
+        let events = machines.chain(self.alerts.turn(&facts, now)).collect();
+        self.record_alerts(now);
+        events
+    }
+
+    /// Lets queries tell what is wrong with this machine: so one question to the cluster finds out where to look.
+    fn record_alerts(&mut self, now: Now) {
+        let on = || self.alerts.own().filter(|alert| alert.is_on);
+        let count = Value::Integer(on().count() as i64);
+        self.history
+            .record(&[("group", "cantal"), ("metric", "alerts")], count);
+        let worst = match on().min_by_key(|alert| (Reverse(alert.severity), alert.since)) {
+            Some(alert) => Value::State(
+                now.date(alert.since),
+                format!("{}: {}", alert.severity.word(), alert.headline()),
+            ),
+            None => Value::State(0, String::new()),
+        };
+        self.history.record(&[("state", "cantal.alert")], worst);
     }
 
     /// Adds the figures of the agent itself to what was just measured.

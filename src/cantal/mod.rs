@@ -10,7 +10,7 @@
 //! | `scan` | what is measured |
 //! | `history` | an hour of every number, a day of most |
 //! | `storage` | the same on a disk |
-//! | `alerts`, `events` | numbers that are wrong; what has happened |
+//! | `alerts`, `events` | what is wrong; what has happened |
 //! | `query` | questions about them |
 //! | `graphql` | questions as cantal 0.6 took them |
 //! | `carbon` | numbers for Graphite |
@@ -18,8 +18,8 @@
 //! | `gossip` | the machines of the cluster |
 //! | `members` | requests that add or remove some |
 //! | `fan_out` | questions to all of them |
-//! | `remarks` | lines of the log |
-//! | `hostile` | what `fuzz/` feeds with bytes |
+//! | `rate_limited_log` | lines of the log |
+//! | `fuzzing` | what `fuzz/` feeds with bytes |
 //! | `terminal` | the program `cantal`, which asks an agent |
 
 mod agent;

@@ -196,7 +196,7 @@ pub const ROUTES: Routes<Call> = Routes(&[
     ),
     Route::get(
         "/v2/alerts",
-        "Numbers that are wrong by the rules in alerts.yaml, and those that may become so.",
+        "What is wrong, what may become so, and the rules of alerts.yaml that no series matches.",
         "json",
         Call::Alerts,
     ),

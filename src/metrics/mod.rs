@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 pub mod instance;
 pub mod meta;
 pub mod reader;
+#[cfg(feature = "cluster")]
+pub mod schedule;
 pub mod values;
 mod writer;
 

@@ -5,8 +5,10 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::{built_in, Alert};
 use crate::config::keys::{keys, Typed};
 use crate::config::schema::{Default, Kind};
+use crate::config::suggest::closest;
 use crate::config::Document;
 
 /// Name of the file.
@@ -18,12 +20,44 @@ const DURATION: Kind = Kind::Duration {
 
 keys! {
     /// What is wrong, and what is done then.
-    #[derive(Default)]
     pub struct Config {
         /// Run this command of the shell when an alert begins or ends.
         run: Option<String>,
         /// Rules by their names.
         rules: BTreeMap<String, Rule>,
+        /// Also tell what is wrong on every machine: crash loops, full disks and more.
+        built_in: bool = true,
+        /// Make no alert of these: each has the name of a `rule`, and may have names and values that the alert must have, too.
+        ignore: Vec<BTreeMap<String, String>>,
+    }
+}
+
+impl std::default::Default for Config {
+    fn default() -> Config {
+        Config {
+            run: None,
+            rules: BTreeMap::new(),
+            built_in: true,
+            ignore: Vec::new(),
+        }
+    }
+}
+
+impl Config {
+    /// Whether something that is wrong is an alert. A rule takes the place of the built-in one of its name.
+    pub fn wants(&self, alert: &Alert) -> bool {
+        let is_written = self.rules.contains_key(&alert.rule);
+        let fits = |(name, value): (&String, &String)| match name.as_str() {
+            "rule" => alert.rule == *value,
+            name => alert.key.get(name) == Some(value),
+        };
+        let is_ignored = self.ignore.iter().any(|entry| entry.iter().all(fits));
+        !is_ignored
+            && if alert.is_built_in {
+                self.built_in && !is_written
+            } else {
+                is_written
+            }
     }
 }
 
@@ -55,6 +89,16 @@ pub enum Severity {
     Warning,
     /// Exit code 2.
     Critical,
+}
+
+impl Severity {
+    /// As it is written.
+    pub fn word(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
 }
 
 impl Typed for Severity {
@@ -93,6 +137,19 @@ pub fn load(folder: &Path) -> Result<Config, String> {
 /// The rules of the file with that name.
 pub fn check(name: &str, file: Document) -> Result<Config, String> {
     let config: Config = file.decode(&Config::KIND).map_err(|e| e.in_short())?;
+    for entry in &config.ignore {
+        let rule = entry
+            .get("rule")
+            .ok_or(format!("{name}: each entry of `ignore` needs `rule`"))?;
+        let known = || config.rules.keys().map(String::as_str).chain(built_in::NAMES);
+        if !known().any(|known| known == rule) {
+            let hint = closest(rule, known()).map_or(String::new(), |near| format!("; did you mean {near}?"));
+            return Err(format!(
+                "{name}: `ignore` names the unknown rule {}{hint}",
+                rule.escape_debug()
+            ));
+        }
+    }
     let useless = config
         .rules
         .iter()

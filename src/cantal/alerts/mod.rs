@@ -1,74 +1,173 @@
-//! Thresholds: rules say which numbers are wrong, and for how long they have to be.
+//! What is wrong: [`built_in`] knows what is wrong on every machine, [`rules`] what an operator has written down, and [`commands`]
+//! tells the operator.
 //!
-//! Series by series, every ten seconds:
+//! | it is | right | right for long enough | wrong | wrong for long enough |
+//! |---|---|---|---|---|
+//! | quiet | | | waits | begins |
+//! | waiting | is forgotten | | | begins |
+//! | on | | ends | | |
 //!
-//! | it is | right | wrong | wrong for long enough |
-//! |---|---|---|---|
-//! | quiet | | waits | begins |
-//! | waiting | is forgotten | | begins |
-//! | on | ends | | |
-//!
-//! A program that has ended is not right again: its alert stays for a day, until another process publishes a number of
-//! that name that is right. Machines that do not answer are alerts without a rule.
+//! A program that has ended is not right again: its alert stays for a day, until another process says of the same thing that it is
+//! right.
 
+pub mod built_in;
+mod commands;
 pub mod config;
+mod machines;
+#[cfg(test)]
+mod ordinary_day;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_derive::Serialize;
 
-use super::history::{History, Key, View};
-use super::query::Number;
+use super::events::Event;
+use super::gossip::Change;
+use super::history::{History, Key};
 use crate::cluster::Now;
-use config::{Config, Rule, Severity};
+use built_in::{BuiltIn, Facts};
+use commands::Commands;
+use config::{Config, Severity};
+use machines::Machines;
+pub use rules::Unmatched;
 
-/// Time between two looks, milliseconds.
+/// Time between two looks at the rules, which goes through all series, milliseconds.
 const PAUSE: u64 = 10_000;
-/// Passes over which changes are taken.
-const SAMPLES: usize = 6;
-/// Older values belong to something that is gone, passes.
-const FRESH: u64 = 5;
 /// How long alerts of programs that have ended stay, milliseconds.
 const KEPT: u64 = 86_400_000;
-/// Name of the alerts about machines.
-const MACHINE: &str = "machine-silent";
 
-/// A number that is wrong.
+/// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Alert {
     /// Name of the rule.
     pub rule: String,
-    /// Which series.
+    /// Which series, disk, service or machine.
     pub key: Key,
     pub severity: Severity,
     /// The number, a second or in percent where the rule says so.
     pub value: f64,
+    /// In words.
+    pub text: String,
+    /// It comes from no rule of `alerts.yaml`.
+    pub is_built_in: bool,
+    /// Long enough.
+    pub is_on: bool,
     /// Since when, by the steady clock.
     #[serde(skip)]
     pub since: u64,
-    /// When it was seen last.
+    /// When it was wrong last.
     #[serde(skip)]
     seen: u64,
-    /// Long enough.
-    pub is_on: bool,
+    /// How long it has to be wrong to begin, and right to end, milliseconds.
+    #[serde(skip)]
+    after: u64,
+    #[serde(skip)]
+    calm: u64,
+    /// Only a program can tell that it is over: what that has to speak of.
+    #[serde(skip)]
+    program: Option<Key>,
+}
+
+impl Alert {
+    fn new(rule: &str, key: Key, severity: Severity, value: f64, text: String) -> Alert {
+        Alert {
+            rule: rule.into(),
+            key,
+            severity,
+            value,
+            text,
+            is_built_in: false,
+            is_on: false,
+            since: 0,
+            seen: 0,
+            after: 0,
+            calm: 0,
+            program: None,
+        }
+    }
+
+    /// What is wrong, for a reader who sees nothing else of it.
+    pub fn headline(&self) -> String {
+        match self.is_built_in {
+            true => self.text.clone(),
+            false => format!("{}: {}", self.rule, self.text),
+        }
+    }
+
+    /// For the log, and for the command.
+    fn sentence(&self) -> String {
+        match self.is_on {
+            true => format!("Alert {}: {}", self.rule, self.text),
+            false => format!("Alert {} has ended: {}", self.rule, rules::names(&self.key)),
+        }
+    }
+}
+
+/// What one look has found.
+#[derive(Debug, Default)]
+struct Findings {
+    wrong: Vec<Alert>,
+    /// By rules: what programs have spoken of, be it wrong or right.
+    known: BTreeSet<(String, Key)>,
+}
+
+/// Alerts that are on or wait, by rule and key.
+#[derive(Debug, Default)]
+struct Open(BTreeMap<(String, Key), Alert>);
+
+impl Open {
+    /// Returns alerts that have begun or become worse (`is_on`), or ended. `is_wanted`: the configuration still has it.
+    fn update(&mut self, found: Findings, is_wanted: impl Fn(&Alert) -> bool, now: u64) -> Vec<Alert> {
+        let Findings { wrong, mut known } = found;
+        let (mut before, mut changes) = (std::mem::take(&mut self.0), Vec::new());
+        for mut alert in wrong.into_iter().filter(&is_wanted) {
+            let id = (alert.rule.clone(), alert.key.clone());
+            let former = before.remove(&id);
+            (alert.since, alert.seen) = (former.as_ref().map_or(now, |former| former.since), now);
+            let told = former.filter(|former| former.is_on).map(|former| former.severity);
+            alert.is_on = told.is_some() || now - alert.since >= alert.after;
+            // A number that swings around the second limit is told once.
+            if alert.is_built_in {
+                alert.severity = alert.severity.max(told.unwrap_or(alert.severity));
+            }
+            if alert.is_on && told < Some(alert.severity) {
+                changes.push(alert.clone());
+            }
+            self.0.insert(id, alert);
+        }
+        for (id, alert) in before.into_iter().filter(|(_, alert)| alert.is_on) {
+            // Of several processes of a program that have all ended one stands for the others.
+            let program = alert.program.clone();
+            let is_unknown = program.is_some_and(|program| known.insert((alert.rule.clone(), program)));
+            let stays = if is_unknown { KEPT } else { alert.calm };
+            if is_wanted(&alert) && now < alert.seen + stays {
+                self.0.insert(id, alert);
+            } else {
+                changes.push(Alert {
+                    is_on: false,
+                    ..alert
+                });
+            }
+        }
+        changes
+    }
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Alerts {
     config: Config,
-    known: BTreeMap<(String, Key), Alert>,
-    /// Machines that do not answer, by their names.
-    machines: BTreeMap<String, Alert>,
+    built_in: BuiltIn,
+    of_built_in: Open,
+    of_rules: Open,
+    machines: Machines,
+    commands: Commands,
+    /// When the rules are looked at; 0: they are new.
     next: u64,
-}
-
-/// Whose number it is, whatever the process is called; `None`: it is none that a program publishes.
-fn program(key: &Key) -> Option<Key> {
-    let pairs: Vec<_> = key.pairs().filter(|pair| pair.0 != "pid").collect();
-    let is_published = key.get("pid").is_some() && (key.get("group").or(key.get("state"))).is_some();
-    is_published.then(|| Key::new(&pairs))
+    /// For the log.
+    remarks: Vec<String>,
 }
 
 impl Alerts {
@@ -82,143 +181,91 @@ impl Alerts {
         None
     }
 
-    /// How many rules there are.
+    /// How many rules `alerts.yaml` has.
     pub fn rules(&self) -> usize {
         self.config.rules.len()
     }
 
-    /// What is done on a change.
-    pub fn command(&self) -> Option<&str> {
-        self.config.run.as_deref()
+    /// Those of them that have nothing to look at.
+    pub fn unmatched(&self, history: &History) -> Vec<Unmatched> {
+        rules::unmatched(&self.config.rules, history)
     }
 
-    /// All numbers that are wrong, and those that may become so.
+    /// All that is wrong, and what may become so.
     pub fn iter(&self) -> impl Iterator<Item = &Alert> {
-        self.machines.values().chain(self.known.values())
+        let machines = self.machines.iter().filter(|alert| self.config.wants(alert));
+        machines.chain(self.own())
     }
 
-    /// A machine answers, or does not. Returns the alert that has begun or ended by that.
-    pub fn machine(&mut self, name: &str, is_silent: bool, now: Now) -> Option<Alert> {
-        if !is_silent {
-            let ended = self.machines.remove(name)?;
-            return Some(Alert {
-                is_on: false,
-                ..ended
+    /// The same of this machine alone.
+    pub fn own(&self) -> impl Iterator<Item = &Alert> {
+        self.of_built_in.0.values().chain(self.of_rules.0.values())
+    }
+
+    /// Takes what has become of other machines. `speaks`: whether this one tells what all see.
+    pub fn hear(&mut self, changes: &[(String, Change)], speaks: impl Fn() -> bool, now: Now) {
+        for alert in self.machines.update(changes, speaks, now.steady) {
+            if let Some(command) = self.config.run.as_ref().filter(|_| self.config.wants(&alert)) {
+                self.commands.push(command, &alert, alert.text.clone());
+            }
+        }
+    }
+
+    /// Looks at this machine after a scan, and lets the command of the operator run. Returns what has begun or ended.
+    pub fn turn(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Event> {
+        let mut events = Vec::new();
+        for alert in self.check(facts, now) {
+            let text = alert.sentence();
+            if let Some(command) = &self.config.run {
+                self.commands.push(command, &alert, text.clone());
+            }
+            events.push(Event {
+                time: now.wall,
+                subject: alert.rule,
+                is_wrong: alert.is_on,
+                text,
             });
         }
-        let alert = Alert {
-            rule: MACHINE.into(),
-            key: Key::new(&[("machine", name)]),
-            severity: Severity::Critical,
-            value: 1.0,
-            since: now.steady,
-            seen: now.steady,
-            is_on: true,
-        };
-        let known = self.machines.insert(name.into(), alert.clone());
-        known.is_none().then_some(alert)
+        self.remarks.extend(self.commands.turn(now.steady));
+        events
     }
 
-    /// Looks, if it is time to. Returns alerts that have begun (`is_on`) or ended.
-    pub fn check(&mut self, history: &History, now: Now) -> Vec<Alert> {
-        if now.steady < self.next || self.config.rules.is_empty() {
-            return Vec::new();
+    /// Lines for the log since the last time.
+    pub fn remarks(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.remarks)
+    }
+
+    /// Returns alerts that have begun (`is_on`) or ended.
+    fn check(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Alert> {
+        let config = &self.config;
+        let is_wanted = |alert: &Alert| config.wants(alert);
+        let found = self.built_in.find(facts, now);
+        let mut changes = self.of_built_in.update(found, is_wanted, now.steady);
+        if now.steady < self.next {
+            return changes;
+        }
+        if self.next == 0 {
+            let line = |one: Unmatched| format!("{}: rule {}: {}", config::FILE, one.rule, one.text);
+            let unmatched = rules::unmatched(&config.rules, facts.history);
+            self.remarks.extend(unmatched.into_iter().map(line));
         }
         self.next = now.steady + PAUSE;
-        let mut before = std::mem::take(&mut self.known);
-        let mut changes = Vec::new();
-        // Programs whose numbers are known now, wrong or right.
-        let mut running = BTreeSet::new();
-        for view in history.series().filter(|view| view.last().1 <= FRESH) {
-            let key = view.key();
-            let Some(metric) = key.get("metric") else { continue };
-            for (name, rule) in self.config.rules.iter().filter(|(_, rule)| rule.metric == metric) {
-                let Some(value) = rule.value(&view, history, now).filter(|_| rule.fits(key)) else {
-                    continue;
-                };
-                running.extend(program(key).map(|program| (name.clone(), program)));
-                if !rule.is_wrong(value) {
-                    continue;
-                }
-                let id = (name.clone(), key.clone());
-                let known = before.remove(&id);
-                let since = known.as_ref().map_or(now.steady, |known| known.since);
-                let is_on = now.steady - since >= rule.after;
-                let (rule, key, severity) = (name.clone(), key.clone(), rule.severity);
-                let alert = Alert {
-                    rule,
-                    key,
-                    severity,
-                    value,
-                    since,
-                    seen: now.steady,
-                    is_on,
-                };
-                if is_on && !known.is_some_and(|known| known.is_on) {
-                    changes.push(alert.clone());
-                }
-                self.known.insert(id, alert);
-            }
-        }
-        for (id, alert) in before.into_iter().filter(|(_, alert)| alert.is_on) {
-            let program = program(&alert.key).map(|program| (alert.rule.clone(), program));
-            let is_gone = program.is_some_and(|program| running.insert(program));
-            if is_gone && self.config.rules.contains_key(&alert.rule) && now.steady < alert.seen + KEPT {
-                self.known.insert(id, alert);
-            } else {
-                changes.push(Alert {
-                    is_on: false,
-                    ..alert
-                });
-            }
-        }
+        let found = match config.rules.is_empty() {
+            true => Findings::default(),
+            false => rules::find(&config.rules, facts.history, now),
+        };
+        changes.extend(self.of_rules.update(found, is_wanted, now.steady));
         changes
     }
 }
 
-impl Rule {
-    fn fits(&self, key: &Key) -> bool {
-        self.with.iter().all(|(name, value)| key.get(name) == Some(value))
+/// With the digits that say something to a reader.
+fn rounded(value: f64) -> String {
+    let text = format!("{value:.3e}");
+    match value.abs() < 1000.0 {
+        true => text.parse().unwrap_or(value).to_string(),
+        false => format!("{value:.0}"),
     }
-
-    fn is_wrong(&self, value: f64) -> bool {
-        self.above.is_some_and(|most| value > most.0) || self.below.is_some_and(|least| value < least.0)
-    }
-
-    /// `None`: it is not known yet.
-    fn value(&self, view: &View<'_>, history: &History, now: Now) -> Option<f64> {
-        let value = current(view, history, now)?;
-        let Some(of) = &self.of else { return Some(value) };
-        let key = view.key();
-        let pairs: Vec<_> = key
-            .pairs()
-            .map(|(name, value)| (name, if name == "metric" { of } else { value }))
-            .collect();
-        let whole = current(&history.get(&pairs)?, history, now)?;
-        (whole != 0.0).then(|| 100.0 * value / whole)
-    }
-}
-
-/// A quantity as it is, or the growth of a count a second.
-fn current(view: &View<'_>, history: &History, now: Now) -> Option<f64> {
-    let number = |bits| Number::new(view.kind(), bits);
-    let newest = number(view.last().0);
-    if !matches!(newest, Number::Counter(_)) {
-        return Some(newest.float());
-    }
-    let dates = history.times().map(|at| now.past(at));
-    let there = view
-        .samples(SAMPLES)
-        .into_iter()
-        .zip(dates)
-        .filter_map(|(bits, date)| Some((number(bits?), date)));
-    let there: Vec<(Number, u64)> = there.collect();
-    let growth: f64 = there
-        .windows(2)
-        .filter_map(|pair| Some(pair.first()?.0.change(pair.get(1)?.0).float()))
-        .sum();
-    let time = there.first()?.1.saturating_sub(there.last()?.1);
-    (time > 0).then(|| growth * 1000.0 / time as f64)
 }
 
 #[cfg(test)]
@@ -234,7 +281,16 @@ rules:
   errors: {metric: errors, with: {group: web}, above: 2.5, severity: warning}
 ";
 
-    fn alerts(text: &str) -> (Alerts, Option<String>) {
+    fn facts(history: &History) -> Facts<'_> {
+        Facts {
+            history,
+            disks: &[],
+            clock: None,
+            runs: &|_| true,
+        }
+    }
+
+    pub fn alerts(text: &str) -> (Alerts, Option<String>) {
         let dir = Temp::new();
         std::fs::write(dir.0.join(config::FILE), text).unwrap();
         let mut alerts = Alerts::default();
@@ -275,7 +331,7 @@ rules:
                     Value::Counter(pass * 6),
                 );
             }
-            for alert in alerts.check(&history, now) {
+            for alert in alerts.check(&facts(&history), now) {
                 let place = alert.key.get("mountpoint").or(alert.key.get("group")).unwrap();
                 said.push(format!(
                     "{pass} {} {place} {} {}",
@@ -288,7 +344,7 @@ rules:
             [
                 "5 errors web true 3",
                 "35 disk-full /srv true 5",
-                "65 disk-full /srv false 5"
+                "75 disk-full /srv false 5"
             ]
         );
         assert_eq!(
@@ -318,19 +374,66 @@ rules:
                 let key = [("group", "web"), ("metric", "queue"), ("pid", pid)];
                 history.record(&key, Value::Integer(length));
             }
-            let changes = alerts.check(&history, now).into_iter();
+            let changes = alerts.check(&facts(&history), now).into_iter();
             said.extend(changes.map(|alert| (pass, alert.is_on)));
         }
         assert_eq!(said, [(0, true), (40, false)]);
     }
 
     #[test]
-    fn machines_that_are_silent_are_told_once() {
-        let (mut alerts, now) = (Alerts::default(), Now { wall: 9, steady: 9 });
-        let mut change = |is_silent| alerts.machine("beta", is_silent, now).map(|alert| alert.is_on);
-        let said = [true, true, false, false].map(&mut change);
-        assert_eq!(said, [Some(true), None, Some(false), None]);
-        assert_eq!(alerts.iter().count(), 0);
+    fn a_number_that_swings_around_its_limit_is_told_once() {
+        let (mut alerts, _) = alerts("rules:\n  hot: {metric: heat, above: 90, after: 1m}\n");
+        let (mut history, mut said) = (History::new(LIMITS), Vec::new());
+        for pass in 0..60u64 {
+            let now = Now {
+                wall: 1_000_000 + pass * 10_000,
+                steady: pass * 10_000,
+            };
+            history.begin(now.steady);
+            let is_hot = pass < 10 || pass < 40 && pass % 3 == 0;
+            history.record(
+                &[("metric", "heat")],
+                Value::Float(if is_hot { 95.853486701 } else { 89.0 }),
+            );
+            let changes = alerts.check(&facts(&history), now);
+            said.extend(changes.iter().map(|alert| format!("{pass} {}", alert.sentence())));
+        }
+        assert_eq!(
+            said,
+            [
+                "6 Alert hot: metric=heat is 95.85",
+                "45 Alert hot has ended: metric=heat"
+            ]
+        );
+    }
+
+    #[test]
+    fn rules_without_a_series_are_told_at_the_first_look() {
+        let (mut alerts, _) = alerts(
+            "rules:
+  a: {metric: filesystem.availabel, below: 1}
+  b: {metric: queue, of: qeueu, above: 1}
+  c: {metric: queue, with: {group: mail}, above: 1}
+  d: {metric: raid.disks, below: 1}
+  e: {metric: queue, with: {group: web}, above: 1}",
+        );
+        let mut history = History::new(LIMITS);
+        history.begin(1);
+        history.record(
+            &[("group", "web"), ("metric", "queue"), ("pid", "7")],
+            Value::Integer(0),
+        );
+        alerts.check(&facts(&history), Now { wall: 9, steady: 1 });
+        let expected = [
+            "a: there is no metric filesystem.availabel; did you mean filesystem.available?",
+            "b: there is no metric qeueu; did you mean queue?",
+            "c: no series of queue has group=mail",
+            "d: nothing on this machine has the metric raid.disks so far",
+        ];
+        assert_eq!(
+            alerts.remarks(),
+            expected.map(|text| format!("alerts.yaml: rule {text}"))
+        );
     }
 
     #[test]
@@ -341,6 +444,8 @@ rules:
                 "rules:\n  a: {metric: x, above: many}\n",
                 "above and below are numbers",
             ),
+            ("ignore: [{rule: disk-ful}]\n", "did you mean disk-full?"),
+            ("ignore: [{mountpoint: /srv}]\n", "needs `rule`"),
             ("rules:\n  a: {metrik: x, above: 1}\n", "alerts.yaml:2:"),
         ] {
             let (alerts, wrong) = alerts(text);

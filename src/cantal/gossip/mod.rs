@@ -131,6 +131,16 @@ impl Gossip {
         others.all(|(id, _)| self.me.id < *id)
     }
 
+    /// How far this clock is ahead of those of more than half of the other machines, milliseconds; less than 0: behind. `None`: there
+    /// is no other.
+    pub fn clock_error(&self, now: Now) -> Option<i64> {
+        let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
+        let mut ahead: Vec<i64> = alive.filter_map(|(_, peer)| peer.ahead).collect();
+        ahead.sort_unstable();
+        let middle = [ahead.len().checked_sub(1)? / 2, ahead.len() / 2].map(|at| ahead.get(at).copied());
+        Some(0.clamp(middle[0]?, middle[1]?).saturating_neg())
+    }
+
     /// When [`tick`](Gossip::tick) has something to do, by the steady clock.
     pub fn deadline(&self) -> u64 {
         self.next_tick
@@ -221,7 +231,7 @@ impl Gossip {
         };
         match packet.kind {
             Kind::Ping { .. } => peer.pings += 1,
-            Kind::Pong { ping_time, .. } => {
+            Kind::Pong { ping_time, peer_time } => {
                 peer.pongs += 1;
                 let probe = peer
                     .probe
@@ -233,6 +243,9 @@ impl Gossip {
                         at: now.steady,
                         took,
                     });
+                    // It has read its clock at some moment between question and answer.
+                    let ours = peer_time.clamp(now.wall.saturating_sub(took), now.wall);
+                    peer.ahead = i64::try_from(i128::from(peer_time) - i128::from(ours)).ok();
                     (peer.primary, peer.is_confirmed) = (Some(from), true);
                 }
             }

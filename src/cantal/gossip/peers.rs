@@ -80,6 +80,8 @@ pub struct Peer {
     pub roundtrip: Option<Roundtrip>,
     /// Measured by another machine.
     pub friends_roundtrip: Option<Roundtrip>,
+    /// How far its clock was ahead of ours at its last answer, at least, milliseconds; less than 0: behind.
+    pub ahead: Option<i64>,
     /// It has said that it leaves, and nothing since.
     pub has_left: bool,
     /// What [`Peers::changes`] has last said of it.
@@ -119,6 +121,7 @@ impl Peer {
             pongs: 0,
             roundtrip: None,
             friends_roundtrip: None,
+            ahead: None,
             has_left: false,
             told: None,
         }

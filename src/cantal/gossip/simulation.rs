@@ -200,6 +200,26 @@ fn the_dead_are_seen_within_20_seconds_and_found_again() {
 }
 
 #[test]
+fn only_the_clock_that_differs_from_most_is_off() {
+    for (skew, expected) in [
+        (vec![0, 0, 90_000], vec![0, 0, 90]),
+        (vec![-5000, 0, 0, 0], vec![-5, 0, 0, 0]),
+        (vec![0, 7000], vec![-7, 7]),
+        (vec![3000; 3], vec![0; 3]),
+    ] {
+        let mut cluster = Cluster::new(skew.len());
+        cluster.skew = skew;
+        cluster.join_all();
+        cluster.run(30_000);
+        let error = |node: usize| cluster.nodes[node].clock_error(cluster.now(node)).unwrap();
+        let seconds: Vec<i64> = (0..expected.len())
+            .map(|node| (error(node) as f64 / 1000.0).round() as i64)
+            .collect();
+        assert_eq!(seconds, expected);
+    }
+}
+
+#[test]
 fn clocks_that_disagree_and_jump_change_nothing() {
     let mut cluster = Cluster::new(4);
     cluster.skew = vec![0, -86_400_000, 86_400_000, 5000];

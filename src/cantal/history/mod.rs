@@ -401,6 +401,12 @@ impl History {
         })
     }
 
+    /// What was measured for a metric without other names in this pass.
+    pub fn latest(&self, metric: &str) -> Option<u64> {
+        let (bits, age) = self.get(&[("metric", metric)])?.last();
+        (age == 0).then_some(bits)
+    }
+
     /// All states.
     pub fn states(&self) -> impl Iterator<Item = (Key, &State)> {
         self.states.iter().map(|(key, state)| (Key(key.clone()), state))

@@ -1,13 +1,14 @@
-// Numbers that are wrong, those that may become so, and what has happened.
+// What is wrong, what may become so, and what has happened.
 import { el, get, live, show } from "./live.js";
 import { table } from "./table.js";
-import { ago, graph, heading } from "./numbers.js";
+import { ago, graph, heading, marked } from "./numbers.js";
 
 const names = key =>
   Object.entries(key)
     .map(pair => pair.join("="))
     .join(" ");
-const series = ({ metric, ...key }) => graph(metric, key);
+/** Where there is more to see of it. */
+const more = ({ metric, ...key }) => (metric ? graph(metric, key) : key.machine ? "/cluster" : key.clock ? graph("clock.offset") : "/applications");
 
 const sheet = (name, empty) =>
   table({
@@ -19,12 +20,11 @@ const sheet = (name, empty) =>
       {
         name: "Severity",
         value: row => row.severity,
-        show: row => el("span", { class: row.severity === "critical" ? "bad" : "warn" }, row.severity),
+        show: row => el("span", { class: marked(row.severity) }, row.severity),
       },
+      { name: "What", value: row => row.text, show: row => el("a", { href: more(row.key) }, row.text) },
       { name: "Rule", value: row => row.rule },
-      { name: "Value", value: row => row.value, unit: "" },
       { name: "For", value: row => row.age, unit: "s" },
-      { name: "Series", value: row => names(row.key), show: row => el("a", { href: series(row.key) }, names(row.key)) },
     ],
   });
 const now = sheet("alerts", "Nothing is wrong."),
@@ -41,20 +41,22 @@ function event({ time, text, is_wrong: isWrong }, clock) {
   );
 }
 
-function draw([{ time }, { rules, alerts, waiting }, { events }]) {
+function draw([{ time }, { rules, alerts, waiting, unmatched }, { events }]) {
   const aged = list => list.map(one => ({ ...one, age: (time - one.since) / 1000 }));
   show(
     document.querySelector("main"),
     heading("Alerts"),
-    rules
-      ? now(aged(alerts))
-      : el(
-          "p",
-          {},
-          "There are no rules. ",
-          el("code", {}, "alerts.yaml"),
-          " in the configuration directory says which numbers are wrong; the manual has an example.",
-        ),
+    now(aged(alerts)),
+    el(
+      "p",
+      { class: "quiet" },
+      "Crash loops, silent machines, disks, memory, clocks and schedules are watched without a rule. ",
+      el("code", {}, "alerts.yaml"),
+      rules ? ` has ${rules} more.` : " can add rules, and a command that tells you.",
+    ),
+    unmatched.length
+      ? [el("h2", {}, "Rules that have nothing to look at"), unmatched.map(({ rule, text }) => el("p", { class: "warn" }, `${rule}: ${text}`))]
+      : null,
     waiting.length ? [el("h2", {}, "Wrong, but not yet for long enough"), soon(aged(waiting))] : null,
     el("h2", {}, "What has happened"),
     events.length
@@ -71,4 +73,4 @@ function draw([{ time }, { rules, alerts, waiting }, { events }]) {
   );
 }
 
-live(() => Promise.all([get("/v2/status"), get("/v2/alerts"), get("/v2/events")]), 5, draw);
+live(() => Promise.all([get("/v2/status"), get("/v2/alerts"), get("/v2/events")]), 2, draw);

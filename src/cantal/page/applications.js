@@ -34,8 +34,8 @@ const states = table({
   find: row => row.text,
   columns: [
     { name: "Program", value: row => row.owner },
-    { name: "State", value: row => row.key.state ?? row.key.metric },
-    { name: "Is doing", value: row => row.text },
+    { name: "Part or instance", value: row => row.key.state ?? row.key.metric },
+    { name: "State", value: row => row.text },
     { name: "For", value: row => row.age, unit: "s" },
   ],
 });
@@ -60,14 +60,15 @@ function draw([{ all }, { metrics }, { time }, answers]) {
       };
     });
   const doing = answers.states.states
-    .filter(({ since }) => since)
+    // Those of a program that has ended are kept for a minute.
+    .filter(({ since, key }) => since && processes.has(key.pid))
     .map(one => ({ ...one, owner: owner(one.key, processes), age: (time - one.since) / 1000 }));
   show(
     document.querySelector("main"),
     heading("Applications"),
     el("p", { class: "quiet" }, "What programs publish about themselves. For counters it is the change per second."),
+    doing.length ? [el("h2", {}, "States"), states(doing), el("h2", {}, "Numbers")] : null,
     sheet(rows),
-    doing.length ? [el("h2", {}, "What they are doing"), states(doing)] : null,
   );
 }
 

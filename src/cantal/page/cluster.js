@@ -1,25 +1,26 @@
 // All machines of the cluster: a tile for each, and how they reach one another.
 import { amount, bytes, el, get, live, post, show, spark } from "./live.js";
 import { table } from "./table.js";
-import { RATE, SUM, ago, by, free, heading, lately, last, named, newest, percent, recent, values } from "./numbers.js";
+import { MEMORY, RATE, SUM, WORST, ago, by, free, heading, home, lately, last, named, newest, percent, recent, values, worst } from "./numbers.js";
 
 const RULES = {
   busy: lately(named("^cpu\\.(user|nice|system|irq|softirq|steal)$"), RATE, SUM),
   all: lately(named("^cpu\\.(user|nice|system|idle|iowait|irq|softirq|steal)$"), RATE, SUM),
-  memory: lately(named("^memory\\.(MemTotal|MemAvailable|MemFree|Buffers|Cached)$"), by("metric")),
+  memory: lately(named(`^memory\\.(${MEMORY})$`), by("metric")),
   load: newest(named("^load_avg_1min$")),
+  alert: WORST,
 };
 const main = document.querySelector("main");
 let said = "";
 
-const home = address => (address ? `${location.protocol}//${address}/` : null);
-const link = (name, address) => (address ? el("a", { href: home(address) }, name) : name);
+const link = (name, address) => (address ? el("a", { href: address === "/" ? address : home(address) }, name) : name);
 
 function tile(machine) {
   const head = el("b", {}, link(machine.name, machine.address));
   if (!machine.values) return el("div", { class: "tile silent" }, head, el("span", { class: "bad" }, machine.error));
   const { busy, all, memory, load } = machine.values,
-    total = values(all);
+    total = values(all),
+    alert = worst(machine.values.alert);
   const used = values(busy).map((value, at) => (total[at] ? (100 * value) / total[at] : null));
   const size = last(values(memory, { metric: "memory.MemTotal" })),
     taken = free(memory).map(free => (free === null ? null : size - free));
@@ -28,6 +29,7 @@ function tile(machine) {
     "div",
     { class: "tile" },
     head,
+    alert ? el("div", { class: alert.mark }, alert.text) : null,
     el("div", { class: level(recent(used), 80, 95) }, `Processors ${percent(recent(used))}`),
     spark(used, { max: 100, label: "Processors" }),
     el("div", { class: level((100 * last(taken)) / size, 85, 95) }, `Memory ${bytes(last(taken))} of ${bytes(size)}`),
@@ -94,11 +96,10 @@ function draw([status, { peers, pending }, { machines }]) {
       el("div", { class: "tiles" }, Object.values(machines).map(tile)),
     );
   }
-  const known = new Map(peers.map(peer => [peer.id, peer])),
-    own = location.host;
+  const known = new Map(peers.map(peer => [peer.id, peer]));
   const answered = Object.entries(machines).map(([id, machine]) => ({
     ...machine,
-    address: id === status.id ? own : known.get(id)?.primary_addr,
+    address: id === status.id ? "/" : known.get(id)?.primary_addr,
   }));
   const silent = peers
     .filter(peer => !machines[peer.id] && !peer.has_left)

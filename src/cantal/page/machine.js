@@ -1,10 +1,12 @@
-// The machine at a glance: figures, curves of the last minutes, the busiest processes, and how full its disks
-// are.
-import { amount, bytes, duration, el, live, show, spark } from "./live.js";
+// The machine at a glance: whether all is well, figures, curves of the last minutes, the busiest processes, and how full its
+// disks are.
+import { amount, bytes, duration, el, get, live, post, show, spark } from "./live.js";
 import { plot } from "./plot.js";
 import {
+  MEMORY,
   RATE,
   SUM,
+  WORST,
   ask,
   both,
   by,
@@ -14,8 +16,10 @@ import {
   equal,
   free,
   heading,
+  home,
   last,
   lately,
+  marked,
   mean,
   named,
   newest,
@@ -28,20 +32,29 @@ import {
   times,
   told,
   values,
+  worst,
 } from "./numbers.js";
 
-// Partitions and what lies on disks or cables that are counted already are left out.
+// Partitions and what lies on disks or cables that are counted already are left out: by their names, where the agent cannot tell.
 const DISKS = ["RegexLike", "device", "^([svh]d[a-z]+|xvd[a-z]+|nvme[0-9]+n[0-9]+|mmcblk[0-9]+|dasd[a-z]+)$"];
 const CABLES = ["Not", ["RegexLike", "interface", "^(lo$|veth|br-|docker|virbr|vnet|tun|tap|cni|flannel|bond|team|ifb)"]];
 const CPU = named("^cpu\\.(user|nice|system|idle|iowait|irq|softirq|steal)$");
 
+const PHYSICAL = { physical: newest(named("^(disk|link)\\.physical$")) };
+
+/** A condition for the disks or interfaces that the agent has found to lie on no others. */
+function among({ series }, name, otherwise) {
+  const found = series.filter(({ key }) => key[name]).map(({ key }) => key[name].replace(/[^\w-]/g, sign => `\\u{${sign.codePointAt(0).toString(16)}}`));
+  return found.length ? ["RegexLike", name, `^(${found.join("|")})$`] : otherwise;
+}
+
 /** What the plots show. */
-const CURVES = () => ({
+const CURVES = ({ physical }) => ({
   cpu: during(span(), CPU, RATE, by("metric")),
-  memory: during(span(), named("^memory\\.(MemTotal|MemAvailable|MemFree|Buffers|Cached|SwapTotal|SwapFree)$"), by("metric")),
+  memory: during(span(), named(`^memory\\.(${MEMORY}|SwapTotal|SwapFree)$`), by("metric")),
   pressure: during(span(), named("^pressure\\.(cpu|memory|io)\\.some$"), RATE, by("metric")),
-  disk: during(span(), both(named("^disk\\.(read|write)\\.bytes$"), DISKS), RATE, by("metric")),
-  net: during(span(), both(named("^net\\.interface\\.[rt]x\\.bytes$"), CABLES), RATE, by("metric")),
+  disk: during(span(), both(named("^disk\\.(read|write)\\.bytes$"), among(physical, "device", DISKS)), RATE, by("metric")),
+  net: during(span(), both(named("^net\\.interface\\.[rt]x\\.bytes$"), among(physical, "interface", CABLES)), RATE, by("metric")),
   load: during(span(), named("^load_avg_(1|15)min$"), by("metric")),
 });
 /** What the lists show. */
@@ -53,7 +66,46 @@ const LISTS = {
   systems: newest(named("^filesystem\\.(size|free|available)$")),
 };
 
-const state = { status: null, curves: null, lists: null, alerts: [], processes: new Map() };
+const state = { status: null, curves: null, lists: null, alerts: null, others: [], processes: new Map() };
+/** Lines of what is wrong; the rest is on the pages Alerts and Cluster. */
+const TROUBLES = 5;
+
+/** Whether all is well, and if not, where. */
+function verdict({ alerts, unmatched }, others) {
+  const all = [
+    ...alerts.map(({ severity, rule, text, is_built_in: isBuiltIn }) => ({
+      mark: marked(severity),
+      text: isBuiltIn ? text : `${rule}: ${text}`,
+      href: "/alerts",
+    })),
+    ...unmatched.filter(({ text }) => text.includes("did you mean")).map(({ rule, text }) => ({ mark: "warn", text: `Rule ${rule}: ${text}`, href: "/alerts" })),
+    ...others.filter(({ text }) => text),
+  ].sort((a, b) => (b.mark === "bad") - (a.mark === "bad"));
+  const where = others.length ? `on this machine and ${others.length === 1 ? "the other one" : `the ${others.length} others`}` : "on this machine";
+  if (!all.length) return el("div", { class: "verdict good", role: "status" }, el("b", {}, "All is well"), ` ${where}.`);
+  return el(
+    "div",
+    { class: `verdict ${all[0].mark}`, role: "status" },
+    el("b", {}, all.length === 1 ? "One thing is wrong" : `${all.length} things are wrong`),
+    all.slice(0, TROUBLES).map(({ mark, text, href }) => el("a", { class: mark, href }, text)),
+    all.length > TROUBLES ? el("a", { href: others.some(({ text }) => text) ? "/cluster" : "/alerts" }, `and ${all.length - TROUBLES} more`) : null,
+  );
+}
+
+/** The other machines that live, each with the worst that it knows of itself. */
+async function others() {
+  const [{ id }, { peers }] = await Promise.all([get("/v2/status"), get("/v2/peers")]);
+  if (!peers.length) return [];
+  const { machines } = await post("/v2/cluster/query", { rules: { alert: WORST } });
+  const addresses = new Map(peers.map(peer => [peer.id, peer.primary_addr]));
+  return Object.entries(machines)
+    .filter(([other]) => other !== id)
+    .map(([other, { name, values, error }]) => {
+      const unknown = { mark: "warn", text: `nothing is known of it (${error ?? "its agent is too old to tell"})` };
+      const found = values?.alert.states.length ? worst(values.alert) : unknown;
+      return found ? { mark: found.mark, text: `${name}: ${found.text}`, href: home(addresses.get(other)) } : {};
+    });
+}
 
 const tile = (name, value, detail, mark) =>
   el(
@@ -116,8 +168,8 @@ function figures(cpu, { total, used, swapped }, { disk, net, load }) {
       `of ${bytes(total)}${last(swapped) > 0 ? `; ${bytes(last(swapped))} on swap` : ""}`,
       level((100 * last(used)) / total, 85, 95),
     ),
-    tile("Disks", speed(read + written), `${speed(read)} read, ${speed(written)} written`),
-    tile("Network", speed(received + sent), `${speed(received)} in, ${speed(sent)} out`),
+    tile("Disks", speed(read === null ? null : read + written), `${speed(read)} read, ${speed(written)} written`),
+    tile("Network", speed(received === null ? null : received + sent), `${speed(received)} in, ${speed(sent)} out`),
   );
 }
 
@@ -191,27 +243,34 @@ function processes({ processes }) {
   const used = told(processes, "pid");
   const all = [...state.processes]
     .map(([pid, process]) => ({ ...process, used: used.get(pid)?.[""] ?? [] }))
-    .map(one => ({ ...one, now: recent(one.used) }));
+    .map(one => ({ ...one, now: recent(one.used) ?? one.young_percent }));
+  // Short ones, such as compilers, take the machine together.
+  const young = new Map();
+  for (const one of all.filter(one => one.young_percent)) {
+    const known = young.get(one.name);
+    young.set(one.name, known ? { ...known, now: known.now + one.now, rss: known.rss + one.rss, count: known.count + 1 } : { ...one, count: 1 });
+  }
+  const busy = [...young.values(), ...all.filter(one => !one.young_percent)];
   const row = one =>
     el(
       "tr",
       {},
-      el("td", {}, el("a", { href: `/processes?pid=${one.pid}` }, one.name), el("span", { class: "quiet" }, ` ${one.pid}`)),
+      el("td", {}, el("a", { href: `/processes?pid=${one.pid}` }, one.name), el("span", { class: "quiet" }, one.count > 1 ? ` × ${one.count}` : ` ${one.pid}`)),
       number(percent(one.now)),
       curve(one.used, `Processor use of ${one.name}`),
       number(bytes(one.rss)),
     );
-  const top = (title, sort, order) =>
+  const top = (title, sort, those, order) =>
     list(
       title,
       `/processes?processes.sort=${sort}`,
       ["Process", ">Processor", "", ">Memory"],
-      all.sort(order).slice(0, 8).map(row),
+      those.sort(order).slice(0, 8).map(row),
       "",
     );
   return [
-    top("Busiest processes", "Processor", (a, b) => b.now - a.now || b.rss - a.rss),
-    top("Largest processes", "Memory", (a, b) => b.rss - a.rss),
+    top("Busiest processes", "Processor", busy, (a, b) => (b.now ?? 0) - (a.now ?? 0) || b.rss - a.rss),
+    top("Largest processes", "Memory", all, (a, b) => b.rss - a.rss),
   ];
 }
 
@@ -267,7 +326,7 @@ function fileSystems({ systems }) {
 
 function draw() {
   const { status, curves, lists, alerts } = state;
-  if (!status || !curves || !lists) return;
+  if (!status || !curves || !lists || !alerts) return;
   const cpu = processors(curves),
     sizes = memory(curves);
   const facts = [
@@ -280,13 +339,7 @@ function draw() {
     document.querySelector("main"),
     heading(status.name, times()),
     el("p", { class: "quiet" }, facts.join(" · ")),
-    alerts.length
-      ? el(
-          "p",
-          { class: "bad" },
-          el("a", { href: "/alerts", class: "bad" }, `Alerts: ${[...new Set(alerts.map(({ rule }) => rule))].join(", ")}`),
-        )
-      : null,
+    verdict(alerts, state.others),
     figures(cpu, sizes, curves),
     plots(cpu, sizes, curves),
     el("div", { class: "columns" }, processes(lists), groups(lists)),
@@ -297,14 +350,19 @@ function draw() {
 live("/v2/processes", 5, ({ all }) => {
   state.processes = new Map(all.map(process => [String(process.pid), process]));
 });
-live("/v2/alerts", 5, ({ alerts }) => {
+live("/v2/alerts", 2, alerts => {
   state.alerts = alerts;
+  draw();
+});
+live(others, 5, found => {
+  state.others = found;
+  draw();
 });
 live("/v2/status", 2, status => {
   state.status = status;
 });
 live(
-  () => ask(CURVES()),
+  async () => ask(CURVES(await ask(PHYSICAL))),
   pause(),
   answers => {
     state.curves = answers;

@@ -47,10 +47,11 @@ export function values({ times, series }, names = {}) {
   const found = series.filter(({ key }) => Object.entries(names).every(([name, value]) => key[name] === value)).slice(0, 1);
   return curves({ times, series: found }).series[0]?.values ?? [];
 }
-/** Memory that programs can still get. Kernels before 3.14 and some containers do not tell it: then what is free or holds files. */
+export const MEMORY = "available|MemTotal|MemAvailable|MemFree|Buffers|Cached";
+/** Memory that programs can still get. Older agents have only what the kernel tells, and before Linux 3.14 what is free or holds files. */
 export function free(answer) {
   const get = name => values(answer, { metric: `memory.${name}` }),
-    told = get("MemAvailable");
+    told = get("available").length ? get("available") : get("MemAvailable");
   const [buffers, files] = [get("Buffers"), get("Cached")];
   return told.length ? told : get("MemFree").map((size, at) => (size === null ? null : size + (buffers[at] ?? 0) + (files[at] ?? 0)));
 }
@@ -142,9 +143,20 @@ export function measure(metric, isRate) {
   if (isRate && is("^pressure|^cgroup\\.(cpu\\.(usage|user|system|throttled_time)|.*pressure)$"))
     return { unit: "%", factor: 1 / 10000 };
   const sizes =
-    "bytes$|^memory\\.(?!HugePages)|^(rss|vsize|swap)$|^filesystem\\.(size|free|available)$|^cgroup\\.memory\\.(?!faults|killed|pressure)";
+    "bytes$|^memory\\.(?!HugePages)|^(rss|vsize|swap)$|^zfs\\.arc\\.(size|c_)|^filesystem\\.(size|free|available)$|^cgroup\\.memory\\.(?!faults|killed|pressure)";
   return { unit: (is(sizes) ? "B" : "") + (isRate ? "/s" : ""), factor: 1 };
 }
+
+/** A rule for the worst alert of a machine. */
+export const WORST = { series: { source: "Tip", condition: both(equal("state", "cantal.alert"), ["Not", ["Has", "pid"]]) }, extract: ["Tip"], functions: [] };
+/** Its answer as { mark, text }; null: there is none. */
+export function worst(answer) {
+  const [, severity, text] = answer?.states.find(({ since }) => since)?.text.match(/^(\w+): (.*)$/s) ?? [];
+  return text ? { mark: marked(severity), text } : null;
+}
+export const marked = severity => (severity === "critical" ? "bad" : "warn");
+/** The first page of another agent. It speaks no TLS, also where this page comes through a proxy that does. */
+export const home = address => (address ? `http://${address}/` : null);
 
 export const percent = value => amount(value, "%");
 export const speed = value => amount(value, "B/s");

@@ -61,7 +61,7 @@ function all([status, { all }, answers]) {
   const rows = all.map(process => ({
     ...process,
     curve: find(processor, process),
-    processor: recent(find(processor, process)),
+    processor: recent(find(processor, process)) ?? process.young_percent,
     disks: recent(find(disks, process)),
     age: (status.time - process.start_timestamp) / 1000,
   }));

@@ -230,6 +230,8 @@ fn family<'a>((metric, group, has_pid): (&'a str, Option<&str>, bool), kind: Kin
             TICKS,
             Some(("mode", mode)),
         ),
+        ("memory", "available") => ("cantal_memory_available_bytes".into(), Gauge, 1.0, None),
+        ("zfs", name) => (format!("node_zfs_{}", clean(name)).into(), Untyped, 1.0, None),
         ("memory", name) if name.starts_with("HugePages_") => {
             (format!("node_memory_{name}").into(), Gauge, 1.0, None)
         }

@@ -18,6 +18,13 @@ pub fn describe(metric: &str) -> Option<&'static str> {
         .or_else(|| kinds.find_map(|kind| table.get(kind).copied()))
 }
 
+/// The metrics that have a sentence of their own, whether this machine has them or not.
+pub fn described<'a>() -> impl Iterator<Item = &'a str> {
+    lines()
+        .map(|(metric, _)| metric)
+        .filter(|metric| !metric.ends_with('.'))
+}
+
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     let split = |line: &'static str| line.split_once(' ').map(|(metric, text)| (metric, text.trim()));
     TEXT.lines().filter_map(split)
@@ -31,6 +38,9 @@ pub fn is_size(metric: &str) -> bool {
             .strip_prefix("memory.")
             .is_some_and(|name| !name.starts_with("HugePages"))
         || [
+            "zfs.arc.size",
+            "zfs.arc.c_min",
+            "zfs.arc.c_max",
             "rss",
             "vsize",
             "swap",

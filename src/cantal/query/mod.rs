@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde_derive::Serialize;
 
-pub use about::{describe, is_size};
+pub use about::{describe, described, is_size};
 pub use budget::Budget;
 pub use names::metrics;
 pub use rule::Rule;

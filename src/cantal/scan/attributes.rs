@@ -187,6 +187,7 @@ impl Attributes {
             }
         }
         found.disks(&self.sys.join("block"), &self.devices);
+        found.physical(&self.sys);
         found.thermal(&self.sys.join("class/thermal"));
         entries(&self.sys.join("class/hwmon"), "hwmon")
             .iter()

@@ -3,21 +3,26 @@
 //! Only file systems of this machine are asked: one of the network may never answer, and the measuring would wait with it.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use nix::sys::statvfs::statvfs;
 
 use crate::cantal::history::History;
 use crate::metrics::values::Value;
 use crate::sys::mount::unescape;
+use crate::sys::poll::wait_change;
 use crate::sys::proc::Kept;
 
-/// The list is read again after so many passes.
+/// The list is read again after so many passes: that the kernel has made a disk read-only is not told as a change of it.
 const LOOK: u64 = 15;
 
 /// Kinds of this machine whose source is no device.
 const WITHOUT_DEVICE: [&str; 5] = ["bcachefs", "jffs2", "tmpfs", "ubifs", "zfs"];
-/// Images that nobody writes to are always full.
+/// Kinds that count only as the root.
+const ROOTS: [&str; 4] = ["lxfs", "overlay", "simfs", "wslfs"];
+/// Images are always full.
 const IMAGES: [&str; 5] = ["cramfs", "erofs", "iso9660", "romfs", "squashfs"];
 /// How the names of those begin that ask another machine or program. What is mounted below them is reached through them.
 const ASKING: [&str; 12] = [
@@ -44,6 +49,24 @@ struct Mounted {
     place: PathBuf,
     kind: String,
     is_readonly: bool,
+    /// It is mounted for writing, and yet the kernel refuses that: so it is after errors.
+    has_failed: bool,
+}
+
+/// How a disk was in the last pass.
+#[derive(Debug, Clone, Default)]
+pub struct Disk {
+    /// Where it is mounted.
+    pub place: String,
+    /// Bytes.
+    pub used: u64,
+    pub available: u64,
+    /// Inodes; 0 where there is no limit.
+    pub files: u64,
+    pub files_free: u64,
+    pub is_readonly: bool,
+    /// It is meant to be written to: it is mounted so, or was when it was seen first.
+    pub is_for_writing: bool,
 }
 
 /// All of them.
@@ -53,6 +76,9 @@ pub struct Filesystems {
     /// As the first process sees them: a service manager may show this one all disks as read-only.
     first: Option<Kept>,
     mounted: Vec<Mounted>,
+    /// Whether each was read-only when it was seen first, by its number and place.
+    at_first: BTreeMap<(String, PathBuf), bool>,
+    pub disks: Vec<Disk>,
 }
 
 impl Filesystems {
@@ -62,6 +88,8 @@ impl Filesystems {
             list,
             first,
             mounted: Vec::new(),
+            at_first: BTreeMap::new(),
+            disks: Vec::new(),
         }
     }
 
@@ -69,12 +97,12 @@ impl Filesystems {
     // They are other types on machines of 32 bits.
     #[allow(clippy::unnecessary_cast)]
     pub fn record(&mut self, history: &mut History, pass: u64, buffer: &mut Vec<u8>) {
-        if pass % LOOK == 1 {
-            let text = self.list.as_ref().and_then(|list| list.all(buffer).ok());
-            let text = text.unwrap_or_default().to_vec();
-            let first = self.first.as_ref().and_then(|first| first.all(buffer).ok());
-            self.mounted = disks(&text, first.filter(|first| !first.is_empty()).unwrap_or(&text));
+        // The place of a disk that is gone has the numbers of the one below it.
+        let has_changed = |list: &Kept| wait_change(list.as_fd(), Some(Instant::now())).unwrap_or(false);
+        if self.list.as_ref().is_some_and(has_changed) || pass % LOOK == 1 {
+            self.look(buffer);
         }
+        self.disks.clear();
         for disk in &self.mounted {
             let place = disk.place.to_string_lossy();
             let mut record = |metric, value| {
@@ -105,13 +133,45 @@ impl Filesystems {
             numbers
                 .into_iter()
                 .for_each(|(metric, value)| record(metric, value));
+            let [size, free, available, files, files_free, _] = numbers.map(|(_, number)| number);
+            self.disks.push(Disk {
+                place: place.into_owned(),
+                used: size.saturating_sub(free),
+                available,
+                files,
+                files_free,
+                is_readonly: disk.is_readonly,
+                is_for_writing: disk.has_failed || self.at_first.get(&disk.id()) == Some(&false),
+            });
         }
+    }
+
+    /// Reads which there are.
+    fn look(&mut self, buffer: &mut Vec<u8>) {
+        let text = self.list.as_ref().and_then(|list| list.all(buffer).ok());
+        let text = text.unwrap_or_default().to_vec();
+        let first = self.first.as_ref().and_then(|first| first.all(buffer).ok());
+        self.mounted = disks(&text, first.filter(|first| !first.is_empty()).unwrap_or(&text));
+        let at_first = |disk: &Mounted| self.at_first.get(&disk.id()).copied().unwrap_or(disk.is_readonly);
+        self.at_first = self
+            .mounted
+            .iter()
+            .map(|disk| (disk.id(), at_first(disk)))
+            .collect();
     }
 }
 
-/// Whether options of a mount have `ro`.
+impl Mounted {
+    fn id(&self) -> (String, PathBuf) {
+        (self.number.clone(), self.place.clone())
+    }
+}
+
+/// Whether options of a mount have `ro`. ext4 of Linux 6.15 and later has a word of its own for what it does after errors.
 fn is_readonly(options: &[u8]) -> bool {
-    options.split(|b| *b == b',').any(|option| option == b"ro")
+    options
+        .split(|b| *b == b',')
+        .any(|option| option == b"ro" || option == b"emergency_ro")
 }
 
 /// Those of mountinfo that are on this machine, each at the shortest of its places. `first`: the mountinfo of the first process.
@@ -142,14 +202,19 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
             number: text(number),
             // The kernel has made all of it read-only, or this place is mounted so.
             is_readonly: is_readonly(options) || first.get(*place).copied().unwrap_or(false),
+            has_failed: is_readonly(options) && first.get(*place) == Some(&false),
             device: text(device),
             place: unescape(place).into(),
             kind: text(kind),
         };
         let has_device = disk.device.starts_with("/dev/") && !disk.kind.starts_with("fuse");
-        let is_local = has_device || WITHOUT_DEVICE.contains(&&*disk.kind);
+        // In containers, on routers and in WSL 1 the root is of a kind that is no disk elsewhere.
+        let is_root = disk.place == Path::new("/") && ROOTS.contains(&&*disk.kind);
+        let is_local = has_device || is_root || WITHOUT_DEVICE.contains(&&*disk.kind);
         // Secrets of services have a file system each.
         let is_small = disk.place.starts_with("/run/credentials");
+        // What lies below a later mount cannot be asked.
+        all.retain(|below| below.place != disk.place);
         if is_local && !is_small && !IMAGES.contains(&&*disk.kind) {
             all.push(disk);
         } else if ASKING.iter().any(|kind| disk.kind.starts_with(kind)) && disk.place != Path::new("/") {
@@ -209,6 +274,21 @@ mod tests {
         let strict = strict.replace(" rw,relatime", " ro,relatime");
         assert_eq!(all(strict.as_bytes(), text), expected);
         assert!(all(text, strict.as_bytes()).iter().all(|disk| disk.2));
+    }
+
+    #[test]
+    fn disks_that_the_kernel_has_given_up_are_told_from_those_that_are_mounted_to_be_read() {
+        for (mount, kernel, expected) in [
+            ("rw", "rw,errors=remount-ro", (false, false)),
+            ("rw", "ro,errors=remount-ro", (true, true)),
+            ("rw", "rw,errors=remount-ro,emergency_ro", (true, true)),
+            ("ro", "ro", (true, false)),
+            ("ro", "rw", (true, false)),
+        ] {
+            let line = format!("22 1 8:1 / / {mount},relatime - ext4 /dev/sda1 {kernel}\n");
+            let disk = &disks(line.as_bytes(), line.as_bytes())[0];
+            assert_eq!((disk.is_readonly, disk.has_failed), expected, "{line}");
+        }
     }
 
     #[test]

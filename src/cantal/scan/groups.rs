@@ -41,13 +41,15 @@ enum Place {
     Nanoseconds,
     /// On the line that begins so.
     Line(&'static str),
+    /// On the first of these lines, or where the kernel is too old for it on the second.
+    Either(&'static str, &'static str),
     /// After this word, or as `word=123`, of every device: the sum.
     Devices(&'static str),
     /// `some avg10=0.00 … total=123`
     Pressure,
 }
 
-use Place::{Alone, Devices, Line, Nanoseconds, Nowhere, Pressure};
+use Place::{Alone, Devices, Either, Line, Nanoseconds, Nowhere, Pressure};
 
 /// What is measured: its name, whether it only grows, the controller of version 1 with its file, the file of
 /// version 2, and the places in both.
@@ -76,7 +78,7 @@ const MEASURES: [Measure; 23] = [
     ("cgroup.memory.anonymous",   false, ("memory", "memory.stat", Line("total_rss")),            ("memory.stat", Line("anon"))),
     ("cgroup.memory.file",        false, ("memory", "memory.stat", Line("total_cache")),          ("memory.stat", Line("file"))),
     ("cgroup.memory.inactive_file", false, ("memory", "memory.stat", Line("total_inactive_file")),  ("memory.stat", Line("inactive_file"))),
-    ("cgroup.memory.kernel",      false, NEITHER,                                                 ("memory.stat", Line("slab"))),
+    ("cgroup.memory.kernel",      false, NEITHER,                                                 ("memory.stat", Either("kernel", "slab"))),
     ("cgroup.memory.faults",      true,  ("memory", "memory.stat", Line("total_pgmajfault")),     ("memory.stat", Line("pgmajfault"))),
     ("cgroup.memory.killed",      true,  ("memory", "memory.oom_control", Line("oom_kill")),      ("memory.events", Line("oom_kill"))),
     ("cgroup.memory.pressure",    true,  NEITHER,                                                 ("memory.pressure", Pressure)),
@@ -97,6 +99,7 @@ impl Place {
             Alone => number(text.trim_ascii()).filter(|limit| *limit < NO_LIMIT),
             Nanoseconds => number::<u64>(text.trim_ascii()).map(|time| time / 1000),
             Line(name) => number(field(text, name)?),
+            Either(new, old) => Line(new).find(text).or_else(|| Line(old).find(text)),
             Devices(word) => Some(sum(text, word.as_bytes())),
             Pressure => number(words(text).find_map(|word| word.strip_prefix(b"total="))?),
         }
@@ -293,6 +296,16 @@ pub fn find(metric: &str, file: &str, line: &str, text: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memory_of_the_kernel_has_page_tables_where_it_tells() {
+        let kernel = |text: &str| find("cgroup.memory.kernel", "memory.stat", "", text.as_bytes());
+        assert_eq!(
+            kernel("kernel 900\nkernel_stack 20\npagetables 800\nslab 80\n"),
+            Some(900)
+        );
+        assert_eq!(kernel("kernel_stack 20\nslab_reclaimable 7\nslab 80\n"), Some(80));
+    }
 
     #[test]
     fn names_of_groups() {

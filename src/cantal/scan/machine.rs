@@ -17,12 +17,13 @@ pub type Emit<'a> = dyn FnMut(&[(&str, &str)], Value) + 'a;
 pub type Source = (&'static str, fn(&[u8], &mut Emit<'_>));
 
 /// Everything that is read in each pass.
-pub const SOURCES: [Source; 22] = [
+pub const SOURCES: [Source; 23] = [
     ("uptime", uptime),
     ("loadavg", load),
     ("sys/fs/file-nr", open_files),
     ("stat", processors),
     ("meminfo", memory),
+    ("spl/kstat/zfs/arcstats", super::memory::cache_of_zfs),
     ("net/dev", interfaces),
     ("net/netstat", protocols),
     ("diskstats", disks),

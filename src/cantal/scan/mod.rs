@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `machine` | `/proc/stat`, `meminfo`, `diskstats`…: functions on their texts |
 //! | `kernel` | `/proc/vmstat`, `pressure`, `net/sockstat`…: the same |
+//! | `memory` | the cache of ZFS, and what programs can still get |
 //! | `raid` | `/proc/mdstat`: the same |
 //! | `sockets`, `connections` | `/proc/net/tcp`, `udp` |
 //! | `attributes` | `/sys` and `/proc/sys`: a file for each number |
@@ -28,6 +29,7 @@ mod filesystems;
 mod groups;
 mod kernel;
 mod machine;
+mod memory;
 mod processes;
 mod raid;
 mod sockets;
@@ -41,6 +43,7 @@ use applications::Applications;
 use attributes::Attributes;
 use connections::Connections;
 use estimates::Estimates;
+pub use filesystems::Disk;
 use filesystems::Filesystems;
 use groups::Groups;
 use machine::SOURCES;
@@ -133,6 +136,7 @@ impl Scan {
             };
             parse(text, &mut emit);
         }
+        memory::record_available(history);
         self.filesystems.record(history, self.pass, &mut self.buffer);
         self.attributes.record(history, self.pass);
         self.sockets.record(&self.proc, history);
@@ -178,6 +182,16 @@ impl Scan {
     /// All processes of the last pass, by PID.
     pub fn processes(&self) -> impl ExactSizeIterator<Item = &Process> {
         self.processes.tracked.values().map(|tracked| &tracked.process)
+    }
+
+    /// Whether a process was there in the last pass.
+    pub fn has_process(&self, pid: u32) -> bool {
+        self.processes.tracked.contains_key(&pid)
+    }
+
+    /// The file systems of the last pass.
+    pub fn disks(&self) -> &[Disk] {
+        &self.filesystems.disks
     }
 
     /// The present TCP connections. `None`: the kernel does not let us see it.

@@ -53,6 +53,9 @@ pub struct Process {
     /// To disks.
     pub write_bytes: Option<u64>,
     pub cgroup: Option<String>,
+    /// Of one that is too young for series: what it has taken of a processor since it began, percent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub young_percent: Option<u64>,
 }
 
 /// Constants of the machine.
@@ -107,6 +110,10 @@ pub struct Tracked {
     last_turn: Vec<u8>,
     stat: Kept,
     io: Option<Kept>,
+    /// Bytes read and written as the kernel counts them, with those of children that it has waited for …
+    with_children: [u64; 2],
+    /// … and what of that was shown as theirs.
+    of_children: [u64; 2],
     is_kernel: bool,
     /// Place of the arguments: another one after an execve(2).
     arguments: u64,
@@ -160,11 +167,23 @@ impl Processes {
         let units = self.units;
         let buffer = &mut self.buffer;
         // Also those that the list has missed: it is no picture of one moment.
+        let mut ended = Vec::new();
         self.tracked.retain(|pid, tracked| {
             let is_due = (pass + u64::from(*pid)) % ASLEEP == 0;
             tracked.is_same = tracked.has_slept(buffer) && !is_due;
-            tracked.is_same || tracked.read(buffer, units).is_some()
+            let lives = tracked.is_same || tracked.read(buffer, units).is_some();
+            ended.extend((!lives).then_some((tracked.process.ppid, tracked.with_children)));
+            lives
         });
+        for (parent, bytes) in ended {
+            let sums = self
+                .tracked
+                .get_mut(&parent)
+                .into_iter()
+                .flat_map(|parent| &mut parent.of_children);
+            sums.zip(bytes)
+                .for_each(|(sum, bytes)| *sum = sum.saturating_add(bytes));
+        }
         self.unseen = 0;
         for pid in pids {
             if self.tracked.contains_key(&pid) {
@@ -183,6 +202,7 @@ impl Processes {
             let is_turn = (pass + u64::from(*pid)) % SLOW == 0;
             tracked.is_fresh &= !tracked.is_same;
             tracked.is_fresh |= tracked.passes <= YOUNG || is_turn;
+            tracked.settle_bytes();
             tracked.details(proc, groups, pass, swaps);
             if self.is_hidden {
                 tracked.process.cmdline.clear();
@@ -194,8 +214,18 @@ impl Processes {
     /// Records how many there are, and the series of those that last.
     pub fn record(&mut self, history: &mut History) {
         let mut states: BTreeMap<char, i64> = BTreeMap::new();
-        for tracked in self.tracked.values() {
-            *states.entry(tracked.process.state).or_default() += 1;
+        let uptime = history
+            .latest("uptime")
+            .map(|bits| (f64::from_bits(bits) * 1000.0) as u64);
+        for Tracked { process, passes, .. } in self.tracked.values_mut() {
+            *states.entry(process.state).or_default() += 1;
+            // The first rate needs two samples.
+            let age = uptime
+                .filter(|_| *passes <= LASTING)
+                .map(|now| now.saturating_sub(process.start_time));
+            let used = (process.user_time + process.system_time) * 1000 / self.units.ticks.max(1);
+            // It may have begun after `uptime` was read, and has no more processors than threads.
+            process.young_percent = age.map(|age| (100 * used / age.max(1)).min(100 * process.num_threads));
         }
         history.record(
             &[("metric", "processes.count")],
@@ -228,6 +258,8 @@ impl Tracked {
             last_turn: Vec::new(),
             stat: proc.keep(&format!("{pid}/stat")).ok()?,
             io: None,
+            with_children: [0; 2],
+            of_children: [0; 2],
             is_kernel: false,
             arguments: 0,
             passes: 0,
@@ -273,9 +305,31 @@ impl Tracked {
         if let Some(io) = &self.io {
             let text = io.record(buffer).unwrap_or_default();
             let count = |name| field(text, name).and_then(number);
-            (process.read_bytes, process.write_bytes) = (count("read_bytes"), count("write_bytes"));
+            match (count("read_bytes"), count("write_bytes")) {
+                (Some(read), Some(written)) => {
+                    self.with_children = [read, written];
+                    process.read_bytes.get_or_insert(0);
+                    process.write_bytes.get_or_insert(0);
+                }
+                _ => (process.read_bytes, process.write_bytes) = (None, None),
+            }
         }
         Some(())
+    }
+
+    /// The kernel adds the bytes of a child to its parent at its end, which would make shells and supervisors the ones that write.
+    /// A parent that does not wait gets none: never more is taken off than has come.
+    fn settle_bytes(&mut self) {
+        let shown = [&mut self.process.read_bytes, &mut self.process.write_bytes];
+        for ((shown, all), of_children) in shown
+            .into_iter()
+            .zip(self.with_children)
+            .zip(&mut self.of_children)
+        {
+            let Some(shown) = shown else { continue };
+            *of_children = all.saturating_sub(*shown).min(*of_children);
+            *shown = all - *of_children;
+        }
     }
 
     /// Reads what seldom changes, if it is time to. Threads of the kernel have none of it.

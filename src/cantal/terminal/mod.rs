@@ -391,8 +391,20 @@ fn alerts(answer: &Json, json: bool) -> Result<i32, String> {
     for alert in all {
         let [rule, severity] =
             ["rule", "severity"].map(|name| clean(alert[name].as_str().unwrap_or_default()));
+        if alert["is_built_in"] == true {
+            let _ = writeln!(
+                text,
+                "{severity}: {rule}: {}",
+                clean(alert["text"].as_str().unwrap_or_default())
+            );
+            continue;
+        }
         let value = alert["value"].as_f64().map_or("-".into(), writer(&alert["key"]));
         let _ = writeln!(text, "{severity}: {rule}: {value}, {}", name(&alert["key"]));
+    }
+    for one in list(answer, "unmatched") {
+        let [rule, why] = ["rule", "text"].map(|name| clean(one[name].as_str().unwrap_or_default()));
+        let _ = writeln!(text, "unmatched: {rule}: {why}");
     }
     say(&if json { line(answer) } else { text }).map(|_| exit)
 }

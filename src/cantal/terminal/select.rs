@@ -11,6 +11,8 @@ use crate::config::duration;
 const HOUR: u64 = 3_600_000;
 /// Time of a drawing, if nothing else is said, milliseconds.
 const USUAL: u64 = 300_000;
+/// What has no value of so many scans has ended.
+const FRESH: u64 = 3;
 
 /// See the module.
 pub struct Select {
@@ -79,9 +81,22 @@ impl Select {
 
     /// The answer of the agent.
     pub fn ask(&self, agent: &Agent) -> Result<Json, String> {
-        let answer = agent.post("/query.json", &json!({"rules": {"it": self.rule()}}));
+        let nothing = json!({"source": "Fine", "condition": ["Has", ""]});
+        let scans = json!({"series": nothing, "extract": ["HistoryByNum", FRESH], "functions": []});
+        let answer = agent.post(
+            "/query.json",
+            &json!({"rules": {"it": self.rule(), "scans": scans}}),
+        );
         // The agent names the rule, which the user has not.
         let mut answer = answer.map_err(|why| why.trim_start_matches("it: ").to_string())?;
-        Ok(answer["values"]["it"].take())
+        let oldest = answer["values"]["scans"]["times"]
+            .as_array()
+            .and_then(|times| times.last()?.as_u64());
+        let mut answer = answer["values"]["it"].take();
+        // The agent has the last values of what has ended, too.
+        if let Some(Json::Array(tips)) = answer.get_mut("tips") {
+            tips.retain(|tip| tip["time"].as_u64() >= oldest);
+        }
+        Ok(answer)
     }
 }

@@ -29,7 +29,7 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     let rules = json!({
         "cpu": rule(all, CURVE, &json!([rate, sum])),
         "idle": rule("^cpu\\.(idle|iowait)$", CURVE, &json!([rate, sum])),
-        "memory": rule("^memory\\.(MemTotal|MemAvailable|MemFree|Buffers|Cached)$", 1, &json!([["SumBy", "metric", "Ignore", false]])),
+        "memory": rule("^memory\\.(available|MemTotal|MemAvailable|MemFree|Buffers|Cached)$", 1, &json!([["SumBy", "metric", "Ignore", false]])),
         "load": rule("^load_avg_1min$", 1, &json!([])),
         "processes": rule("^(user|system)_time$", RECENT, &by("pid")),
         "groups": rule("^cgroup\\.cpu\\.usage$", RECENT, &by("cgroup")),
@@ -44,6 +44,7 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
         .iter()
         .map(|process| {
             let known = ticks.get(&process["pid"].to_string()).copied();
+            let known = known.or(process["young_percent"].as_f64());
             (known.unwrap_or_else(|| since_start(process, now)), process)
         })
         .collect();
@@ -88,7 +89,7 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     Ok(text)
 }
 
-/// What a process has taken of a processor since it began, percent: the agent has no series of young ones.
+/// What a process has taken of a processor since it began, percent, where an older agent does not tell.
 fn since_start(process: &Json, now: Duration) -> f64 {
     let number = |name: &str| process[name].as_f64().unwrap_or(0.0);
     let seconds = now.as_secs_f64() - number("start_timestamp") / 1000.0;
@@ -117,8 +118,11 @@ fn machine(status: &Json, figures: &Json) -> String {
     let busy: Vec<Option<f64>> = curve("cpu").into_iter().zip(curve("idle")).map(busy).collect();
     let memory = means(&figures["memory"], "metric");
     let memory = |name: &str| memory.get(&format!("memory.{name}")).copied().unwrap_or(0.0);
-    let (total, free) = (memory("MemTotal"), memory("MemAvailable"));
-    // Kernels before 3.14 and some containers do not tell it.
+    let (total, free) = (
+        memory("MemTotal"),
+        memory("available").max(memory("MemAvailable")),
+    );
+    // Older agents have only what the kernel tells, and kernels before 3.14 do not.
     let known = memory("MemFree") + memory("Buffers") + memory("Cached");
     let free = if free > 0.0 { free } else { known.min(total) };
     let now = busy.iter().rev().flatten().next().copied().unwrap_or(0.0);

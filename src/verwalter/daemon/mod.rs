@@ -294,6 +294,10 @@ impl Daemon {
         self.own_metrics
             .set(errors.len(), failing, self.network.peers().len());
         self.instances.set_ails(errors.len() + failing > 0);
+        let (failed, is_settled) = (self.in_force.failed(), self.in_force.is_settled());
+        let is_broken = errors.keys().any(|subject| subject.starts_with("scheduler"));
+        self.own_metrics
+            .set_schedule(&failed, is_broken, is_settled, now.wall);
         let errors = errors
             .keys()
             .filter(|subject| !NO_FAULT.contains(subject))

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::daemon::metric_files::CANTAL_PATH;
-use crate::metrics::{Metric, Writer};
+use crate::metrics::{schedule, Metric, Writer};
 
 /// Places in the files.
 const ACTIONS: usize = 0;
@@ -12,10 +12,16 @@ const FAILURES: usize = 2;
 const NOW_ERRORS: usize = 3;
 const NOW_FAILING: usize = 4;
 const PEERS: usize = 5;
+/// Behind the numbers is the state of the schedule.
+const NUMBERS: usize = 6;
 
 /// Metrics about this daemon. Without files they are nowhere.
 #[derive(Debug)]
-pub struct OwnMetrics(Option<Writer>);
+pub struct OwnMetrics {
+    writer: Option<Writer>,
+    /// What the files say of the schedule.
+    schedule: Option<String>,
+}
 
 impl OwnMetrics {
     /// That there are none is no reason not to decide.
@@ -28,13 +34,33 @@ impl OwnMetrics {
             Metric::level("global", "current_errors"),
             Metric::level("global", "current_failing"),
             Metric::level("peers", "known"),
+            Metric::state(schedule::NAME),
         ];
         let path = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute());
         let writer = path.map(|path| Writer::open(path.as_ref(), &metrics));
-        OwnMetrics(writer.and_then(|writer| {
+        let writer = writer.and_then(|writer| {
             let complain = |e| log::warn!("metrics for cantal: {e}");
             writer.map_err(complain).ok()
-        }))
+        });
+        OwnMetrics {
+            writer,
+            schedule: None,
+        }
+    }
+
+    /// Why the schedule is not applied, if it is not: roles that fail, or a scheduler that does. `now`: ms since the epoch.
+    pub fn set_schedule(&mut self, failed: &[&str], has_no_new_one: bool, is_settled: bool, now: u64) {
+        let Some(writer) = &self.writer else { return };
+        let text = match (failed, has_no_new_one, is_settled) {
+            ([_, ..], ..) => format!("failed: {}", failed.join(" ")),
+            (_, true, _) => "the scheduler fails".into(),
+            (_, _, false) => schedule::UNDER_WAY.into(),
+            _ => String::new(),
+        };
+        if self.schedule.as_ref() != Some(&text) {
+            writer.set_state(NUMBERS, 0, if text.is_empty() { 0 } else { now }, &text);
+            self.schedule = Some(text);
+        }
     }
 
     /// An operator wants something.
@@ -45,17 +71,17 @@ impl OwnMetrics {
     /// What is wrong now: errors of the daemon, roles that fail; and the other machines.
     pub fn set(&self, errors: usize, failing: usize, peers: usize) {
         for (now, total, count) in [(NOW_ERRORS, ERRORS, errors), (NOW_FAILING, FAILURES, failing)] {
-            let before = self.0.as_ref().map_or(0, |writer| writer.get(now) as usize);
+            let before = self.writer.as_ref().map_or(0, |writer| writer.get(now) as usize);
             self.add(total, count.saturating_sub(before) as u64);
         }
-        let OwnMetrics(Some(writer)) = self else { return };
+        let Some(writer) = &self.writer else { return };
         for (index, count) in [(NOW_ERRORS, errors), (NOW_FAILING, failing), (PEERS, peers)] {
             writer.set(index, i64::try_from(count).unwrap_or(i64::MAX));
         }
     }
 
     fn add(&self, index: usize, count: u64) {
-        if let Some(writer) = self.0.as_ref().filter(|_| count > 0) {
+        if let Some(writer) = self.writer.as_ref().filter(|_| count > 0) {
             writer.add(index, count);
         }
     }

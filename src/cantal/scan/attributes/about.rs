@@ -25,6 +25,40 @@ impl Found {
         self.note(value, &all);
     }
 
+    /// Disks and interfaces whose numbers add up to those of the machine: what the kernel builds on top of them, such as arrays,
+    /// bridges and tunnels, has the same bytes once more.
+    pub fn physical(&mut self, sys: &Path) {
+        let is_virtual =
+            |dir: &Path| fs::read_link(dir).is_ok_and(|to| to.iter().any(|part| part == "virtual"));
+        for (name, _) in entries(&sys.join("block"), "")
+            .iter()
+            .filter(|(_, dir)| !is_virtual(dir))
+        {
+            self.note(1, &[("device", name), ("metric", "disk.physical")]);
+        }
+        let is_stacked = |dir: &Path| {
+            entries(dir, "")
+                .iter()
+                .any(|(name, _)| name.starts_with("lower_"))
+        };
+        let all = entries(&sys.join("class/net"), "");
+        let (mut found, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, dir)| !is_virtual(dir));
+        if found.is_empty() {
+            // A container has what leads out of it.
+            let leads_out = |dir: &Path| {
+                line(&dir.join("iflink")) != line(&dir.join("ifindex")) && !dir.join("master").exists()
+            };
+            found.extend(
+                others
+                    .into_iter()
+                    .filter(|(_, dir)| leads_out(dir) && line(&dir.join("iflink")) != "0"),
+            );
+        }
+        for (name, _) in found.iter().filter(|(_, dir)| !is_stacked(dir)) {
+            self.note(1, &[("interface", name), ("metric", "link.physical")]);
+        }
+    }
+
     /// Whole disks below `/sys/block`. `properties`: `/run/udev/data`.
     pub fn disks(&mut self, blocks: &Path, properties: &Path) {
         for (device, dir) in entries(blocks, "") {
@@ -94,5 +128,70 @@ impl Found {
         ] {
             self.tell(count as i64, &[("master", name), ("metric", metric)]);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::Temp;
+
+    /// Of devices with their place below `devices`, and files `NAME=CONTENT`.
+    fn physical(class: &str, devices: &[(&str, &str)]) -> Vec<String> {
+        let sys = Temp::new();
+        fs::create_dir_all(sys.0.join(class)).unwrap();
+        for (place, files) in devices {
+            let dir = sys.0.join("devices").join(place);
+            fs::create_dir_all(&dir).unwrap();
+            for (name, content) in files.split(' ').filter_map(|file| file.split_once('=')) {
+                fs::write(dir.join(name), content).unwrap();
+            }
+            std::os::unix::fs::symlink(&dir, sys.0.join(class).join(dir.file_name().unwrap())).unwrap();
+        }
+        let mut found = Found(Vec::new());
+        found.physical(&sys.0);
+        let mut names: Vec<String> = found
+            .0
+            .iter()
+            .map(|one| one.key.pairs().next().unwrap().1.into())
+            .collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn what_lies_on_other_disks_is_not_counted_again() {
+        let places = [
+            "pci0/ata1/block/sata1",
+            "pci0/nvme/nvme0/nvme0c0n1",
+            "vbd-51713/block/xvda1",
+            "virtual/nvme-subsystem/nvme-subsys0/nvme0n1",
+            "virtual/block/md0",
+            "virtual/block/zram0",
+        ];
+        assert_eq!(
+            physical("block", &places.map(|place| (place, ""))),
+            ["nvme0c0n1", "sata1", "xvda1"]
+        );
+    }
+
+    #[test]
+    fn what_runs_on_other_interfaces_is_not_counted_again() {
+        let host = [
+            ("pci0/net/eno1", "master=vmbr0"),
+            ("platform/switch/net/lan1", "lower_eno1="),
+            ("virtual/net/vmbr0", "lower_eno1="),
+            ("virtual/net/eno1.100", "lower_eno1= iflink=2 ifindex=5"),
+            ("virtual/net/wg0", ""),
+        ];
+        assert_eq!(physical("class/net", &host), ["eno1"]);
+        let container = [
+            ("virtual/net/lo", "iflink=1 ifindex=1"),
+            ("virtual/net/tunl0", "iflink=0 ifindex=2"),
+            ("virtual/net/eth0", "iflink=18 ifindex=17"),
+            ("virtual/net/eth0.7", "iflink=17 ifindex=3 lower_eth0="),
+            ("virtual/net/veth1", "iflink=4 ifindex=5 master=docker0"),
+        ];
+        assert_eq!(physical("class/net", &container), ["eth0"]);
     }
 }

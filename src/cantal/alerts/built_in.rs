@@ -1,0 +1,332 @@
+//! What is wrong on any machine, whatever it is for. Each of these is looked at after every scan, and none goes through all series.
+
+use std::collections::BTreeMap;
+
+use super::config::Severity::{self, Critical, Warning};
+use super::{Alert, Findings};
+use crate::cantal::history::{History, Key, State};
+use crate::cantal::scan::Disk;
+use crate::cluster::Now;
+use crate::metrics::instance::{self, Instance, Phase};
+use crate::metrics::schedule;
+
+const CRASH_LOOP: &str = "crash-loop";
+const NOT_READY: &str = "not-ready";
+const SCHEDULE: &str = "schedule-not-applied";
+const DISK_FULL: &str = "disk-full";
+const DISK_READ_ONLY: &str = "disk-read-only";
+const MEMORY_LOW: &str = "memory-low";
+const OUT_OF_MEMORY: &str = "out-of-memory";
+const CLOCK_OFF: &str = "clock-off";
+pub const MACHINE_SILENT: &str = "machine-silent";
+pub const NAMES: [&str; 9] = [
+    CRASH_LOOP,
+    NOT_READY,
+    SCHEDULE,
+    DISK_FULL,
+    DISK_READ_ONLY,
+    MEMORY_LOW,
+    OUT_OF_MEMORY,
+    CLOCK_OFF,
+    MACHINE_SILENT,
+];
+
+const VERWALTER: [(&str, &str); 1] = [("program", "verwalter")];
+const MINUTE: u64 = 60_000;
+const GIB: u64 = 1 << 30;
+/// Too little is left when it is less than this percentage, and also less than so many bytes: a tenth of a large disk is much.
+const DISK: [(Severity, f64, u64); 2] = [(Critical, 3.0, 20 * GIB), (Warning, 10.0, 100 * GIB)];
+const FILES: [(Severity, f64, u64); 2] = [(Critical, 1.0, u64::MAX), (Warning, 5.0, u64::MAX)];
+const MEMORY: [(Severity, f64, u64); 2] = [(Critical, 2.0, GIB), (Warning, 5.0, 4 * GIB)];
+/// Clocks of a cluster may differ by so many milliseconds.
+const CLOCKS: u64 = 2000;
+/// The kernel's bound for the error of a clock that nothing corrects, microseconds (adjtimex(2), `NTP_PHASE_LIMIT`).
+const UNCORRECTED: u64 = 16_000_000;
+
+/// What is known after a scan.
+pub struct Facts<'a> {
+    pub history: &'a History,
+    pub disks: &'a [Disk],
+    /// How far the clock is ahead of those of the cluster, milliseconds.
+    pub clock: Option<i64>,
+    /// Whether there is a process of that id.
+    pub runs: &'a dyn Fn(u32) -> bool,
+}
+
+/// What has to be remembered from one look to the next.
+#[derive(Debug, Default)]
+pub struct BuiltIn {
+    /// The kernel's count of processes that it has killed.
+    kills: Option<u64>,
+    /// A program has kept the clock right. Where none ever did, the host of a virtual machine may do it.
+    was_corrected: bool,
+    /// The process that has told of each service that is wrong.
+    supervisors: BTreeMap<Key, u32>,
+}
+
+/// `waits`: minutes that it has to be wrong to begin, and right to end.
+fn alert(
+    rule: &str,
+    key: &[(&str, &str)],
+    severity: Severity,
+    value: f64,
+    waits: (u64, u64),
+    text: String,
+) -> Alert {
+    Alert {
+        is_built_in: true,
+        after: waits.0 * MINUTE,
+        calm: waits.1 * MINUTE,
+        ..Alert::new(rule, Key::new(key), severity, value, text)
+    }
+}
+
+/// How bad it is that only so much is left of all, and the percentage. `None`: it is enough.
+fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Severity, f64)> {
+    let percent = (all > 0).then(|| 100.0 * left as f64 / all as f64)?;
+    let limit = limits
+        .iter()
+        .find(|(_, share, most)| percent < *share && left < *most)?;
+    Some((limit.0, percent))
+}
+
+fn size(bytes: u64) -> String {
+    match bytes < GIB {
+        true => format!("{} MiB", bytes >> 20),
+        false => format!("{:.1} GiB", bytes as f64 / GIB as f64),
+    }
+}
+
+impl BuiltIn {
+    /// What is wrong at this moment.
+    pub(super) fn find(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
+        let mut found = self.programs(facts, now);
+        found.wrong.extend(facts.disks.iter().flat_map(disk).flatten());
+        let others = [
+            memory(facts.history),
+            self.killed(facts.history),
+            self.clock(facts),
+        ];
+        found.wrong.extend(others.into_iter().flatten());
+        found
+    }
+
+    /// What lithos says of its instances, and verwalter of its schedule.
+    fn programs(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
+        let mut found = Findings::default();
+        let mut services: BTreeMap<String, (u32, Vec<(Instance, u64)>)> = BTreeMap::new();
+        let pass = facts.history.times().next().and_then(|at| u64::try_from(at).ok());
+        for (key, state) in facts
+            .history
+            .states()
+            .filter(|(_, state)| Some(state.seen) == pass)
+        {
+            let (Some(name), Some(pid)) = (key.get("state"), key.get("pid").and_then(|pid| pid.parse().ok()))
+            else {
+                continue;
+            };
+            if name == schedule::NAME {
+                found.known.insert((SCHEDULE.into(), Key::new(&VERWALTER)));
+                found.wrong.extend(not_applied(state));
+                continue;
+            }
+            let service = name.rsplit_once('.').filter(|(service, _)| service.contains('/'));
+            if let (Some((service, _)), Some(instance), 1..) =
+                (service, instance::parse(&state.text), state.since)
+            {
+                let age = now.wall.saturating_sub(state.since) / 1000;
+                services
+                    .entry(service.into())
+                    .or_insert((pid, Vec::new()))
+                    .1
+                    .push((instance, age));
+            }
+        }
+        // A supervisor that runs and tells no more of a service has been told to end it.
+        self.supervisors.retain(|_, pid| (facts.runs)(*pid));
+        for (service, (pid, instances)) in &services {
+            let key = Key::new(&[("service", service)]);
+            let wrong = troubles(service, instances);
+            if wrong.iter().any(Option::is_some) {
+                self.supervisors.insert(key.clone(), *pid);
+            }
+            found.wrong.extend(wrong.into_iter().flatten());
+            found
+                .known
+                .extend([CRASH_LOOP, NOT_READY].map(|rule| (rule.into(), key.clone())));
+        }
+        for key in self.supervisors.keys() {
+            found
+                .known
+                .extend([CRASH_LOOP, NOT_READY].map(|rule| (rule.into(), key.clone())));
+        }
+        found
+            .wrong
+            .iter_mut()
+            .for_each(|alert| alert.program = Some(alert.key.clone()));
+        found
+    }
+
+    fn killed(&mut self, history: &History) -> Option<Alert> {
+        let all = history.latest("vmstat.oom_kill")?;
+        let new = all.checked_sub(self.kills.replace(all)?).filter(|new| *new > 0)?;
+        let text = "The kernel has killed a process for want of memory, of the machine or of its group: dmesg tells which";
+        Some(alert(
+            OUT_OF_MEMORY,
+            &[("metric", "vmstat.oom_kill")],
+            Warning,
+            new as f64,
+            (0, 10),
+            text.into(),
+        ))
+    }
+
+    fn clock(&mut self, facts: &Facts<'_>) -> Option<Alert> {
+        let is_corrected = facts
+            .history
+            .latest("clock.largest_error")
+            .map(|error| error < UNCORRECTED);
+        self.was_corrected |= is_corrected == Some(true);
+        if let Some(error) = facts.clock.filter(|error| error.unsigned_abs() > CLOCKS) {
+            let (seconds, way) = (
+                error as f64 / 1000.0,
+                if error > 0 { "ahead of" } else { "behind" },
+            );
+            let text = format!(
+                "The clock is {:.0} s {way} those of the other machines",
+                seconds.abs()
+            );
+            return Some(alert(
+                CLOCK_OFF,
+                &[("clock", "cluster")],
+                Warning,
+                seconds,
+                (1, 1),
+                text,
+            ));
+        }
+        let text = || "Nothing keeps the clock right any more: look at the NTP service".into();
+        (self.was_corrected && is_corrected == Some(false))
+            .then(|| alert(CLOCK_OFF, &[("clock", "ntp")], Warning, 1.0, (60, 1), text()))
+    }
+}
+
+/// What is wrong with the instances of a service, which come with the seconds since their last start or end. The words are those of
+/// `verwalter_ctl status`.
+fn troubles(service: &str, instances: &[(Instance, u64)]) -> [Option<Alert>; 2] {
+    let part = |count: usize| match count == instances.len() {
+        true => String::new(),
+        false => format!(" ({count} of {} instances)", instances.len()),
+    };
+    let key = [("service", service)];
+    let (crashing, others): (Vec<_>, Vec<_>) = instances.iter().partition(|(one, age)| one.crashes(*age));
+    let crash_loop = crashing.iter().min_by_key(|(_, age)| *age).map(|(last, _)| {
+        let restarts: u64 = crashing.iter().map(|(one, _)| u64::from(one.restarts)).sum();
+        let text = match last.cause {
+            Some(instance::Cause::Setup) => format!("cannot start, {restarts} tries"),
+            Some(cause) => format!("crashes: {cause}, {restarts} restarts"),
+            None => format!("crashes: {restarts} restarts"),
+        };
+        alert(
+            CRASH_LOOP,
+            &key,
+            Critical,
+            restarts as f64,
+            (0, 1),
+            format!("{service} {text}{}", part(crashing.len())),
+        )
+    });
+    let late = others
+        .iter()
+        .filter(|(one, _)| one.phase == Phase::Unready)
+        .count();
+    let text = || format!("{service} is not ready in its time{}", part(late));
+    [
+        crash_loop,
+        (late > 0).then(|| alert(NOT_READY, &key, Warning, late as f64, (0, 1), text())),
+    ]
+}
+
+fn not_applied(state: &State) -> Option<Alert> {
+    // Images may take their time to arrive; what has failed is tried again soon.
+    let (severity, after) = if state.text == schedule::UNDER_WAY {
+        (Warning, 15)
+    } else {
+        (Critical, 1)
+    };
+    let text = || {
+        format!(
+            "verwalter has not applied the schedule, {}: see verwalter_ctl status",
+            state.text
+        )
+    };
+    (state.since > 0).then(|| alert(SCHEDULE, &VERWALTER, severity, 1.0, (after, 1), text()))
+}
+
+fn disk(disk: &Disk) -> [Option<Alert>; 2] {
+    let place = &*disk.place;
+    let key = |metric| [("metric", metric), ("mountpoint", place)];
+    if disk.is_readonly {
+        let text = || format!("{place} has become read-only: dmesg tells if the disk has errors");
+        let failed = || {
+            alert(
+                DISK_READ_ONLY,
+                &key("filesystem.readonly"),
+                Critical,
+                1.0,
+                (0, 0),
+                text(),
+            )
+        };
+        return [disk.is_for_writing.then(failed), None];
+    }
+    // As df computes it: what is kept for root is neither used nor available.
+    let room =
+        shortage(disk.available, disk.used.saturating_add(disk.available), &DISK).map(|(severity, left)| {
+            let text = format!(
+                "{place} is {:.0} % full, {} left",
+                100.0 - left,
+                size(disk.available)
+            );
+            alert(
+                DISK_FULL,
+                &key("filesystem.available"),
+                severity,
+                left,
+                (if severity == Critical { 0 } else { 5 }, 2),
+                text,
+            )
+        });
+    let files = shortage(disk.files_free, disk.files, &FILES).map(|(severity, left)| {
+        let text = format!(
+            "{place} has room for only {} more files (inodes)",
+            disk.files_free
+        );
+        alert(
+            DISK_FULL,
+            &key("filesystem.files_free"),
+            severity,
+            left,
+            (if severity == Critical { 0 } else { 5 }, 2),
+            text,
+        )
+    });
+    [room, files]
+}
+
+fn memory(history: &History) -> Option<Alert> {
+    let (left, all) = (
+        history.latest("memory.available")?,
+        history.latest("memory.MemTotal")?,
+    );
+    let (severity, percent) = shortage(left, all, &MEMORY)?;
+    let text = format!("Memory runs out: {} of {} left", size(left), size(all));
+    Some(alert(
+        MEMORY_LOW,
+        &[("metric", "memory.available")],
+        severity,
+        percent,
+        (2, 2),
+        text,
+    ))
+}

@@ -1,0 +1,104 @@
+//! Machines that do not answer. All others have the alert, and one of them tells the operator.
+
+use std::collections::BTreeMap;
+
+use super::built_in::MACHINE_SILENT;
+use super::config::Severity;
+use super::Alert;
+use crate::cantal::events::Event;
+use crate::cantal::gossip::Change;
+use crate::cantal::history::Key;
+
+/// The machine that had to tell may have died before it could. Then it has counted as alive for up to 20 s more, and the next one
+/// learns within this time that it is its turn, milliseconds.
+const SUCCESSION: u64 = 23_000;
+
+/// By their names, with whether this machine has told of it.
+#[derive(Debug, Default)]
+pub struct Machines(BTreeMap<String, (Alert, bool)>);
+
+impl Machines {
+    pub fn iter(&self) -> impl Iterator<Item = &Alert> {
+        self.0.values().map(|(alert, _)| alert)
+    }
+
+    /// Returns the alerts whose begin or end this machine has to tell. `speaks`: whether it tells what all see.
+    pub fn update(
+        &mut self,
+        changes: &[(String, Change)],
+        speaks: impl Fn() -> bool,
+        now: u64,
+    ) -> Vec<Alert> {
+        let mut told = Vec::new();
+        for (name, change) in changes {
+            let text = Event::machine(0, name, *change).text;
+            if *change == Change::Silent {
+                let key = Key::new(&[("machine", name)]);
+                let alert = Alert {
+                    is_built_in: true,
+                    is_on: true,
+                    since: now,
+                    ..Alert::new(MACHINE_SILENT, key, Severity::Critical, 1.0, text)
+                };
+                self.0.entry(name.clone()).or_insert((alert, false));
+            } else if let Some((alert, true)) = self.0.remove(name) {
+                // The end comes from where the begin came: the machine that is back may be the one that speaks from now on.
+                told.push(Alert {
+                    is_on: false,
+                    text,
+                    ..alert
+                });
+            }
+        }
+        for (alert, is_told) in self.0.values_mut() {
+            if !*is_told && now < alert.since + SUCCESSION && speaks() {
+                *is_told = true;
+                told.push(alert.clone());
+            }
+        }
+        told
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Change::{Answers, Silent};
+
+    fn told(machines: &mut Machines, second: u64, changes: &[(&str, Change)], speaks: bool) -> Vec<String> {
+        let changes: Vec<_> = changes
+            .iter()
+            .map(|(name, change)| (name.to_string(), *change))
+            .collect();
+        let alerts = machines.update(&changes, || speaks, second * 1000).into_iter();
+        alerts
+            .map(|alert| format!("{} {}", alert.is_on, alert.text))
+            .collect()
+    }
+
+    #[test]
+    fn the_one_that_told_of_a_death_tells_of_the_return() {
+        let (first, other) = (&mut Machines::default(), &mut Machines::default());
+        assert_eq!(
+            told(first, 0, &[("a", Silent)], true),
+            ["true Machine a does not answer"]
+        );
+        assert!(told(other, 0, &[("a", Silent)], false).is_empty() && other.iter().count() == 1);
+        assert!(told(first, 2, &[], true).is_empty());
+        // From here on `a` speaks again.
+        assert_eq!(
+            told(first, 90, &[("a", Answers)], false),
+            ["false Machine a answers"]
+        );
+        assert!(told(other, 90, &[("a", Answers)], false).is_empty() && other.iter().count() == 0);
+    }
+
+    #[test]
+    fn deaths_at_one_time_are_all_told_and_old_ones_not_again() {
+        let machines = &mut Machines::default();
+        assert!(told(machines, 0, &[("old", Silent)], false).is_empty());
+        assert!(told(machines, 100, &[("b", Silent)], false).is_empty());
+        let both = ["true Machine a does not answer", "true Machine b does not answer"];
+        assert_eq!(told(machines, 106, &[("a", Silent)], true), both);
+    }
+}

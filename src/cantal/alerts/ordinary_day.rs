@@ -1,0 +1,341 @@
+//! A day of a simulated machine, scan by scan: with all that happens on a healthy one no built-in alert begins, and each fault that is
+//! added to the same day is told once, and its end once.
+
+use super::built_in::Facts;
+use super::tests::alerts;
+use crate::cantal::history::{tests::LIMITS, History, Limits};
+use crate::cantal::scan::Disk;
+use crate::cluster::Now;
+use crate::metrics::schedule;
+use crate::metrics::values::Value;
+
+const GIB: u64 = 1 << 30;
+const MINUTE: u64 = 60;
+const HOUR: u64 = 3600;
+const MIDNIGHT: u64 = 1_900_000_000;
+/// Seconds between two scans.
+const SCAN: u64 = 2;
+
+/// The machine in one second of the day.
+struct Machine {
+    disks: Vec<Disk>,
+    /// Of 16 GiB.
+    available: u64,
+    kills: u64,
+    /// Microseconds, by the kernel; milliseconds, against the cluster.
+    clock: (u64, i64),
+    /// The process of lithos, and what it says of instances since which second.
+    lithos: Option<u32>,
+    instances: Vec<(&'static str, &'static str, u64)>,
+    schedule: Option<&'static str>,
+}
+
+fn disk(place: &str, used: u64, available: u64) -> Disk {
+    Disk {
+        place: place.into(),
+        used,
+        available,
+        files: 1_000_000,
+        files_free: 600_000,
+        is_readonly: false,
+        is_for_writing: true,
+    }
+}
+
+fn ordinary(second: u64) -> Machine {
+    let during = |hour: u64, seconds: u64| (hour * HOUR..hour * HOUR + seconds).contains(&second);
+    // Logs grow until they are rotated, and a backup takes room for three minutes.
+    let used = 30 * GIB + second * 100_000 + if during(3, 3 * MINUTE) { 16 * GIB } else { 0 };
+    let mut disks = vec![
+        disk("/", used, 50 * GIB - used),
+        disk("/archive", 19_000 * GIB, 1000 * GIB),
+        Disk {
+            files: 0,
+            files_free: 0,
+            ..disk("/boot/efi", 1 << 20, 500 << 20)
+        },
+    ];
+    // A full image is mounted to be read.
+    disks.extend(during(11, HOUR).then(|| Disk {
+        is_readonly: true,
+        is_for_writing: false,
+        ..disk("/mnt", GIB, 0)
+    }));
+    // A new version every two hours, a worker that ends by itself once an hour, one crash, and a new lithos.
+    let (release, hour) = (second % (2 * HOUR), second - second % HOUR);
+    let web = match release {
+        0..10 => "stopping",
+        10..50 => "starting",
+        _ if during(15, 4) => "restarting, signal 11, 1 restart",
+        _ if during(15, HOUR) => "ready, signal 11, 1 restart",
+        _ => "ready",
+    };
+    let worker = if second - hour < 4 {
+        "restarting, exit code 0, 9 restarts, every 999 s"
+    } else {
+        "ready, exit code 0, 9 restarts, every 999 s"
+    };
+    Machine {
+        disks,
+        // A build takes nearly all for a minute.
+        available: if second % HOUR / MINUTE == 20 {
+            200 << 20
+        } else {
+            6 * GIB
+        },
+        // That was last week.
+        kills: 3,
+        // NTP answers every 1024 s, and its service is off for ten minutes; the clock is set once.
+        clock: (
+            if during(4, 10 * MINUTE) {
+                16_000_000
+            } else {
+                second % 1024 * 500
+            },
+            if during(5, 16) {
+                9000
+            } else {
+                (second % 600) as i64 - 300
+            },
+        ),
+        lithos: (!during(6, 6)).then_some(if second < 6 * HOUR { 70 } else { 71 }),
+        instances: vec![
+            ("shop/web.0", web, hour),
+            ("shop/web.1", "ready", 0),
+            ("shop/worker.0", worker, hour),
+        ],
+        schedule: match release {
+            // The second try succeeds.
+            0..20 if during(8, 20) => Some("failed: shop"),
+            0..240 => Some(schedule::UNDER_WAY),
+            _ => None,
+        },
+    }
+}
+
+fn record(machine: &Machine, history: &mut History) {
+    let levels = [
+        ("memory.MemTotal", 16 * GIB),
+        ("memory.available", machine.available),
+        ("clock.largest_error", machine.clock.0),
+    ];
+    for (metric, value) in levels {
+        history.record(&[("metric", metric)], Value::Integer(value as i64));
+    }
+    history.record(&[("metric", "vmstat.oom_kill")], Value::Counter(machine.kills));
+    if let Some(pid) = machine.lithos {
+        for (name, text, since) in &machine.instances {
+            let state = Value::State((MIDNIGHT + since) * 1000, text.to_string());
+            history.record(&[("pid", &pid.to_string()), ("state", name)], state);
+        }
+    }
+    let state = machine.schedule.map_or(Value::State(0, String::new()), |text| {
+        Value::State(1, text.into())
+    });
+    history.record(&[("pid", "80"), ("state", schedule::NAME)], state);
+}
+
+/// What is told from one hour to another with this `alerts.yaml`. `fault` gets the seconds since 12:30.
+fn told(config: &str, hours: (u64, u64), fault: impl Fn(&mut Machine, u64)) -> Vec<String> {
+    let (mut alerts, wrong) = alerts(config);
+    assert_eq!(wrong, None);
+    let (mut history, mut told) = (
+        History::new(Limits {
+            age: 60_000,
+            ..LIMITS
+        }),
+        Vec::new(),
+    );
+    for second in (hours.0 * HOUR..hours.1 * HOUR).step_by(SCAN as usize) {
+        let mut machine = ordinary(second);
+        if let Some(since) = second.checked_sub(12 * HOUR + 30 * MINUTE) {
+            fault(&mut machine, since);
+        }
+        let now = Now {
+            wall: (MIDNIGHT + second) * 1000,
+            steady: 1000 + second * 1000,
+        };
+        history.begin(now.steady);
+        record(&machine, &mut history);
+        let facts = Facts {
+            history: &history,
+            disks: &machine.disks,
+            clock: Some(machine.clock.1),
+            runs: &|pid| machine.lithos == Some(pid),
+        };
+        for alert in alerts.check(&facts, now) {
+            let what = if alert.is_on {
+                format!("{} {}", alert.severity.word(), alert.text)
+            } else {
+                "ok".into()
+            };
+            told.push(format!(
+                "{}:{:02} {} {what}",
+                second / HOUR,
+                second % HOUR / MINUTE,
+                alert.rule
+            ));
+        }
+    }
+    told
+}
+
+/// The same for a fault of ten minutes.
+fn told_of(fault: impl Fn(&mut Machine, u64)) -> Vec<String> {
+    told("{}", (12, 13), |machine, since| {
+        if since < 10 * MINUTE {
+            fault(machine, since)
+        }
+    })
+}
+
+fn crash(machine: &mut Machine, since: u64) {
+    machine.instances[0] = (
+        "shop/web.0",
+        "restarting, exit code 1, 27 restarts, every 3 s",
+        12 * HOUR + 30 * MINUTE + since,
+    );
+}
+
+#[test]
+fn an_ordinary_day_is_quiet() {
+    assert_eq!(told("{}", (0, 24), |_, _| ()), [""; 0]);
+}
+
+#[test]
+fn a_crash_loop_is_over_when_lithos_says_so() {
+    let begin = "12:30 crash-loop critical shop/web crashes: exit code 1, 27 restarts (1 of 2 instances)";
+    assert_eq!(told_of(crash), [begin, "12:40 crash-loop ok"]);
+    let without_lithos = told_of(|machine, since| {
+        if since < MINUTE {
+            crash(machine, since)
+        } else {
+            machine.lithos = None
+        }
+    });
+    assert_eq!(without_lithos, [begin, "12:40 crash-loop ok"]);
+    let removed = told_of(|machine, since| {
+        if since < MINUTE {
+            crash(machine, since)
+        } else {
+            machine.instances.clear()
+        }
+    });
+    assert_eq!(removed, [begin, "12:31 crash-loop ok"]);
+    let late = told_of(|machine, _| machine.instances[2].1 = "not ready");
+    assert_eq!(
+        late,
+        [
+            "12:30 not-ready warning shop/worker is not ready in its time",
+            "12:40 not-ready ok"
+        ]
+    );
+}
+
+#[test]
+fn disks_fill_up_and_fail() {
+    // At last it swings around the second limit.
+    let fills = told_of(|machine, since| {
+        machine.disks[0] = disk(
+            "/",
+            46 * GIB,
+            if since > 7 * MINUTE && since % 20 < 10 {
+                GIB
+            } else {
+                4 * GIB
+            },
+        )
+    });
+    let expected = [
+        "12:35 disk-full warning / is 92 % full, 4.0 GiB left",
+        "12:37 disk-full critical / is 98 % full, 1.0 GiB left",
+        "12:41 disk-full ok",
+    ];
+    assert_eq!(fills, expected);
+    let files = told_of(|machine, _| machine.disks[0].files_free = 12);
+    assert_eq!(
+        files,
+        [
+            "12:30 disk-full critical / has room for only 12 more files (inodes)",
+            "12:41 disk-full ok"
+        ]
+    );
+    let failed = told_of(|machine, _| machine.disks[1].is_readonly = true);
+    assert_eq!(
+        failed,
+        [
+            "12:30 disk-read-only critical /archive has become read-only: dmesg tells if the disk has errors",
+            "12:40 disk-read-only ok"
+        ]
+    );
+}
+
+#[test]
+fn memory_runs_out() {
+    let low = told_of(|machine, _| machine.available = 600 << 20);
+    assert_eq!(
+        low,
+        [
+            "12:32 memory-low warning Memory runs out: 600 MiB of 16.0 GiB left",
+            "12:41 memory-low ok"
+        ]
+    );
+    let killed = told("{}", (12, 13), |machine, since| {
+        machine.kills = 4 + since.min(5 * MINUTE) / MINUTE
+    });
+    assert!(
+        killed[0].starts_with("12:30 out-of-memory warning The kernel has killed"),
+        "{killed:?}"
+    );
+    assert_eq!(killed[1..], ["12:45 out-of-memory ok"]);
+}
+
+#[test]
+fn clocks_go_wrong() {
+    let behind = told_of(|machine, _| machine.clock.1 = -42_000);
+    assert_eq!(
+        behind,
+        [
+            "12:31 clock-off warning The clock is 42 s behind those of the other machines",
+            "12:40 clock-off ok"
+        ]
+    );
+    let uncorrected = |machine: &mut Machine, _| machine.clock.0 = 16_000_000;
+    let stopped = "13:30 clock-off warning Nothing keeps the clock right any more: look at the NTP service";
+    assert_eq!(told("{}", (12, 14), uncorrected), [stopped]);
+    assert_eq!(
+        told("{}", (13, 15), uncorrected),
+        [""; 0],
+        "a virtual machine that never had NTP"
+    );
+}
+
+#[test]
+fn a_schedule_is_not_applied() {
+    let failed = told_of(|machine, _| machine.schedule = Some("failed: shop"));
+    let begin = "12:31 schedule-not-applied critical verwalter has not applied the schedule, failed: shop: see verwalter_ctl status";
+    assert_eq!(failed, [begin, "12:40 schedule-not-applied ok"]);
+    let stuck = told("{}", (12, 13), |machine, _| {
+        machine.schedule = Some(schedule::UNDER_WAY)
+    });
+    assert!(
+        stuck.len() == 1 && stuck[0].starts_with("12:45 schedule-not-applied warning"),
+        "{stuck:?}"
+    );
+}
+
+#[test]
+fn operators_replace_and_ignore_them() {
+    let count = |config| {
+        let full = |machine: &mut Machine, _| machine.disks = vec![disk("/", GIB, 0), disk("/srv", GIB, 0)];
+        told(config, (12, 13), full).len()
+    };
+    assert_eq!(count("{}"), 2);
+    assert_eq!(count("ignore: [{rule: disk-full, mountpoint: /srv}]"), 1);
+    assert_eq!(count("ignore: [{rule: disk-full}]"), 0);
+    assert_eq!(count("built-in: false"), 0);
+    assert_eq!(
+        count("rules: {disk-full: {metric: filesystem.available, below: 0}}"),
+        0
+    );
+}

@@ -1,0 +1,98 @@
+//! How much memory programs can still get. `MemAvailable` says that on most machines, but not on all.
+
+use super::machine::{level, lines, words, Emit};
+use crate::cantal::history::History;
+use crate::metrics::values::Value;
+use crate::sys::proc::number;
+
+/// Lines of `arcstats`, our names, and whether they only grow.
+const CACHE: [(&[u8], &str, bool); 5] = [
+    (b"size", "zfs.arc.size", false),
+    (b"c_min", "zfs.arc.c_min", false),
+    (b"c_max", "zfs.arc.c_max", false),
+    (b"hits", "zfs.arc.hits", true),
+    (b"misses", "zfs.arc.misses", true),
+];
+
+/// `spl/kstat/zfs/arcstats`: `size 4 123`, with the type in the middle.
+pub fn cache_of_zfs(content: &[u8], emit: &mut Emit<'_>) {
+    for line in lines(content) {
+        let mut words = words(line);
+        let label = words.next();
+        let known = CACHE.iter().find(|(known, ..)| Some(*known) == label);
+        if let (Some((_, name, grows)), Some(value)) = (known, words.nth(1).and_then(number)) {
+            emit(
+                &[("metric", name)],
+                if *grows {
+                    Value::Counter(value)
+                } else {
+                    level(value)
+                },
+            );
+        }
+    }
+}
+
+/// Records `memory.available` from what was measured in this pass.
+pub fn record_available(history: &mut History) {
+    if let Some(bytes) = available(|metric| history.latest(metric)) {
+        history.record(&[("metric", "memory.available")], level(bytes));
+    }
+}
+
+fn available(get: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+    let (total, free) = (get("memory.MemTotal")?, get("memory.MemFree")?);
+    let size = |metric| get(metric).unwrap_or(0);
+    // Kernels before 3.14 do not tell it, and lxcfs 2 repeats what is free.
+    let told = get("memory.MemAvailable").filter(|told| *told != free);
+    let estimate = || {
+        let files = size("memory.Cached").saturating_sub(size("memory.Shmem"));
+        free.saturating_add(size("memory.Buffers")).saturating_add(files)
+    };
+    // The kernel takes all of it for used.
+    let of_zfs = size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min"));
+    Some(told.unwrap_or_else(estimate).saturating_add(of_zfs).min(total))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cantal::history::tests::LIMITS;
+    use crate::cantal::scan::machine::SOURCES;
+
+    /// Kilobytes.
+    fn of(meminfo: &str, arcstats: &str) -> Option<u64> {
+        let mut history = History::new(LIMITS);
+        history.begin(1);
+        for (file, text) in [("meminfo", meminfo), ("spl/kstat/zfs/arcstats", arcstats)] {
+            let (_, parse) = SOURCES.iter().find(|(name, _)| *name == file).unwrap();
+            parse(text.as_bytes(), &mut |pairs, value| history.record(pairs, value));
+        }
+        record_available(&mut history);
+        history.latest("memory.available").map(|bytes| bytes / 1024)
+    }
+
+    #[test]
+    fn caches_that_are_given_back_are_available() {
+        let usual = "MemTotal: 9000 kB\nMemFree: 100 kB\nMemAvailable: 700 kB\nCached: 900 kB\n";
+        assert_eq!(of(usual, ""), Some(700));
+        let head = "9 1 0x01 147 39984 1405644657 619562335795635\nname type data\nhits 4 138399132\n";
+        let zfs = |size: u64| {
+            format!(
+                "{head}c 4 8192000\nc_min 4 1024000\nsize 4 {size}\nmemory_available_bytes 3 -174063616\n"
+            )
+        };
+        assert_eq!(of(usual, &zfs(5_120_000)), Some(4700));
+        assert_eq!(of(usual, &zfs(4096)), Some(700), "it is still empty");
+        assert_eq!(
+            of(usual, &zfs(1 << 40)),
+            Some(9000),
+            "a container sees that of its host"
+        );
+        let old = "MemTotal: 9000 kB\nMemFree: 100 kB\nBuffers: 50 kB\nCached: 900 kB\nShmem: 200 kB\n";
+        assert_eq!(of(old, ""), Some(850));
+        let lxcfs = "MemTotal: 4194304 kB\nMemFree: 2716972 kB\nMemAvailable: 2716972 kB\nBuffers: 0 kB\nCached: 1009692 kB\nShmem: 249032 kB\n";
+        assert_eq!(of(lxcfs, ""), Some(3_477_632));
+        assert_eq!(of("", ""), None);
+    }
+}
