@@ -63,7 +63,7 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     stop_server
     eventually holds 1 /status.json 'a["carbon"][0]["behind"] > 5'
     server
-    eventually holds 1 /status.json 'a["carbon"][0]["behind"] < 4'
+    within 60 holds 1 /status.json 'a["carbon"][0]["behind"] < 4'
     eventually stored machine.cpu.user 8
 }
 
