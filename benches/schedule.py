@@ -12,7 +12,6 @@ import json
 import multiprocessing
 import os
 import pathlib
-import resource
 import shutil
 import signal
 import socket
@@ -207,33 +206,42 @@ def page():
     with Browser() as browser:
         # The first one starts the browser's processes.
         browser.open(f"http://{LEADER}:{PORT}/api").wait("h1")
-        first = browser.open(f"http://{LEADER}:{PORT}/")
+        first = browser.open("about:blank")
+        first.ask("Performance.enable", timeDomain="threadTicks")
+        first.ask("Page.navigate", url=f"http://{LEADER}:{PORT}/")
         first.wait("h2", f"{MACHINES} machines")
         line("the first page is drawn", first.run("performance.now()"), "ms", "1000")
+        spent = {metric["name"]: metric["value"] for metric in first.ask("Performance.getMetrics")["metrics"]}
+        line("processor time of its thread", spent["TaskDuration"] * 1000, "ms")
         first.ask("HeapProfiler.collectGarbage")
         heap = first.ask("Runtime.getHeapUsage")
         line("its memory, scripts and elements", (heap["usedSize"] + heap.get("embedderHeapUsedSize", 0)) / 1e6, "MB", "20")
 
 
 def applications(folder, machines, roles, versions):
-    """Processor time of the first run of a scheduler, which places everything, and of the next; with reading the state and printing the result."""
+    """Processor time of the scheduler's process in its first run, which places everything, and in the next; with reading the state."""
     (folder / "many/scheduler/v1").mkdir(parents=True, exist_ok=True)
     (folder / "many/scheduler/v1/main.lua").write_text(APPLICATIONS)
     runtime = {f"app{a}": {f"v{n // 100 + 1}.{n % 100}.0": {"image": f"app{a}.{n}"} for n in range(versions)} for a in range(roles)}
     machine = {"alive": True, "errors": 0, "applied": True, "memory": 8000, "cpus": 4}
     others = {identity(n): {"hostname": f"m{n}", "zone": f"z{n % 3}", **machine} for n in range(2, machines + 1)}
     state = {"now": 0, "current_host": "m1", "current_id": identity(1), "parents": [], "actions": {}, "runtime": runtime, "peers": others}
-    ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # PR_SET_CHILD_SUBREAPER: the scheduler's own process counts, too
+    ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)  # PR_SET_CHILD_SUBREAPER: the scheduler's process may end after its parent
     for run in "first", "next":
-        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
         command = [os.environ["VAGGA_BIN"] + "/verwalter", "--config-dir", folder / "many", "--try-scheduler", "-"]
-        made = subprocess.run(command, input=json.dumps(state), stdout=subprocess.PIPE, text=True, check=True)
+        with open(folder / "many/made", "w") as made, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=made, text=True) as trial:
+            trial.stdin.write(json.dumps(state))
+            trial.stdin.close()
+            # The time of its children, which /proc has until it is reaped.
+            os.waitid(os.P_PID, trial.pid, os.WEXITED | os.WNOWAIT)
+            took = sum(map(int, pathlib.Path(f"/proc/{trial.pid}/stat").read_text().split()[15:17])) / os.sysconf("SC_CLK_TCK")
         with contextlib.suppress(ChildProcessError):
-            while os.wait():
-                pass
-        took = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+            while True:
+                took += sum(os.wait3(0)[2][:2])
+        if trial.returncode:
+            return
         line(f"{machines} machines, {roles} roles of {versions} versions: {run}", took * 1000, "ms", "2000")
-        state["parents"] = [json.loads(made.stdout)]
+        state["parents"] = [json.loads((folder / "many/made").read_text())]
 
 
 class Bench:

@@ -73,7 +73,7 @@ off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
     took 20 agree "${NAMES[@]}" delta
 }
 
-@test "instances whose lithos was killed are unknown, and a full disk is known on all machines" {
+@test "instances whose lithos was killed are unknown; other files and a full disk are known on all machines" {
     off "$FOLLOWER" lithos
     took 15 says "Error: site/web on $FOLLOWER is unknown: lithos_tree does not run"
     on "$LEADER" verwalter_ctl roles | grep -E '^site .* 4 of 6$'
@@ -85,6 +85,13 @@ off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
     on "$FOLLOWER" sh -ec 'cd /etc/lithos; cp -a processes /run/; mount -t tmpfs -o size=64k full processes; cp /run/processes/* processes
         ! cat /dev/zero > processes/.filler' 2> /dev/null
     cp -a "$BATS_TEST_TMPDIR"/image/export/images/{plain,next}
+    on alpha verwalter_ctl files
+    mv "$CLUSTER/$FOLLOWER"/etc/verwalter/runtime/site/v{1,0}.yaml
+    echo '-- more' >> "$CLUSTER/$FOLLOWER/etc/verwalter/scheduler/v1/main.lua"
+    run -10 on alpha verwalter_ctl files
+    [ "$output" = "$FOLLOWER: runtime/site/v0.yaml is not on the leader
+$FOLLOWER: runtime/site/v1.yaml is missing
+$FOLLOWER: scheduler/v1/main.lua differs" ]
     IMAGE=next announce v2
     took 30 says "Role site failed: .*No space left|Error: $FOLLOWER has errors"
     on "$LEADER" verwalter_ctl roles | grep -E "^  $FOLLOWER +failed: .*No space left"

@@ -59,6 +59,7 @@ event() { on "$1" verwalter_ctl events | grep -q "$2"; }
     echo "after $time ms" >&3
     [ "$time" -lt 5000 ]
     on gamma verwalter_ctl roles | grep -E '^  beta +web crashes: signal 9'
+    on gamma verwalter_ctl roles | grep -E '^  beta +[|] its last words'
     on gamma verwalter_ctl roles | grep -E '^site .* [45] of 6$'
     took 20 on beta sh -c 'cantal alerts | grep -E "^critical: crash-loop: site/web crashes: signal 9, [0-9]+ restarts"'
     on beta rm /run/kills

@@ -104,6 +104,8 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     [[ "$output" == *'no role "nope"'* ]]
     run -1 ctl logs nope
     [[ "$output" == *'no such log'* ]]
+    run -1 ctl balance nope
+    [[ "$output" == *'no role has this name'* ]]
     run -2 bin/verwalter_ctl destroy
     run -1 ctl action a
     [[ "$output" == *'ROLE ACTION'* ]]

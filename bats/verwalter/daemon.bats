@@ -48,6 +48,15 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
     wait "${DAEMONS[0]}"
 }
 
+@test "commands have the time that --time-limit gives them, and a misspelt key of the schedule is told" {
+    echo 'commands: [!Cmd [sleep, "100"]]' > conf/templates/note/v1/note.render.yaml
+    agent 1
+    daemon 1 --time-limit 1
+    within 30 says 1 status 'own_roles\[0\]\.error = .*may take 1s.*'
+    script 'return { nodes = { n1 = { rolls = { a = {} } } } }'
+    within 30 says 1 status 'errors\.schedule = "nodes.n1 has rolls, and no roles.*'
+}
+
 @test "actions reach the scheduler, and one that breaks it is set aside" {
     agent 1
     script 'local answers = {}

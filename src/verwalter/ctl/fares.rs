@@ -11,7 +11,9 @@ use crate::verwalter::schedule::difference::plain;
 
 /// Lines of a log that are shown, and bytes that are read for them.
 const LINES: usize = 3;
-const TAIL: usize = 2000;
+const TAIL: usize = 8000;
+/// Characters of a line that are shown.
+const LONGEST: usize = 300;
 
 /// The instances of a role on a machine, as the JSON of a role has them.
 fn services(role: &str, here: &Value) -> Option<Services> {
@@ -86,11 +88,20 @@ pub fn add_logs(node: &mut Node, roles: &mut Value) {
         let Some(answer) = answer.ok().filter(|answer| matches!(answer.status, 200 | 206)) else {
             continue;
         };
-        let text = String::from_utf8_lossy(&answer.body).into_owned();
-        let all: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
-        let last = all.get(all.len().saturating_sub(LINES)..).unwrap_or_default();
-        roles[index]["nodes"][host]["log"] = last.to_vec().into();
+        let text = String::from_utf8_lossy(&answer.body);
+        roles[index]["nodes"][host]["log"] = last_lines(&text).into();
     }
+}
+
+/// What programs have written last. Lithos notes each start and end there: in a crash loop that would be all, so it is shown only if
+/// there is nothing else.
+fn last_lines(log: &str) -> Vec<String> {
+    let is_note = |line: &&str| line.contains(": ----- ") && line.ends_with(" -----");
+    let all = log.lines().filter(|line| !line.trim().is_empty());
+    let (notes, own): (Vec<&str>, Vec<&str>) = all.partition(is_note);
+    let lines = if own.is_empty() { notes } else { own };
+    let last = lines.iter().skip(lines.len().saturating_sub(LINES));
+    last.map(|line| line.chars().take(LONGEST).collect()).collect()
 }
 
 fn remote_address(machine: &Value) -> Option<std::net::SocketAddr> {
@@ -101,6 +112,14 @@ fn remote_address(machine: &Value) -> Option<std::net::SocketAddr> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn what_a_program_says_is_not_hidden_by_its_restarts() {
+        let note = "2031-04-05T06:07:08Z: ----- Starting \"shop/web.0\" -----\n";
+        let log = format!("no database\n{}", note.repeat(5));
+        assert_eq!(last_lines(&log), ["no database"]);
+        assert_eq!(last_lines(&note.repeat(5)), [note.trim_end(); 3]);
+    }
 
     #[test]
     fn instances_are_counted_and_what_is_wrong_stands_below() {

@@ -163,6 +163,12 @@ pub const TOOL: Tool<Opt> = Tool {
             }],
         },
         Command {
+            name: "files",
+            about: "Say which machines have another scheduler, other templates or other metadata than the leader",
+            flags: &[NODE, JSON, SECRET],
+            positionals: &[],
+        },
+        Command {
             name: "logs",
             about: "Print what happened to a role on one machine; without a role, what the scheduler has changed",
             flags: &[NODE, FOLLOW, SECRET],

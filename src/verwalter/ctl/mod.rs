@@ -3,6 +3,7 @@
 mod deploy;
 mod events;
 mod fares;
+mod files;
 pub mod flags;
 mod logs;
 mod placing;
@@ -87,6 +88,7 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
             placing::balance(&mut node, role.first().copied(), parsed.has(Opt::DryRun))
         }
         ["retry", role] => placing::retry(&mut node, role),
+        ["files"] => files::compare(&mut node, is_json),
         ["login"] => login(&node, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut node, parsed, lost),
         [what, role] => tell(&mut node, what, role, parsed.has(Opt::All)),
@@ -146,6 +148,11 @@ impl Node {
 
     /// What each machine that answers says of itself, by its name. Errors are among the values.
     fn statuses(&mut self) -> Result<Statuses, String> {
+        self.ask_all("/v1/status")
+    }
+
+    /// The same for any path.
+    fn ask_all(&mut self, path: &str) -> Result<Statuses, String> {
         let machines = self.machines()?;
         let known = |machine: &Value| {
             let address = remote::address(machine.get("primary_addr")?.as_str()?)?;
@@ -154,7 +161,7 @@ impl Node {
         let known: Vec<(String, SocketAddr)> = machines.iter().filter_map(known).collect();
         let calls = known
             .iter()
-            .map(|(_, address)| self.remote.question(*address, "/v1/status"));
+            .map(|(_, address)| self.remote.question(*address, path));
         let answers = self.remote.ask(calls.collect());
         let values = answers.into_iter().map(|answer| answer.and_then(value));
         Ok(known.into_iter().map(|(name, _)| name).zip(values).collect())

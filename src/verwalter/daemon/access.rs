@@ -45,10 +45,22 @@ const CLOSED: &str = "why is told to those with the key of the cluster (in a bro
 
 /// Whether the answer to a call can have secrets in it as a whole; a schedule can be shown without them.
 fn has_secrets(call: Call) -> bool {
-    use Call::{Backup, ContainerLog, Events, ExternalLog, Input, Log, Pending, Printed, RoleLog, Roles};
+    use Call::{
+        Backup, ContainerLog, Events, ExternalLog, Files, Input, Log, Pending, Printed, RoleLog, Roles,
+    };
     matches!(
         call,
-        Backup | ContainerLog | Events | ExternalLog | Input | Log | Pending | Printed | RoleLog | Roles
+        Backup
+            | ContainerLog
+            | Events
+            | ExternalLog
+            | Files
+            | Input
+            | Log
+            | Pending
+            | Printed
+            | RoleLog
+            | Roles
     )
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use serde_json::{json, Value};
 
 use super::routes::{Call, ROUTES};
-use super::{access, charts, frontend, graphql, history, page, status, Daemon};
+use super::{access, charts, files, frontend, graphql, history, page, status, Daemon};
 use crate::cluster::{remote, Now};
 use crate::http::{self, protect, Found, Id, Method, Ready, Request, Response};
 use crate::sys::path::Root;
@@ -115,11 +115,8 @@ fn call(
             return relay(daemon, call, client).map(|()| None);
         }
         Call::Peer => {
-            let call = http::Call::new(Method::Get, peer(daemon, found.part("hostname"))?, "/v1/status");
-            // The other machine tells this one what this one would tell its client.
-            let key = daemon.options.keys.all().first();
-            let key = key.filter(|_| access::reads(daemon, client, request, now).is_ok());
-            let call = remote::with_pass(call, key, "/v1/status");
+            let reads = access::reads(daemon, client, request, now).is_ok();
+            let call = status_of(daemon, found.part("hostname"), reads)?;
             return relay(daemon, call, client).map(|()| None);
         }
         Call::Query => {
@@ -212,6 +209,7 @@ fn value(daemon: &Daemon, call: Call, now: Now) -> Result<Option<Value>, Respons
         }
         Call::Images => json!(daemon.carrier.images()),
         Call::Events => json!(daemon.history.all()),
+        Call::Files => json!(files::digests(&daemon.options.config).map_err(|e| Response::error(500, &e))?),
         Call::Backups => json!(backup::names(&daemon.options.storage)),
         Call::Api => ROUTES.json(),
         _ => return Ok(None),
@@ -299,6 +297,13 @@ fn relay(daemon: &mut Daemon, call: http::Call, client: Id) -> Result<(), Respon
         true => Ok(()),
         false => Err(busy()),
     }
+}
+
+/// The question for the status of another machine. `reads`: for a client that may read secrets.
+fn status_of(daemon: &Daemon, hostname: &str, reads: bool) -> Result<http::Call, Response> {
+    let call = http::Call::new(Method::Get, peer(daemon, hostname)?, "/v1/status");
+    let key = daemon.options.keys.all().first().filter(|_| reads);
+    Ok(remote::with_pass(call, key, "/v1/status"))
 }
 
 /// Where the verwalter of another machine listens.

@@ -206,12 +206,7 @@ impl Options {
                 "--cluster-name has more than {LONGEST_NAME} bytes"
             )));
         }
-        let zone = last(Opt::Zone).unwrap_or_default();
-        if zone.len() > LONGEST_ZONE || zone.chars().any(char::is_control) {
-            return Err(usage(format!(
-                "--zone: one line of at most {LONGEST_ZONE} bytes is expected"
-            )));
-        }
+        let zone = zone(last(Opt::Zone).unwrap_or_default()).map_err(usage)?;
         let hostname = last(Opt::Hostname).unwrap_or_else(own_name);
         let mut all_names = names::of_this_machine(&own_name());
         let given = parsed.values(Opt::Name).into_iter().map(|name| name.to_string());
@@ -247,6 +242,15 @@ impl Options {
             force_leader: parsed.has(Opt::ForceLeader),
             minority: parsed.has(Opt::Minority),
         })
+    }
+}
+
+fn zone(text: String) -> Result<String, String> {
+    match text.len() > LONGEST_ZONE || text.chars().any(char::is_control) {
+        true => Err(format!(
+            "--zone: one line of at most {LONGEST_ZONE} bytes is expected"
+        )),
+        false => Ok(text),
     }
 }
 

@@ -15,7 +15,7 @@
 //! | `query_module` | the operators' own way from a schedule to roles |
 //! | `questions` | what is asked of others, and what becomes of the answers |
 //! | `access` | who may read secrets |
-//! | `routes`, `api`, `status`, `page`, `frontend` | what is answered over HTTP |
+//! | `routes`, `api`, `status`, `files`, `page`, `frontend` | what is answered over HTTP |
 //! | `graphql` | the same for clients that choose what they get |
 //! | `flags`, `stderr_log`, `own_metrics` | the command line, the log, metrics about this daemon |
 
@@ -23,6 +23,7 @@ mod access;
 mod api;
 mod carrier;
 mod charts;
+mod files;
 pub mod flags;
 mod frontend;
 mod graphql;

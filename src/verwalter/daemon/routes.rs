@@ -59,6 +59,8 @@ pub enum Call {
     Images,
     /// `/v1/events`
     Events,
+    /// `/v1/files`
+    Files,
     /// `/v1/backups`
     Backups,
     /// `/v1/backup/NAME`
@@ -262,6 +264,12 @@ pub const ROUTES: Routes<Call> = Routes(&[
         "The history of the cluster, the oldest event first: who has led, what went wrong, what was moved, released and asked for.",
         "JSON: `[{\"time\": ms, \"text\": …}]`",
         Call::Events,
+    ),
+    Route::get(
+        "/v1/files.*",
+        "Digests of this machine's scheduler, templates and metadata, by path.",
+        "JSON",
+        Call::Files,
     ),
     Route::get(
         "/v1/backups.*",

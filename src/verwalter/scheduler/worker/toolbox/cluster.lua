@@ -134,18 +134,19 @@ function Plan:chooser(role, hosts, options)
     end
     -- Most daemons stay as they are, which is known without a look at all machines.
     local function stays(number, before)
-        if options.hosts or type(options.at_most) == "table" then return false end
+        if options.hosts or type(options.at_most) == "table" then return nil end
+        local placed = {}
         for host, had in pairs(before) do
             local is_usable = self.nodes[host] and not self.left[host]
-            if not is_usable or math.type(had) ~= "integer" or had < 1 or had > (options.at_most or had) then return false end
-            number = number - had
+            if not is_usable or math.type(had) ~= "integer" or had < 1 or had > (options.at_most or had) then return nil end
+            placed[host], number = had, number - had
         end
-        return number == 0
+        return number == 0 and placed or nil
     end
     return function(number, before)
-        local placed, missing
         local is_balanced = moves.is_balanced(self.state, role)
-        if not is_balanced and stays(number, before) then return func.copy(before), 0 end
+        local placed, missing = not is_balanced and stays(number, before), nil
+        if placed then return placed, 0 end
         if is_balanced then
             -- What has more than there is room for may give some of it, if others have it.
             local strict = limits {}
@@ -275,7 +276,9 @@ function Plan:tell_moves(role, daemon, before, placed)
     local function why(host) return not self.nodes[host] and " (silent)" or self.left[host] and " (drained)" or "" end
     local left = more(before, placed, function(host) return host .. why(host) end)
     local taken = more(placed, before, function(host) return host end)
-    if left ~= "" then self:change(role, daemon .. " leaves " .. left .. (taken ~= "" and " for " .. taken or "")) end
+    if left == "" then return end
+    local asked = moves.is_balanced(self.state, role) and ", to balance the work" or ""
+    self:change(role, daemon .. " leaves " .. left .. (taken ~= "" and " for " .. taken or "") .. asked)
 end
 
 -- The same for what must not run twice: only where it runs now.
@@ -452,8 +455,9 @@ function Plan:schedule()
     self:remember_once()
     local drained = self:drains()
     self.problems = func.merge_tables(self.room:problems(), self.problems)
+    local has_versions = next(self.versions) ~= nil
     for host, node in pairs(self.nodes) do
-        for role, there in pairs(node.roles) do
+        for role, there in pairs(has_versions and node.roles or {}) do
             if self.versions[role] then
                 local variables = self.versions[role](host)
                 node.roles[role] = variables and func.merge_tables(variables, there)
