@@ -268,6 +268,13 @@ function tests.upgrades_say_what_they_wait_for_and_a_newer_version_overtakes_the
     same(images(run(106, V3)), { "i3", "i3", "i1" })
     same(images(run(111, V3)), { "i3", "i3", "i3" })
     same(run(116, V3).upgrades.shop, { from = "v3", to = "v3" })
+    -- One that all machines have is finished first, without its last pause.
+    run = shop()
+    run(0, V1)
+    for _, time in ipairs { 1, 6, 11 } do run(time, V2) end
+    same(images(run(12, V3, { busy = "c" })), { "i2", "i2", "i2" })
+    same(run(13, V3).changes, { "shop: v2 is on all machines" })
+    same(run(14, V3).upgrades.shop.from, "v2")
     -- What the overtaken version has broken does not excuse the next one.
     run = shop()
     run(0, V1)

@@ -47,7 +47,7 @@ local function watch(state, options)
 end
 
 -- Whether the next machine has to wait, and why, if that is worth to be told: each other text is another schedule.
-local function waits(state, options)
+local function waits(state, options, pause)
     local now, is_held = options.now, false
     for host in pairs(state.failing or {}) do
         return true, options.silent[host] and host .. " is silent" or "more is wrong on " .. host .. " than before"
@@ -63,7 +63,7 @@ local function waits(state, options)
         end
         is_held = is_held or is_busy or there and (not well or now - well < options.healthy * 1000)
     end
-    if now - state.since < options.pause * 1000 then return true, ("there is a pause of %g s after each machine"):format(options.pause) end
+    if now - state.since < pause * 1000 then return true, ("there is a pause of %g s after each machine"):format(pause) end
     return is_held
 end
 
@@ -140,12 +140,13 @@ function upgrade.step(state, options)
             if now - since >= LASTING then return go_back(state, host, options) end
         end
         if wanted == state.from then return { from = wanted, to = wanted }, "back to " .. wanted end
-        if wanted ~= state.to then
+        local is_old, is_held = wanted ~= state.to, nil
+        is_held, state.waits = waits(state, options, is_old and 0 or options.pause)
+        -- What all machines have is about to prove itself as the version to go back to.
+        if is_old and (state.waits or next_host(state, options.hosts())) then
             state = overtake(state, wanted)
-        else
-            local is_held
-            is_held, state.waits = waits(state, options)
-            if is_held then return state end
+        elseif is_held then
+            return state
         end
     end
     local host = next_host(state, options.hosts())
