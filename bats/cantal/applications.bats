@@ -261,3 +261,20 @@ B
     timeout 100 unshare -nmpf --mount-proc --kill-child bash -ex -c 'source "$2"; source ./alone' - \
         "$BATS_TEST_DIRNAME/../fixtures/network_disk.py" "$BATS_TEST_DIRNAME/../wait.bash"
 }
+
+@test "numbers that go from one process to another count once for Prometheus" {
+    printf 'counter 8: {"group": "shared", "metric": "sent", "test": "%s"}\n' "$NET" > shared.meta
+    printf '\7\0\0\0\0\0\0\0' > shared.values
+    for _ in 1 2; do
+        CANTAL_PATH=$PWD/shared sleep 1000 3>&- &
+        AGENTS+=($!)
+    done
+    agent 1 --interval 500
+    shown() { get 1 /metrics | grep -F "test=\"$NET\"" > shown; }
+    eventually shown
+    first=$(grep -oP 'pid="\K[0-9]+' shown | head -n 1)
+    kill "$first"
+    other() { shown && grep -qv "pid=\"$first\"" shown; }
+    within 30 other
+    [ "$(wc -l < shown)" = 1 ]
+}

@@ -99,7 +99,7 @@ struct Metric<'a> {
 pub fn text(history: &History, machine: &Machine<'_>, format: Format) -> String {
     let (mut families, mut histograms) = (Families::default(), Histograms::default());
     machine.about_us(&mut families);
-    add_series(history, &machine.fresh, &mut families, &mut histograms);
+    add_series(history, machine, &mut families, &mut histograms);
     let mut text = families.print(format);
     histograms.print(&mut text, |name| families.has(name));
     if format == Format::OpenMetrics {
@@ -110,7 +110,7 @@ pub fn text(history: &History, machine: &Machine<'_>, format: Format) -> String 
 
 fn add_series(
     history: &History,
-    fresh: &HashMap<Key, f64>,
+    machine: &Machine<'_>,
     families: &mut Families,
     histograms: &mut Histograms,
 ) {
@@ -128,6 +128,16 @@ fn add_series(
         let is_over = || metric.ends_with(".info") && view.last().1 > 0;
         // Interrupts are told of each processor.
         if group.is_none() && (metric == "interrupts" || is_part() || is_over()) {
+            continue;
+        }
+        // Files that workers share go from one of them to another, and would count twice for some passes.
+        let is_late = |pid: &str| {
+            machine
+                .kernel_now
+                .zip(pid.parse().ok())
+                .is_none_or(|(scan, pid)| scan.may_be_late(pid))
+        };
+        if view.last().1 > 0 && !get("pid").is_none_or(is_late) {
             continue;
         }
         let bound = get(BOUND).filter(|_| histograms::has_sum(view.key(), history));
@@ -160,7 +170,9 @@ fn add_series(
             write_labels(&mut text, labels);
             histograms.add(&metric.name, &text, bound, &view);
         } else if let Some(place) = metric.place {
-            let now = fresh.get(view.key()).filter(|_| !names.2).copied();
+            let now = (!names.2)
+                .then(|| machine.fresh.get(view.key()).copied())
+                .flatten();
             let value = now.unwrap_or_else(|| Number::new(kind, view.last().0).float());
             families.add_line(place, labels, value / metric.unit);
         }

@@ -46,6 +46,8 @@ struct Application {
     files: Option<Files>,
     /// They have to be opened: there are none yet, or others, or another process has the same ones.
     is_waiting: bool,
+    /// They are on a disk of the network, and come as copies.
+    is_remote: bool,
     /// The opener has been asked, and has not answered yet.
     is_asked: bool,
     /// Pass of its last answer.
@@ -160,6 +162,11 @@ impl Applications {
         self.readable = all.filter(|application| application.files.is_some()).count();
     }
 
+    /// Files of this machine are read in every pass, those of the network when they answer.
+    pub fn may_be_late(&self, pid: u32) -> bool {
+        self.known.get(&pid).is_some_and(|known| known.is_remote)
+    }
+
     /// Records the values of a process whose files are open.
     fn read(&mut self, process: &Process, seen: &mut Seen, history: &mut History) {
         let Some(application) = self.known.get_mut(&process.pid) else {
@@ -194,6 +201,7 @@ impl Application {
             name: None,
             files: None,
             is_waiting: true,
+            is_remote: false,
             is_asked: false,
             taken: 0,
             next: 0,
@@ -256,7 +264,9 @@ impl Application {
             return Ok(());
         }
         self.files = None;
-        self.files = Some(Files::new(found?, self.name.as_deref(), process)?);
+        let found = found?;
+        self.is_remote = found.is_copy;
+        self.files = Some(Files::new(found, self.name.as_deref(), process)?);
         Ok(())
     }
 

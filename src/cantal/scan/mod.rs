@@ -189,6 +189,11 @@ impl Scan {
         self.processes.tracked.contains_key(&pid)
     }
 
+    /// Whether the numbers that a process publishes may miss a pass without having ended.
+    pub fn may_be_late(&self, pid: u32) -> bool {
+        self.applications.may_be_late(pid)
+    }
+
     /// The file systems of the last pass.
     pub fn disks(&self) -> &[Disk] {
         &self.filesystems.disks
