@@ -162,12 +162,24 @@ left() {
     pid=$!
     while [ -e images/old1/f1 ] && [ -e images/old1/f7000 ] && [ -e images/old1/f14000 ] && [ -e images/old1/f20000 ]; do :; done
     kill -STOP "$pid"
-    [ -d images/old1 ]
+    # Half an image does not have its name.
+    [ -d images/.deleting ]
     entry old2 > etc/processes/app.yaml
     kill -CONT "$pid"
     wait "$pid"
-    [ ! -e images/old1 ]
+    [ ! -e images/old1 ] && [ ! -e images/.deleting ] || false
     [ -d images/old2 ]
+}
+
+@test "what a cluster needs stays, and images that are named go without a history" {
+    echo old2 > images/.needed
+    clean --unused
+    [[ $output == *old1* && $output != *old2* ]]
+    rm log/*.log etc/processes/app.yaml
+    mkdir images/old3
+    run -1 lithos_clean -C etc/master.yaml --delete-unused
+    lithos_clean -C etc/master.yaml --delete-unused --only old1 --only old2
+    [ "$(cd images && echo old*)" = 'old2 old3' ]
 }
 
 @test "names of two levels" {

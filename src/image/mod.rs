@@ -15,3 +15,8 @@ pub mod scan;
 pub mod seal;
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod signature;
+
+/// A file in a directory of images with the names of those that a cluster needs, one a line: verwalter writes it, `lithos_clean`
+/// keeps them.
+#[cfg(any(feature = "lithos", feature = "verwalter"))]
+pub const NEEDED: &str = ".needed";

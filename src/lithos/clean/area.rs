@@ -20,23 +20,32 @@ pub struct Area {
     pub used: BTreeSet<PathBuf>,
     /// Why one cannot be sure what is in use.
     pub trouble: Vec<String>,
+    /// Files that would say it, and that a sandbox lacks in which nothing has run yet.
+    pub missing: Vec<String>,
     /// Files of the history without a version that is kept.
     pub unneeded_logs: Vec<PathBuf>,
 }
 
 impl Area {
-    /// True when it is to be examined, false when `auto-clean` is off.
+    /// True when it is to be examined, false when `auto-clean` is off. `is_named`: who names the images to delete knows their past.
     ///
     /// Errors: why it must be left alone.
-    pub fn usable(&self) -> Result<bool, String> {
+    pub fn usable(&self, is_named: bool) -> Result<bool, String> {
+        let doubts: Vec<&str> = self
+            .missing
+            .iter()
+            .filter(|_| !is_named)
+            .chain(&self.trouble)
+            .map(String::as_str)
+            .collect();
         if self.auto_clean.len() > 1 {
             Err("sandboxes with this image-dir have different values of auto-clean".to_string())
         } else if self.auto_clean.contains(&false) {
             Ok(false)
         } else if self.all_levels.len() > 1 {
             Err("sandboxes with this image-dir have different values of image-dir-levels".to_string())
-        } else if !self.trouble.is_empty() {
-            Err(self.trouble.join("; "))
+        } else if !doubts.is_empty() {
+            Err(doubts.join("; "))
         } else {
             Ok(true)
         }
@@ -93,14 +102,14 @@ mod tests {
             all_levels: levels.iter().copied().collect(),
             ..Area::default()
         };
-        assert_eq!(area(&[true], &[1]).usable(), Ok(true));
-        assert_eq!(area(&[false], &[1]).usable(), Ok(false));
-        assert!(area(&[true, false], &[1]).usable().is_err());
-        assert!(area(&[true], &[1, 2]).usable().is_err());
+        assert_eq!(area(&[true], &[1]).usable(false), Ok(true));
+        assert_eq!(area(&[false], &[1]).usable(false), Ok(false));
+        assert!(area(&[true, false], &[1]).usable(false).is_err());
+        assert!(area(&[true], &[1, 2]).usable(false).is_err());
         let doubt = Area {
             trouble: vec!["x".to_string()],
             ..area(&[true], &[1])
         };
-        assert_eq!(doubt.usable(), Err("x".to_string()));
+        assert_eq!(doubt.usable(false), Err("x".to_string()));
     }
 }

@@ -15,6 +15,7 @@ pub enum Opt {
     Min,
     Max,
     Recent,
+    Only,
     Logs,
     Verbose,
 }
@@ -57,6 +58,12 @@ const FLAGS: &[Flag<Opt>] = &[
     )
     .takes("DELTA"),
     Flag::new(
+        Opt::Only,
+        &["--only"],
+        "Look at the image of this name and at no other; may be given several times",
+    )
+    .takes("NAME"),
+    Flag::new(
         Opt::Logs,
         &["--clean-logs"],
         "Also list or delete rotated history files without a version that is in use",
@@ -73,7 +80,8 @@ pub const TOOL: Tool<Opt> = Tool {
         description: &[
             "An image is in use if an entry of a current processes file names it, if a container of it runs, or if the history \
              of the sandbox (config-log-dir) names it in a version that is kept. With used-images-list the names in that \
-             file replace the history. The current version is always kept.",
+             file replace the history. The current version is always kept, and so is what a cluster needs: verwalter lists that in the \
+             file .needed of image-dir.",
             "Candidates are directories exactly image-dir-levels below image-dir, and with image-files also files there that \
              hold a file system. The signature of an image is deleted with it. Hidden directories, backups and \
              symbolic links are never touched, and sandboxes with auto-clean: false are skipped.",

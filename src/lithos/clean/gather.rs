@@ -70,7 +70,11 @@ pub fn areas(path: &Path, rules: Option<&Rules>) -> Result<(Vec<Area>, Held), St
             .chain(sandbox.writable_paths.values());
         volumes.for_each(|volume| held.add_place(volume));
     }
-    for area in &areas {
+    for area in &mut areas {
+        let needed = area.dir.join(crate::image::NEEDED);
+        if needed.try_exists().unwrap_or(true) {
+            add_list(area, &needed);
+        }
         held.add_place(&area.dir);
         area.used
             .iter()
@@ -178,7 +182,7 @@ impl Host<'_> {
         area.image_files |= sandbox.image_files;
         let processes = sandbox.processes_file(&file.name, &self.master, self.path);
         match processes.try_exists() {
-            Ok(false) => area.trouble.push(format!("{processes:?} does not exist")),
+            Ok(false) => area.missing.push(format!("{processes:?} does not exist")),
             _ => {
                 let processes: Processes = config::read(&processes).map_err(|e| e.to_string())?;
                 processes.values().for_each(|entry| area.add(&entry.image));
@@ -201,12 +205,12 @@ impl Host<'_> {
     fn add_history(&self, area: &mut Area, name: &str, rules: &Rules) {
         let Some(dir) = &self.master.config_log_dir else {
             let why = format!("sandbox {name} has neither a history (config-log-dir) nor a used-images-list");
-            return area.trouble.push(why);
+            return area.missing.push(why);
         };
         let history = match history::read(dir, name) {
             Ok(history) if history.files.is_empty() => {
                 let why = format!("sandbox {name} has neither a history in {dir:?} nor a used-images-list");
-                return area.trouble.push(why);
+                return area.missing.push(why);
             }
             Ok(history) => history,
             Err(e) => return area.trouble.push(format!("history in {dir:?}: {e}")),

@@ -23,6 +23,9 @@ use crate::lithos::config::master;
 use crate::sys::calendar::Date;
 use crate::sys::path::Root;
 
+/// The name of an image while it is deleted.
+const DOOMED: &str = ".deleting";
+
 /// What to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
@@ -38,6 +41,8 @@ struct Options {
     rules: Rules,
     /// Directories that are newer than this are spared.
     recent: Option<Duration>,
+    /// Names of the only images to look at; empty: all.
+    only: Vec<PathBuf>,
     logs: bool,
     verbose: bool,
 }
@@ -75,6 +80,11 @@ fn options(parsed: &Parsed<Opt>) -> Result<Options, String> {
             max: number(parsed, Opt::Max, "--versions-max")?.unwrap_or(1000),
         },
         recent,
+        only: parsed
+            .values(Opt::Only)
+            .iter()
+            .map(|name| area::normal(name.as_ref()))
+            .collect(),
         logs: parsed.has(Opt::Logs),
         verbose: parsed.has(Opt::Verbose),
     })
@@ -93,8 +103,11 @@ fn number(parsed: &Parsed<Opt>, key: Opt, name: &str) -> Result<Option<u32>, Str
 fn run(options: &Options) -> Result<i32, String> {
     let (areas, held) = gather::areas(Path::new(&options.master), Some(&options.rules))?;
     let mut exit = 0;
-    for area in &areas {
-        exit = exit.max(match area.usable() {
+    let is_meant = |area: &&Area| {
+        options.only.is_empty() || options.only.iter().any(|name| area.dir.join(name).exists())
+    };
+    for area in areas.iter().filter(is_meant) {
+        exit = exit.max(match area.usable(!options.only.is_empty()) {
             Ok(true) => clean(options, area, &held),
             Ok(false) => 0,
             Err(why) => {
@@ -126,7 +139,8 @@ fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
     let found = candidates::list(&root, area.levels, area.image_files, since)
         .map_err(|e| format!("can't list it: {e}"))?;
     let is_free = |image: &&PathBuf| !area.uses(image) && !held.holds(&area.dir, image);
-    for image in found.iter().filter(is_free) {
+    let is_meant = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
+    for image in found.iter().filter(is_meant).filter(is_free) {
         match options.action {
             // Deleting takes its time: an image may be in use again since the first one was.
             Action::Delete if !is_free_now(options, area, image)? => {}
@@ -143,7 +157,7 @@ fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
 fn is_free_now(options: &Options, area: &Area, image: &Path) -> Result<bool, String> {
     let (areas, held) = gather::areas(Path::new(&options.master), None)?;
     let now = areas.iter().find(|now| now.dir == area.dir);
-    let is_free = |now: &Area| now.usable() == Ok(true) && !now.uses(image);
+    let is_free = |now: &Area| now.usable(!options.only.is_empty()) == Ok(true) && !now.uses(image);
     Ok(now.is_some_and(is_free) && !held.holds(&area.dir, image))
 }
 
@@ -158,7 +172,11 @@ fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
             _ => {}
         }
     }
-    root.remove_all(image)
+    // Under its name an image is whole, whenever this program is killed. What is left then goes with the next one.
+    match root.remove_all(DOOMED).and_then(|()| root.rename(image, DOOMED)) {
+        Ok(()) => root.remove_all(DOOMED),
+        Err(_) => root.remove_all(image),
+    }
 }
 
 /// History files without a version that is kept.
