@@ -2,221 +2,229 @@
 # bats file_tags=root,young
 bats_require_minimum_version 1.5.0
 load machines.bash
+load deploy.bash
 
 NAMES=(alpha beta gamma)
 
-setup() {
-    cluster_begin "$BATS_TEST_TMPDIR/c" "$(dirname "$(command -v verwalter)")"
-    cd "$BATS_TEST_TMPDIR" || return
-    for key in ops ci stranger; do ssh-keygen -q -t ed25519 -N '' -C "$key" -f "$key"; done
-    image_new image 300
-}
-teardown() {
-    [ -n "${BATS_TEST_COMPLETED:-}" ] || tail -n 9 "$CLUSTER"/*/log/*.log
-    cluster_end
-}
+setup() { carriers_begin; }
+teardown() { carriers_end; }
 
-# image_new DIR KILOBYTES: a directory with all that an image can have.
-image_new() {
-    mkdir -p "$1"/{bin,etc/empty,srv}
-    head -c "$2k" /dev/urandom > "$1/srv/data"
-    echo 'x' > "$1/bin/tool"
-    echo 'with blank' > "$1/etc/a name"
-    : > "$1/etc/nothing"
-    ln -s ../../../../etc/passwd "$1/etc/link"
-    chown -R 510000:510001 "$1"
-    chmod 4755 "$1/bin/tool"
-    chmod 1777 "$1/srv"
-    chmod 600 "$1/etc/a name"
-    touch -d '2025-01-02 03:04:05' "$1/srv/data" "$1/bin/tool" "$1/etc" "$1"
-    touch -hd '2025-01-02 03:04:05' "$1/etc/link"
-}
+@test "an image deployed to one machine gets to all, with owners, modes, times and links, runs there, and then all is quiet" {
+    carriers_new "${NAMES[@]}"
+    carriers_start "${NAMES[@]}"
+    run -0 deploy image
+    [[ ${lines[-1]} == 'shop v2'*' runs on 3 of 3 machines, after '* && $output == *' on gamma'* ]]
+    first=$(image_of "$output")
+    for name in "${NAMES[@]}"; do [ "$(content "$CLUSTER/$name/srv/images/$first")" = "$(content image)" ]; done
+    on beta verwalter_ctl images | grep -E "^$first +v2[0-9.]+ +ops +alpha, beta, gamma +a role needs it\$"
 
-# servers NAME…: machines that know one another, take images of the shop, and write down which image they were told to run.
-servers() {
-    local name conf
-    machine_new "$@"
-    for name; do
-        conf=$CLUSTER/$name/etc/verwalter
-        mkdir -p "$conf"/{scheduler/v1,templates/shop/v1} "$CLUSTER/$name"/{lib/verwalter,log/verwalter,etc/lithos/sandboxes}
-        cat > "$conf/scheduler/v1/main.lua" <<'LUA'
-local cluster = require "toolbox/cluster"
-return { scheduler = function(state)
-    local plan, newest = cluster.plan(state), nil
-    for version in pairs(state.runtime.shop or {}) do
-        if not newest or version > newest then newest = version end
-    end
-    if newest then
-        plan:role("shop", { template = "shop/v1", version = newest, image = state.runtime.shop[newest].image })
-        plan:spread("shop", "web", 30, {})
-    end
-    return plan:schedule()
-end }
-LUA
-        printf '%s\n' 'templates: {run: run.trm}' 'commands:' '- !Cmd [sh, "{{ files.run }}"]' > "$conf/templates/shop/v1/shop.render.yaml"
-        echo 'test -d /srv/images/{{ image }} && echo {{ version }} {{ image }} > /srv/runs' > "$conf/templates/shop/v1/run.trm"
-        echo 'image-dir: /srv/images' > "$CLUSTER/$name/etc/lithos/sandboxes/shop.yaml"
-        (umask 077; echo 'a key for all machines' > "$CLUSTER/$name/etc/orchestration.key")
-        accept "$name"
-        service "$name" cantal <<< 'exec cantal-agent --host 0.0.0.0 --cluster-name shop --join 10.77.0.11:22682 --join 10.77.0.12:22682'
-        service "$name" verwalter <<< 'exec verwalter --host 0.0.0.0'
-    done
-}
-
-accept() { printf 'owners: ["%s"]\napplications: {"*": {}}\n%s\n' "$(cat ops.pub)" "${2:-}" > "$CLUSTER/$1/etc/verwalter/accept.yaml"; }
-
-port_is_open() { on "$1" bash -c ': < /dev/tcp/127.0.0.1/8380'; }
-
-peers() { [ "$(on "$1" verwalter_ctl nodes | grep -c ' answers')" = "$2" ]; }
-
-# deploy DIR [OPTION…]
-deploy() {
-    local dir=$1; shift
-    outside "$CLUSTER/bin/verwalter_ctl" deploy "$dir" --application shop --to 10.77.0.11 --key ops "$@"
-}
-
-content() { tar -C "$1" --format=gnu --sort=name --numeric-owner --hard-dereference -c . | sha256sum; }
-
-runs() { [ "$(cat "$CLUSTER/$1/srv/runs")" = "$2" ]; }
-
-name_of() { sed -n 's/^\(shop\.[0-9a-f]*\): .*/\1/p' <<< "$output" | head -n 1; }
-
-@test "an image deployed to one machine gets to all, with owners, modes, times and links, and runs there" {
-    servers "${NAMES[@]}"
-    machine_start "${NAMES[@]}"
-    for name in "${NAMES[@]}"; do took 60 port_is_open "$name"; done
-    took 60 peers alpha 3
-    run -0 deploy image --version v1
-    [[ $output == *'shop v1 is on 3 machines' ]]
-    first=$(name_of)
-    for name in "${NAMES[@]}"; do
-        [ "$(content "$CLUSTER/$name/srv/images/$first")" = "$(content image)" ]
-        took 60 runs "$name" "v1 $first"
-    done
-    [[ $(on beta verwalter_ctl images) == "$first  alpha, beta, gamma" ]]
-
-    # The same again: nothing moves. Another content under this name is refused.
-    run -0 deploy image --version v1
-    [[ $output == *'0 B of it not on alpha yet'* ]]
+    # The same again is the same version, and nothing moves. Another content under one name is refused.
+    run -0 spread image
+    [[ $output == *' 0 B of it not on alpha yet'*'shop v2'*' is there already'* ]]
+    run -0 spread image --version v30000000
     echo y > image/bin/tool
-    run -1 deploy image --version v1
-    [[ $output == *'v1 is there with other content'* ]]
+    run -1 spread image --version v30000000
+    [[ $output == *'v30000000 is there with other content, signed by ops at '* ]]
 
     # What has not changed is there once.
-    run -0 deploy image --version v2
+    run -0 spread image --version v40000000
     [[ $output == *' 2 B of it not on alpha yet'* ]]
-    second=$(name_of)
+    second=$(image_of "$output")
+    took 60 runs "v40000000 $second" "${NAMES[@]}"
     for name in "${NAMES[@]}"; do
         images=$CLUSTER/$name/srv/images
         [ "$images/$first/srv/data" -ef "$images/$second/srv/data" ]
         [ "$(content "$images/$second")" = "$(content image)" ]
-        took 60 runs "$name" "v2 $second"
     done
+
+    took 60 grep -q "$second" "$CLUSTER"/{alpha,beta,gamma}/lib/verwalter/carry/good.json
+    wakings() { for name in "${NAMES[@]}"; do on "$name" sh -c 'grep ^vol /proc/$(pgrep -f ^verwalter-carrier)/status'; done; }
+    is_quiet() { local before; before=$(wakings) && sleep 6 && [ "$(wakings)" = "$before" ]; }
+    took 30 is_quiet
 }
 
-@test "a machine that was off, and one that is new, get the newest image only" {
-    servers "${NAMES[@]}"
-    machine_start alpha beta
-    for name in alpha beta; do took 60 port_is_open "$name"; done
-    took 60 peers alpha 2
-    deploy image --version v1
+@test "a change of a hundredth moves at most a twentieth, and a rate is kept" {
+    carriers_new alpha beta
+    carriers_start alpha beta
+    for number in $(seq 20); do head -c 1M /dev/urandom > "image/srv/$number"; done
+    run -0 spread image --version v1
+    took 60 has "$(image_of "$output")" alpha beta
+    for number in 3 14; do dd if=/dev/urandom of="image/srv/$number" bs=1k seek=200 count=100 conv=notrunc status=none; done
+    before=$(received beta)
+    run -0 spread image --version v2
+    took 60 has "$(image_of "$output")" alpha beta
+    [ $(($(received beta) - before)) -lt $((20 * 1024 * 1024 / 20)) ]
+
+    # All but the last pieces take their time: by the option, and by the file of a machine for what it is sent and what it fetches.
+    head -c 3000k /dev/urandom > image/srv/1
+    [ "$(took 60 spread image --version v3 --rate 1M)" -gt 2000 ]
+    accept alpha 'rate: 1M'
+    head -c 3000k /dev/urandom > image/srv/1
+    [ "$(took 60 spread image --version v4)" -gt 2000 ]
+    head -c 6000k /dev/urandom > image/srv/1
+    [ "$(ENTRY=10.77.0.12 took 60 spread image --version v5)" -gt 3000 ]
+}
+
+@test "a machine that was off, and one that is new, get the newest image only, without the machine that took it" {
+    carriers_new "${NAMES[@]}"
+    carriers_start alpha beta
+    spread image --version v1
     echo y > image/bin/tool
-    run -0 deploy image --version v2
-    second=$(name_of)
-    # Whoever took it is not needed any more.
+    run -0 spread image --version v2
+    second=$(image_of "$output")
+    took 60 has "$second" beta
     machine_kill alpha
     machine_start gamma
-    took 60 [ -d "$CLUSTER/gamma/srv/images/$second" ]
+    took 60 has "$second" gamma
     [ "$(content "$CLUSTER/gamma/srv/images/$second")" = "$(content image)" ]
-    [ "$(ls "$CLUSTER/gamma/srv/images")" = "$second" ]
+    [ "$(ls "$CLUSTER/gamma/srv/images" | xargs)" = "$second $second.sig" ]
     machine_start alpha
-    took 60 peers beta 3
-    took 60 runs alpha "v2 $second"
+    took 60 runs "v2 $second" "${NAMES[@]}"
 }
 
-@test "without accept.yaml the port is closed, and a broken one leaves the former rules in force" {
-    servers alpha
-    mv "$CLUSTER/alpha/etc/verwalter/accept.yaml" rules
-    machine_start alpha
-    took 60 peers alpha 1
-    run ! port_is_open alpha
-    run -1 deploy image
-    [[ $output == *'nothing is taken there'* ]]
-    errors() { on alpha verwalter_ctl status --json | grep -o '"carrier": .*'; }
-    accept alpha 'free: much'
-    took 20 errors
-    [[ $(errors) == *'accept.yaml:3:7: '*'percent'* ]]
-    run ! port_is_open alpha
-    accept alpha
-    took 20 port_is_open alpha
-    run ! errors
-    accept alpha 'free: much'
-    took 20 errors
-    run -0 deploy image
+@test "a machine that does not take the application passes the command on, and still knows its versions" {
+    carriers_new alpha beta
+    rm "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
+    carriers_start alpha beta
+    passed_on() { spread image --version v1 > said 2>&1; }
+    took 20 passed_on
+    [[ $(cat said) == 'alpha does not take shop: shop has no sandbox '*': going on with 10.77.0.12:8380'* ]]
+    has "$(image_of "$(cat said)")" beta
+    knows_it() { on alpha verwalter_ctl images shop | grep 'v1 .* beta'; }
+    took 20 knows_it
+    run -1 spread image --application blog
+    [[ $output == *'alpha does not take blog: blog has no sandbox'*'vagga _to_lithos writes one' ]]
 }
 
-@test "a deploy key may do what its file says until that is removed" {
-    servers alpha
-    mkdir "$CLUSTER/alpha/etc/verwalter/keys"
-    key=$CLUSTER/alpha/etc/verwalter/keys/ci.yaml
-    printf 'key: %s\napplications: [blog]\n' "$(cat ci.pub)" > "$key"
-    machine_start alpha
-    took 60 port_is_open alpha
-    refused() {
-        local words=$1; shift
-        run -1 deploy image "$@"
-        [[ $output == *"$words"* ]]
-        [ -z "$(ls -A "$CLUSTER/alpha/lib/verwalter/carry/versions" "$CLUSTER/alpha/srv/images" 2> /dev/null | grep -v :)" ]
-    }
-    refused 'an owner adds it' --key stranger
-    refused 'ci may deploy blog, not shop' --key ci
-    sed -i 's/blog/shop/' "$key"
-    refused 'not possible with a deploy key' --key ci --set 'note=$(id)'
-    refused 'has no sandbox' --application news
-    echo 'image-keys: [/etc/release.pub]' >> "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
-    cp ops.pub "$CLUSTER/alpha/etc/release.pub"
-    refused 'only signed images'
-    "$CLUSTER/bin/lithos_crypt" sign -i ci image
-    refused 'signed by none'
-    "$CLUSTER/bin/lithos_crypt" sign -i ops image
-    run -0 deploy image --key ci
-    [ -e "$CLUSTER/alpha/srv/images/$(name_of).sig" ]
-    # Nobody without a key is answered.
-    for path in v1/follow/shop/v1 v1/index/x v1/news x; do
-        [ "$(outside curl -s -o /dev/null -w '%{http_code}' "http://10.77.0.11:8380/$path")" = 401 ]
+@test "owners are made for the sandbox, and a machine with another map refuses the image" {
+    carriers_new alpha beta
+    for name in alpha:310000 beta:320000; do
+        printf '%s-map: [{inside: 0, outside: %s, count: 2}]\n' uid "${name#*:}" gid "${name#*:}" >> "$CLUSTER/${name%:*}/etc/lithos/sandboxes/shop.yaml"
     done
-    rm "$key"
-    echo z > image/bin/tool
-    run -1 deploy image --key ci
-    [[ $output == *'an owner adds it'* ]]
+    carriers_start alpha beta
+    chown -hR 0:1 image
+    chown 7:1 image/bin/tool
+    chmod 4755 image/bin/tool
+    setcap cap_net_bind_service=p image/srv/data
+    run -11 deploy image --wait 3s
+    [[ $output == *'beta has 0 %: sandbox shop maps ids otherwise'* ]]
+    cd "$CLUSTER/alpha/srv/images/$(image_of "$output")"
+    [ "$(stat -c '%u:%g %a' srv/data bin/tool | xargs)" = '310000:310001 644 65534:310001 755' ]
+    [[ $(getcap srv/data) == *cap_net_bind_service* ]]
 }
 
-@test "a role keeps its version while its image is on its way, whatever dies meanwhile" {
-    servers "${NAMES[@]}"
-    machine_start "${NAMES[@]}"
-    for name in "${NAMES[@]}"; do took 60 port_is_open "$name"; done
-    took 60 peers alpha 3
-    run -0 deploy image --version v1
-    first=$(name_of)
-    for name in "${NAMES[@]}"; do took 60 runs "$name" "v1 $first"; done
-    head -c 12M /dev/urandom > image/srv/more
-    on alpha tc qdisc add dev eth0 root tbf rate 20mbit burst 32k latency 50ms
-    deploy image --version v2 > sent &
-    waits() { on alpha verwalter_ctl roles | grep -q 'waits for image shop'; }
-    took 60 waits
-    runs beta "v1 $first"
-    for _ in 1 2 3; do
-        on beta pkill -KILL -f ^verwalter-carrier || true
-        [ -z "$(find "$CLUSTER/beta/srv/images" -mindepth 1 -maxdepth 1 ! -name "$first" ! -name '.carry.*')" ]
-        sleep 0.5
-    done
-    on gamma pkill -KILL -x verwalter
+@test "an ordinary user deploys a container with files that only its users can read" {
+    carriers_new alpha
+    printf '%s-map: [{inside: 0, outside: 310000, count: 9}]\n' uid gid >> "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
+    carriers_start alpha
+    cat > script <<'SH'
+cd "$(mktemp -d)" && cp "$VAGGA_FIXTURES/busybox.tar" . && (umask 077; cat > ops)
+cat > vagga.yaml <<'YAML'
+containers:
+  bb: {setup: [!Tar {url: ./busybox.tar}, !Sh "echo x > /own && chown 5:6 /own && chmod 600 /own"]}
+commands:
+  run: !Supervise {children: {web: !Command {container: bb, work-dir: /, run: [sleep, "9"]}}}
+YAML
+git init -q && git -c user.name=a -c user.email=a@example.org commit -q --allow-empty -m a && git rev-parse HEAD
+vagga _deploy bb --key ops 2>&1 || echo "code $?"
+VAGGA_SETTINGS="{deploy-to: [10.77.0.11], deploy-key: $PWD/ops}" vagga _deploy bb --application shop --wait 0
+ls -A .vagga/.roots
+vagga _clean --everything
+SH
+    run outside "$VAGGA_BATS/as" ranges sh -ec "$(cat script)" < ops
+    echo "$output"
+    [ "$status" = 0 ]
+    [[ $output == *'--to ADDRESS is needed'*'code 122'* && $output != *.deploy* ]]
+    [ "$(stat -c '%u:%g %a' "$CLUSTER/alpha/srv/images/$(image_of "$output")"/{own,bin/busybox} | xargs)" = '310005:310006 600 310000:310000 755' ]
+    grep -F "\"commit\":\"${lines[0]}\",\"daemons\":{\"run-web\":{\"config\":\"/config/run-web.yaml\"}}" "$CLUSTER"/alpha/lib/verwalter/carry/versions/shop/*
+}
+
+@test "of an image that is a file only what has changed travels" {
+    carriers_new alpha beta
+    carriers_start alpha beta
+    for number in $(seq 8); do head -c 1M /dev/urandom > "image/srv/$number"; done
+    mkfs.erofs --quiet -T 0 one.erofs image
+    run -1 spread one.erofs
+    [[ $output == *'it needs image-files: true' ]]
+    for name in alpha beta; do echo 'image-files: true' >> "$CLUSTER/$name/etc/lithos/sandboxes/shop.yaml"; done
+    run -0 spread one.erofs --version v1
+    took 60 runs "v1 $(image_of "$output")" alpha beta
+    # All files behind it move.
+    head -c 100k /dev/urandom > image/bin/new
+    mkfs.erofs --quiet -T 0 two.erofs image
+    run -0 spread two.erofs --version v2
+    [[ $output =~ \ 1[0-9]{2}\ kB\ of\ it\ not\ on\ alpha ]]
+    second=$(image_of "$output")
+    took 60 has "$second" beta
+    cmp two.erofs "$CLUSTER/beta/srv/images/$second"
+    "$CLUSTER/bin/lithos_crypt" verify -k ops.pub "$CLUSTER/beta/srv/images/$second"
+}
+
+@test "old images go, but not the last good one, nor what was copied by hand or is on its way" {
+    carriers_new alpha
+    images=$CLUSTER/alpha/srv/images
+    mkdir -p "$images/by.0123456789ab"
+    carriers_start alpha
+    version() { echo "$1" > image/bin/tool && image_of "$(spread image --version "v$1")"; }
+    first=$(version 1)
+    # The first schedule of an hour stays as a backup.
+    took 60 runs "v1 $first" alpha
+    for number in $(seq 2 20); do good=$(version "$number"); done
+    took 60 grep -q "$good" "$CLUSTER/alpha/lib/verwalter/carry/good.json"
+    touch image/bad
+    for number in $(seq 21 30); do newest[number]=$(version "$number"); done
+    # Should the hour change meanwhile, its backup holds one more.
+    left() { ls "$images" | grep -v sig | grep -vxF -f <(zcat "$CLUSTER"/alpha/lib/verwalter/schedule/*.gz | grep -oE 'shop\.[0-9a-f]{12}'); }
+    few() { [ "$(left | wc -l)" -le 5 ]; }
+    took 60 few
+    has "$good" alpha
+    for name in "${newest[@]:28}" by.0123456789ab; do has "$name" alpha; done
+    on alpha verwalter_ctl images | grep "^$good .*it ran well"
+    [ "$(ls "$CLUSTER/alpha/lib/verwalter/carry/versions/shop" | wc -l)" -le 23 ]
+
+    # By hand, in a sandbox in which lithos has run something.
+    head -c 3M /dev/urandom > image/srv/more
+    spread image --version v31 --rate 500k > said &
+    took 60 sh -c "ls -d '$images'/.carry.*"
+    mkdir -p "$CLUSTER/alpha/etc/lithos/processes"
+    touch "$CLUSTER"/alpha/etc/lithos/{processes/shop.yaml,list}
+    echo 'used-images-list: /etc/lithos/list' >> "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
+    on alpha lithos_clean --delete-unused
     wait "$!"
-    output=$(cat sent) second=$(name_of)
-    for name in "${NAMES[@]}"; do
-        took 60 runs "$name" "v2 $second"
-        [ "$(content "$CLUSTER/$name/srv/images/$second")" = "$(content image)" ]
-        [ "$(ls -A "$CLUSTER/$name/srv/images" | wc -l)" = 2 ]
-    done
-    run ! waits
+    run ! has by.0123456789ab alpha
+    for name in "$good" "${newest[@]:29}" "$(image_of "$(cat said)")"; do has "$name" alpha; done
+}
+
+@test "each block crosses the link between two zones once, and a zone that is cut off goes on when it is back" {
+    east=(e1 e2 e3) west=(w1 w2 w3)
+    carriers_new "${east[@]}" "${west[@]}"
+    carriers_start "${east[@]}" "${west[@]}"
+    cluster_split "${east[*]}" "${west[*]}"
+    outside ip link add name out type veth peer name in
+    outside ip link set dev out master side0 up
+    outside ip link set dev in master side1 up
+    for end in out in; do outside tc qdisc add dev "$end" root tbf rate 20mbit burst 32k latency 100ms; done
+    run -0 spread image --version v1
+    took 60 runs "v1 $(image_of "$output")" "${east[@]}" "${west[@]}"
+    head -c 16M /dev/urandom > image/srv/more
+    before=$(received out)
+    run -0 spread image --version v2
+    second=$(image_of "$output")
+    took 90 has "$second" "${west[@]}"
+    crossed=$((($(received out) - before) * 100 / (16 << 20)))
+    echo "$crossed % have crossed"
+    # With the heads of packets, and all else that machines say meanwhile.
+    [ "$crossed" -le 115 ]
+
+    took 60 runs "v2 $second" "${east[@]}" "${west[@]}"
+    outside ip link set dev out down
+    took 60 says e1 'zone west.* 3 machines'
+    echo y > image/bin/tool
+    run -11 deploy image --version v3 --wait 2s
+    [[ ${lines[-1]} == 'shop v3 waits: no machine leads'* ]]
+    third=$(image_of "$output")
+    took 60 has "$third" "${east[@]}"
+    runs "v2 $second" "${east[@]}" "${west[@]}"
+    outside ip link set dev out up
+    took 90 runs "v3 $third" "${east[@]}" "${west[@]}"
 }

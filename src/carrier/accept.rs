@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use crate::config::document::read_limited;
 use crate::config::keys::{keys, Typed};
@@ -14,16 +14,31 @@ use crate::config::source::START;
 use crate::config::{number, Document, Kind};
 use crate::secrets::{openssh, PublicKey};
 
-use super::record::is_application;
+use crate::sys::calendar::Date;
+
+use super::lines::Settings;
+use super::record::{is_application, Record, CONFIGURATION};
 
 /// Name of the file in the configuration directory.
-const FILE: &str = "accept.yaml";
+pub const FILE: &str = "accept.yaml";
 /// Stands for every application with a sandbox.
 const ALL: &str = "*";
 /// Percent of a disk that can be kept free.
-const MOST_FREE: i64 = 90;
+const MOST_FREE: u64 = 90;
+
+/// Records of an application that are kept: the newest ones.
+pub const MOST_KEPT: usize = 20;
 
 const OWNERS: Kind = Kind::FilledList(&Kind::Text);
+const KEEP: Kind = Kind::Number {
+    min: 1,
+    max: MOST_KEPT as i64,
+};
+/// Less would not carry one block in the time that others wait for it.
+const RATE: Kind = Kind::Number {
+    min: 10_000,
+    max: i64::MAX,
+};
 
 keys! {
     /// What this machine takes from those who deploy.
@@ -32,8 +47,12 @@ keys! {
         owners: Vec<String> as OWNERS = crate::config::Default::Required,
         /// Applications whose images are taken; `*` is every one with a sandbox.
         applications: BTreeMap<String, Taken>,
-        /// What stays free on every disk that images are written to, percent.
+        /// Directories that owners may replace, by their names in what is deployed.
+        configuration: BTreeMap<String, PathBuf>,
+        /// What stays free on every disk that images are written to: percent, or bytes.
         free: String = "10%",
+        /// Bytes a second that are sent, and as many that are received.
+        rate: Option<u64> as RATE,
     }
 }
 
@@ -42,6 +61,8 @@ keys! {
     pub struct Taken {
         /// Only these deploy keys, besides owners.
         keys: Option<Vec<String>>,
+        /// The newest versions whose images stay, besides those that are in use.
+        keep: u32 as KEEP = 3,
     }
 }
 
@@ -52,6 +73,38 @@ keys! {
         key: String,
         /// What it may deploy.
         applications: Vec<String>,
+        /// The day or time from which it is worth nothing.
+        until: Option<String>,
+    }
+}
+
+/// What stays free on a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reserve {
+    /// Of its size.
+    Percent(u64),
+    /// Bytes.
+    Size(u64),
+}
+
+impl Reserve {
+    fn parse(text: &str) -> Option<Reserve> {
+        let natural = |text: &str| u64::try_from(number::parse(text.trim()).ok()?).ok();
+        match text.strip_suffix('%') {
+            Some(percent) => natural(percent).filter(|n| *n <= MOST_FREE).map(Reserve::Percent),
+            // `free: 10` is meant as percent.
+            None => natural(text)
+                .filter(|size| *size == 0 || *size > 100)
+                .map(Reserve::Size),
+        }
+    }
+
+    /// Bytes, on a disk with so many.
+    pub fn of(self, disk: u64) -> u64 {
+        match self {
+            Reserve::Percent(percent) => disk / 100 * percent,
+            Reserve::Size(size) => size,
+        }
     }
 }
 
@@ -64,6 +117,8 @@ pub struct Who {
     pub key: PublicKey,
     /// `None`: an owner, who may deploy everything.
     applications: Option<Vec<String>>,
+    /// When it was taken back, or will be.
+    pub until: Option<Date>,
 }
 
 impl Who {
@@ -79,18 +134,20 @@ pub struct Rules {
     accept: Accept,
     /// By fingerprint.
     keys: BTreeMap<String, Who>,
-    /// Percent of each disk that stay free.
-    pub free: u64,
+    /// What stays free on each disk.
+    pub free: Reserve,
+    /// The file as it was read, for machines that join.
+    pub text: String,
     /// Files in `keys/` that are wrong, one line each. Their keys are worth nothing.
     pub problems: Vec<String>,
 }
 
 impl Rules {
-    /// The rules in a configuration directory; none without `accept.yaml`.
+    /// The rules of this machine; none without `accept.yaml`.
     ///
     /// Errors: one line with file, line and column.
-    pub fn read(config: &Path) -> Result<Option<Rules>, String> {
-        let path = config.join(FILE);
+    pub fn read(settings: &Settings) -> Result<Option<Rules>, String> {
+        let path = settings.config.join(FILE);
         let bytes = match read_limited(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(format!("{}: {e}", path.display())),
@@ -101,51 +158,32 @@ impl Rules {
         let wrong = |keys: &[&str], why: &str| at(&path, &bytes, keys, why);
         let mut keys = BTreeMap::new();
         for (number, line) in accept.owners.iter().enumerate() {
-            let key =
-                openssh::public(line).map_err(|e| wrong(&["owners", &number.to_string()], &e.to_string()))?;
-            let comment = line
-                .split_ascii_whitespace()
-                .skip(2)
-                .collect::<Vec<_>>()
-                .join(" ");
-            let name = if comment.is_empty() {
-                "an owner".into()
-            } else {
-                comment
-            };
-            keys.insert(
-                openssh::fingerprint(&key),
-                Who {
-                    name,
-                    key,
-                    applications: None,
-                },
-            );
+            let who = owner(line).map_err(|why| wrong(&["owners", &number.to_string()], &why))?;
+            keys.insert(openssh::fingerprint(&who.key), who);
         }
-        let names = accept.applications.keys();
-        if let Some(bad) = names
-            .into_iter()
-            .find(|name| *name != ALL && !is_application(name))
-        {
+        let mut names = accept.applications.keys();
+        if let Some(bad) = names.find(|name| *name != ALL && !is_application(name)) {
             return Err(wrong(
                 &["applications", bad],
                 "is not the name of an application, nor *",
             ));
         }
-        let percent = accept
-            .free
-            .strip_suffix('%')
-            .and_then(|text| number::parse(text).ok());
-        let free = percent
-            .filter(|percent| (0..=MOST_FREE).contains(percent))
-            .ok_or_else(|| wrong(&["free"], "percent are expected, from 0% to 90%"))?;
+        let key = settings.key.as_deref().unwrap_or(crate::cluster::KEY_FILE);
+        let own = [&path, Path::new(key), &settings.storage];
+        for (name, dir) in &accept.configuration {
+            let others = accept.configuration.iter().filter(|(other, _)| *other != name);
+            let spared = own.into_iter().chain(others.map(|(_, dir)| dir.as_path()));
+            replaceable(name, dir, spared).map_err(|why| wrong(&["configuration", name], &why))?;
+        }
+        let expected = "percent from 0% to 90% are expected, or a size such as 5G";
         let mut rules = Rules {
+            free: Reserve::parse(&accept.free).ok_or_else(|| wrong(&["free"], expected))?,
+            text: String::from_utf8_lossy(&bytes).into(),
             accept,
             keys,
-            free: free.unsigned_abs(),
             problems: Vec::new(),
         };
-        rules.add_deploy_keys(&config.join("keys"));
+        rules.add_deploy_keys(&settings.config.join("keys"));
         Ok(Some(rules))
     }
 
@@ -179,7 +217,31 @@ impl Rules {
 
     /// Whether images of an application are taken here, if it has a sandbox.
     pub fn takes(&self, application: &str) -> bool {
-        self.taken(application).is_some()
+        match application {
+            CONFIGURATION => !self.accept.configuration.is_empty(),
+            _ => self.taken(application).is_some(),
+        }
+    }
+
+    /// How many of the newest versions of an application keep their images.
+    pub fn keep(&self, application: &str) -> usize {
+        self.taken(application).map_or(0, |taken| taken.keep as usize)
+    }
+
+    /// Where the directories of configuration are, by name.
+    pub fn directories(&self) -> &BTreeMap<String, PathBuf> {
+        &self.accept.configuration
+    }
+
+    /// Bytes a second, each way.
+    pub fn rate(&self) -> Option<u64> {
+        self.accept.rate
+    }
+
+    /// Whether an owner of this machine has signed a record.
+    pub fn is_by_owner(&self, record: &Record) -> bool {
+        let who = self.who(&record.said.key);
+        who.is_some_and(|who| who.is_owner() && record.is_by(&who.key))
     }
 
     fn taken(&self, application: &str) -> Option<&Taken> {
@@ -192,6 +254,12 @@ impl Rules {
         let Some(may) = &who.applications else {
             return Ok(());
         };
+        if application == CONFIGURATION {
+            return Err(format!(
+                "{} is a deploy key: configuration needs the key of an owner",
+                who.name
+            ));
+        }
         let listed = self.taken(application).and_then(|taken| taken.keys.as_ref());
         if !may.iter().any(|name| name == application) {
             return Err(format!(
@@ -210,6 +278,50 @@ impl Rules {
     }
 }
 
+/// The owner of the key in a line of a `.pub` file.
+pub fn owner(line: &str) -> Result<Who, String> {
+    let comment: Vec<&str> = line.split_ascii_whitespace().skip(2).collect();
+    Ok(Who {
+        name: if comment.is_empty() {
+            "an owner".into()
+        } else {
+            comment.join(" ")
+        },
+        key: openssh::public(line).map_err(|e| e.to_string())?,
+        applications: None,
+        until: None,
+    })
+}
+
+/// That a directory can be replaced as a whole, without one of the paths in `spared`. Errors: why not.
+pub fn replaceable<'a>(
+    name: &str,
+    dir: &Path,
+    mut spared: impl Iterator<Item = &'a Path>,
+) -> Result<(), String> {
+    if !is_application(name) {
+        return Err("a name has small letters, digits and _.-".into());
+    }
+    if !dir.is_absolute() || dir.components().any(|part| part == Component::ParentDir) {
+        return Err("an absolute path without .. is expected".into());
+    }
+    // Links above it lead to the same place by another name.
+    let real = |path: &Path| {
+        let above = path.parent().and_then(|parent| parent.canonicalize().ok());
+        above
+            .zip(path.file_name())
+            .map_or(path.into(), |(above, name)| above.join(name))
+    };
+    match spared.find(|path| real(path).starts_with(real(dir)) || real(dir).starts_with(real(path))) {
+        Some(path) => Err(format!(
+            "{} cannot be replaced without {}: name directories that hold nothing else",
+            dir.display(),
+            path.display()
+        )),
+        None => Ok(()),
+    }
+}
+
 fn deploy_key(path: &Path, name: &str) -> Result<Who, String> {
     let bytes = read_limited(path).map_err(|e| format!("{}: {e}", path.display()))?;
     guard(path)?;
@@ -219,9 +331,15 @@ fn deploy_key(path: &Path, name: &str) -> Result<Who, String> {
         let why = "the name of an application is expected: only owners may deploy all";
         return Err(at(path, &bytes, &["applications", &bad.to_string()], why));
     }
+    let until = file.until.map(|text| {
+        let date = Date::parse(&text).or_else(|| Date::parse(&format!("{text}T00:00:00Z")));
+        let why = "a day is expected, such as 2031-04-05, or a time, such as 2031-04-05T06:00:00Z";
+        date.ok_or_else(|| at(path, &bytes, &["until"], why))
+    });
     Ok(Who {
         name: name.into(),
         key,
+        until: until.transpose()?,
         applications: Some(file.applications),
     })
 }
@@ -257,104 +375,4 @@ fn at(path: &Path, bytes: &[u8], keys: &[&str], why: &str) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use super::*;
-    use crate::secrets::samples::PUBLIC;
-    use crate::sys::fs::tests::Temp;
-    use std::os::unix::fs::PermissionsExt;
-
-    fn write(path: &Path, text: &str) {
-        fs::write(path, text).unwrap();
-        fs::set_permissions(path, fs::Permissions::from_mode(0o644)).unwrap();
-    }
-
-    /// Rules with the first key of the samples as an owner.
-    pub fn rules(dir: &Path, more: &str) -> Result<Option<Rules>, String> {
-        write(
-            &dir.join(FILE),
-            &format!("owners: [\"{}\"]\n{more}", PUBLIC.trim()),
-        );
-        Rules::read(dir)
-    }
-
-    fn other() -> String {
-        let keys = super::super::record::tests::keys();
-        openssh::line(keys[1].public())
-    }
-
-    #[test]
-    fn without_the_file_there_are_no_rules() {
-        let t = Temp::new();
-        assert_eq!(Rules::read(&t.0), Ok(None));
-        let none = rules(&t.0, "").unwrap().unwrap();
-        assert!(!none.takes("shop") && none.free == 10);
-        let all = rules(&t.0, "applications: {'*': {}, blog: {keys: [ci]}}\nfree: 5%")
-            .unwrap()
-            .unwrap();
-        assert!(all.takes("shop") && all.takes("blog") && all.free == 5);
-    }
-
-    #[test]
-    fn errors_have_a_place() {
-        let t = Temp::new();
-        for (more, part) in [
-            ("applications: {a/b: {}}", "accept.yaml:2:"),
-            ("free: 95%", "accept.yaml:2:7: "),
-            ("free: much", "from 0% to 90%"),
-            ("configuration: {}", "accept.yaml:2:1"),
-        ] {
-            let error = rules(&t.0, more).unwrap_err();
-            assert!(error.contains(part) && !error.contains('\n'), "{more}: {error}");
-        }
-        for (text, part) in [
-            ("{}", "owners"),
-            ("owners: []", "accept.yaml:1:"),
-            ("owners:\n- ssh-rsa AAAA x", "accept.yaml:2:3: "),
-        ] {
-            write(&t.0.join(FILE), text);
-            let error = Rules::read(&t.0).unwrap_err();
-            assert!(error.contains(part), "{text}: {error}");
-        }
-        rules(&t.0, "").unwrap();
-        fs::set_permissions(t.0.join(FILE), fs::Permissions::from_mode(0o664)).unwrap();
-        assert!(Rules::read(&t.0).unwrap_err().contains("chmod go-w"));
-    }
-
-    #[test]
-    fn deploy_keys_may_what_their_file_says() {
-        let t = Temp::new();
-        fs::create_dir(t.0.join("keys")).unwrap();
-        let file = |name: &str, text: &str| write(&t.0.join("keys").join(name), text);
-        file(
-            "ci.yaml",
-            &format!("key: {}\napplications: [blog, news]", other()),
-        );
-        file("all.yaml", &format!("key: {}\napplications: ['*']", other()));
-        file("owner.yaml", &format!("key: {PUBLIC}\napplications: [news]"));
-        file("note.txt", "x");
-        let found = rules(&t.0, "applications: {'*': {}, news: {keys: [release]}}")
-            .unwrap()
-            .unwrap();
-        assert!(
-            matches!(&found.problems[..], [one] if one.contains("keys/all.yaml:2:") && one.contains("only owners")),
-            "{:?}",
-            found.problems
-        );
-        let keys = super::super::record::tests::keys();
-        let who = |number: usize| found.who(&openssh::fingerprint(keys[number].public())).unwrap();
-        let (owner, ci) = (who(0), who(1));
-        assert!(owner.is_owner() && !ci.is_owner());
-        assert_eq!((&*owner.name, &*ci.name), ("test-key", "ci"));
-        assert_eq!(found.permit(owner, "shop"), Ok(()));
-        assert_eq!(found.permit(ci, "blog"), Ok(()));
-        assert_eq!(
-            found.permit(ci, "shop"),
-            Err("ci may deploy blog, news, not shop".into())
-        );
-        assert!(found
-            .permit(ci, "news")
-            .unwrap_err()
-            .contains("not among the keys"));
-        assert!(found.who("SHA256:x").is_none());
-    }
-}
+pub(super) mod tests;

@@ -5,25 +5,112 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::record::is_image_name;
+
 /// Bytes read at a time, and of a line.
 const PIECE: usize = 64 << 10;
 const LONGEST: usize = 64 << 20;
 
+/// How a carrier is started: the one argument of the process, as JSON.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Settings {
+    /// Where `accept.yaml` is.
+    pub config: PathBuf,
+    /// What may be lost is in here.
+    pub storage: PathBuf,
+    /// The file of the schedule that is in force; backups are beside it.
+    pub schedule: PathBuf,
+    /// Where to listen.
+    pub address: SocketAddr,
+    /// Name of this machine in schedules.
+    pub hostname: String,
+    /// Its place; may be empty.
+    pub zone: String,
+    /// What verwalter calls the cluster, for machines that join; may be empty.
+    pub cluster: String,
+    /// File of the cluster's key, if it is not the usual one.
+    pub key: Option<String>,
+}
+
 /// What verwalter knows and the carrier has to.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Orders {
-    /// Where the carriers of the other machines that answer listen, by their names in schedules.
+    /// Where the carriers of the other machines listen, by their names in schedules.
     pub machines: BTreeMap<String, SocketAddr>,
-    /// Texts among the variables of this machine's roles that may be names of images.
+    /// Those that do not answer verwalter. A carrier finds that out only when it has something to ask.
+    pub silent: BTreeSet<String>,
+    /// Names of images among the variables that roles of this machine have, or are to get.
     pub needed: BTreeSet<String>,
+    /// The roles that have some, by name.
+    pub roles: BTreeMap<String, Role>,
+    /// By role.
+    pub upgrades: BTreeMap<String, Upgrade>,
+    /// Hash of the schedule.
+    pub schedule: String,
+    /// Why no machine decides.
+    pub lacks_leader: Option<String>,
     /// Changes when files have changed by which the carrier goes.
     pub files: u64,
+}
+
+/// What a role has to do with images on a machine.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Role {
+    /// Names of images among its variables.
+    pub images: BTreeSet<String>,
+    /// Its variable `version`: two versions can have one image.
+    pub version: Option<String>,
+    /// How it fares.
+    pub state: State,
+}
+
+impl Role {
+    /// Of its variables; earlier ones go before later ones.
+    pub fn of<'a>(sources: impl IntoIterator<Item = &'a Map<String, Value>>) -> Role {
+        let mut role = Role::default();
+        for variables in sources {
+            variables
+                .values()
+                .for_each(|value| names_of_images(value, &mut role.images));
+            let version = variables.get("version").and_then(Value::as_str);
+            role.version = role.version.or(version.map(String::from));
+        }
+        role
+    }
+}
+
+/// How a role fares on a machine; of several the greatest counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    /// It is applied, and its instances are ready.
+    Runs,
+    /// Not yet.
+    #[default]
+    Starts,
+    /// What is wrong, and after that the last lines of its log.
+    Fails(Vec<String>),
+}
+
+/// What the toolbox writes into a schedule about the versions of a role.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Upgrade {
+    /// The version that it comes from, and that it goes back to.
+    pub from: String,
+    /// The same between upgrades.
+    pub to: String,
+    /// A version that was given up.
+    pub failed: Option<String>,
+    /// What that did.
+    pub why: Option<String>,
 }
 
 /// What the carrier knows of the cluster.
@@ -31,10 +118,35 @@ pub struct Orders {
 pub struct Known {
     /// By the name of an image how much of it machines have, up to 1; without those that have nothing.
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
+    /// By the same names, for people.
+    pub notes: BTreeMap<String, Note>,
     /// By application and name the variables of the versions whose image is complete on some machine.
     pub versions: BTreeMap<String, Map<String, Value>>,
+    /// By machine, for those that have one.
+    pub zones: BTreeMap<String, String>,
     /// What is wrong on this machine, one line each.
     pub errors: Vec<String>,
+}
+
+/// Where an image comes from, and why it stays.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Note {
+    /// The newest one that has it.
+    pub version: String,
+    /// Who has deployed that.
+    pub by: String,
+    /// Why this machine keeps it.
+    pub kept: Option<String>,
+}
+
+/// All texts of a value that can be names of deployed images.
+pub fn names_of_images(value: &Value, found: &mut BTreeSet<String>) {
+    match value {
+        Value::String(text) if is_image_name(text) => drop(found.insert(text.clone())),
+        Value::Array(values) => values.iter().for_each(|value| names_of_images(value, found)),
+        Value::Object(values) => values.values().for_each(|value| names_of_images(value, found)),
+        _ => {}
+    }
 }
 
 /// One end.

@@ -1,10 +1,13 @@
 //! `Authorization: Deploy FINGERPRINT UNTIL SIGNATURE`: proof that a request comes from the owner of a key. Signed are
 //! method, path, the second UNTIL, and the digest of the body; so an eavesdropper can only repeat it, for a minute, and
 //! what has been deployed stays as it is.
+//!
+//! The other way round, a machine [seals](seal) what it answers to another one with the key of the cluster.
 
 use rustc_serialize::hex::ToHex;
 
 use super::accept::{Rules, Who};
+use crate::cluster::Key;
 use crate::http::Request;
 use crate::image::layout::digest;
 use crate::secrets::{base64, openssh, PrivateKey};
@@ -51,6 +54,9 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
     if !signature.is_some_and(|signature| who.key.has_signed(&signed, &signature)) {
         return Err("the request was changed on its way, or signed with another key".into());
     }
+    if let Some(end) = who.until.filter(|end| end.to_seconds() <= now as i64) {
+        return Err(format!("{} was taken back at {end}", who.name));
+    }
     match (until >= now, until <= now + 2 * VALID) {
         (true, true) => Ok(who),
         _ => Err(format!(
@@ -60,6 +66,23 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
     }
 }
 
+/// Separates these codes from others of the cluster.
+const ANSWER: &str = "carrier-answer";
+
+/// An answer with the proof that a machine of the cluster has given it at this path. Without it whoever is on the way
+/// could bring in versions, which no other machine checks.
+pub fn seal(key: &Key, path: &str, body: &[u8]) -> Vec<u8> {
+    let mut sealed = [path.as_bytes(), b"\n", body].concat();
+    key.seal(ANSWER, &mut sealed);
+    sealed
+}
+
+/// The answer without that proof, if it holds.
+pub fn open<'a>(keys: &[Key], path: &str, sealed: &'a [u8]) -> Option<&'a [u8]> {
+    let opened = keys.iter().find_map(|key| key.open(ANSWER, sealed))?;
+    opened.strip_prefix(path.as_bytes())?.strip_prefix(b"\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,6 +90,19 @@ mod tests {
     use crate::carrier::record::tests::keys;
     use crate::http::{headers, Method};
     use crate::sys::fs::tests::Temp;
+
+    #[test]
+    fn an_answer_is_good_with_the_key_and_at_its_path() {
+        let keys = [Key::new(b"the key of the cluster")];
+        let sealed = seal(&keys[0], "/v1/news", b"{}");
+        assert_eq!(open(&keys, "/v1/news", &sealed), Some(&b"{}"[..]));
+        assert_eq!(open(&keys, "/v1/new", &sealed), None);
+        assert_eq!(open(&keys, "/v1/news", b"/v1/news\n{}"), None);
+        assert_eq!(
+            open(&[Key::new(b"that of another one")], "/v1/news", &sealed),
+            None
+        );
+    }
 
     #[test]
     fn a_pass_is_good_for_one_request_and_a_minute() {

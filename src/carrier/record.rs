@@ -7,6 +7,7 @@ use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::sandbox::Ids;
 use crate::image::description::SHORT;
 use crate::image::layout::digest;
 use crate::secrets::{base64, PrivateKey, PublicKey};
@@ -19,6 +20,9 @@ pub const LONGEST: usize = 64 << 10;
 /// Bytes of a name, and of a text from a deploy key.
 const LONGEST_NAME: usize = 64;
 const LONGEST_TEXT: usize = 1024;
+
+/// In place of an application in records of configuration. No sandbox has such a name.
+pub const CONFIGURATION: &str = "_configuration";
 
 /// What a record says.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -33,6 +37,12 @@ pub struct Said {
     pub images: Vec<Image>,
     /// For the scheduler.
     pub variables: Map<String, Value>,
+    /// Of configuration: the directories at the top of its image, each of which replaces that of its name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<String>,
+    /// The maps that the owners in the image were made for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ids: Option<Ids>,
     /// Fingerprint of the key that signed it.
     pub key: String,
     /// When, seconds since the epoch.
@@ -112,6 +122,16 @@ impl Record {
         format!("{}/{}", self.said.application, self.said.version)
     }
 
+    /// Greater for the newer one of two versions.
+    pub fn age(&self) -> (u64, &str) {
+        (self.said.signed, &self.said.version)
+    }
+
+    /// It replaces directories of configuration.
+    pub fn is_configuration(&self) -> bool {
+        self.said.application == CONFIGURATION
+    }
+
     /// The same image and variables.
     pub fn says_the_same(&self, other: &Record) -> bool {
         let content = |record: &Record| (record.image().id.clone(), record.said.variables.clone());
@@ -162,7 +182,7 @@ fn plain(variable: &str, value: &Value) -> Result<(), String> {
 }
 
 fn check(said: &Said) -> Result<(), String> {
-    if !is_application(&said.application) {
+    if !is_application(&said.application) && said.application != CONFIGURATION {
         return Err(format!(
             "{:?} is not the name of an application: small letters, digits and _.-, at most {LONGEST_NAME}",
             said.application
@@ -174,10 +194,12 @@ fn check(said: &Said) -> Result<(), String> {
             said.version
         ));
     }
+    if let Some(bad) = said.directories.iter().find(|name| !is_application(name)) {
+        return Err(format!("{bad:?} is not the name of a directory of configuration"));
+    }
     let [image] = &said.images[..] else {
         return Err("a version has one image".into());
     };
-    let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
     if !is_id || image.name != image_name(&said.application, &image.id) {
         return Err(format!(
@@ -191,6 +213,18 @@ fn check(said: &Said) -> Result<(), String> {
 /// The name of the directory of an image.
 pub fn image_name(application: &str, id: &str) -> String {
     format!("{application}.{}", id.get(..SHORT).unwrap_or(id))
+}
+
+/// Whether a text has the form of such a name.
+pub fn is_image_name(text: &str) -> bool {
+    let parts = text.rsplit_once('.');
+    parts.is_some_and(|(application, id)| {
+        id.len() == SHORT && id.bytes().all(is_hex) && is_application(application)
+    })
+}
+
+fn is_hex(byte: u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
 /// `[a-z0-9][a-z0-9_.-]*`, as the names of sandboxes are.
@@ -234,6 +268,8 @@ pub(super) mod tests {
                 .as_object()
                 .cloned()
                 .unwrap(),
+            directories: Vec::new(),
+            ids: None,
             key: "SHA256:x".into(),
             signed: 100,
         }
@@ -273,6 +309,7 @@ pub(super) mod tests {
         assert!(refused(&|said| said.images[0].name = "../x".into()).contains("name of the image"));
         assert!(refused(&|said| said.images[0].id = "../x".into()).contains("name of the image"));
         assert!(refused(&|said| said.images.clear()).contains("one image"));
+        assert!(refused(&|said| said.directories.push("..".into())).contains("of configuration"));
         assert!(refused(&|said| said.format = 2).contains("upgrade the machines"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
             assert!(Record::read(text).is_err(), "{text:?}");

@@ -1,20 +1,67 @@
-//! What the sandbox file of lithos says about the images of an application: where they are, and whose run.
+//! What the sandbox file of lithos says about the images of an application: where they are, whose run, and who owns
+//! their files.
 
 use std::path::{Path, PathBuf};
 
+use serde_derive::{Deserialize, Serialize};
+
 use crate::config::document::read_limited;
+use crate::config::keys::{keys, Typed};
 use crate::config::schema::ABSOLUTE;
 use crate::config::{Document, Kind, Value};
+use crate::image::description::Attributes;
 use crate::image::layout::Layout;
 use crate::image::signature::Signature;
 use crate::secrets::openssh;
 
-use super::record::is_application;
+use super::record::{is_application, Record};
 
 /// Where lithos looks for sandboxes.
-const DIR: &str = "/etc/lithos/sandboxes";
+pub const DIR: &str = "/etc/lithos/sandboxes";
 /// Where images are if a sandbox does not say it.
 const IMAGES: &str = "/var/lib/lithos/containers";
+
+/// The owner of what has no place in a map.
+const NOBODY: u32 = 65534;
+
+keys! {
+    /// A run of ids of a user namespace.
+    pub struct IdMap {
+        /// First id in the containers.
+        inside: u32,
+        /// First id of the machine.
+        outside: u32,
+        /// How many ids there are.
+        count: u32,
+    }
+}
+
+/// The maps of a sandbox; an empty one changes nothing.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Ids {
+    users: Vec<IdMap>,
+    groups: Vec<IdMap>,
+}
+
+impl Ids {
+    /// Gives a file the owners that containers see as those which it has. Ids of the machine that the map leads to stay, so an
+    /// image that was made for this map does not change.
+    pub fn apply(&self, file: &mut Attributes) {
+        let (uid, gid) = (outside(&self.users, file.uid), outside(&self.groups, file.gid));
+        // They were meant for another user.
+        file.mode &= !(uid.map_or(0o4000, |_| 0) | gid.map_or(0o2000, |_| 0));
+        (file.uid, file.gid) = (uid.unwrap_or(NOBODY), gid.unwrap_or(NOBODY));
+    }
+}
+
+fn outside(map: &[IdMap], id: u32) -> Option<u32> {
+    let offset = |first: u32, run: &IdMap| id.checked_sub(first).filter(|offset| *offset < run.count);
+    let mapped = map
+        .iter()
+        .find_map(|run| run.outside.checked_add(offset(run.inside, run)?));
+    let stays = map.is_empty() || map.iter().any(|run| offset(run.outside, run).is_some());
+    mapped.or(stays.then_some(id))
+}
 
 /// What concerns images.
 #[derive(Debug, Clone, PartialEq)]
@@ -23,9 +70,23 @@ pub struct Sandbox {
     pub images: PathBuf,
     /// Files with public keys, one of which has to have signed an image; empty: no signature is needed.
     keys: Vec<PathBuf>,
+    /// Images may be files.
+    takes_files: bool,
+    /// How its containers see owners.
+    pub ids: Ids,
 }
 
 impl Sandbox {
+    /// A place for images that no container runs.
+    pub fn plain(images: PathBuf) -> Sandbox {
+        Sandbox {
+            images,
+            keys: Vec::new(),
+            takes_files: false,
+            ids: Ids::default(),
+        }
+    }
+
     /// Reads the sandbox of an application. Errors: what is wrong for images that are deployed.
     pub fn read(application: &str) -> Result<Sandbox, String> {
         Sandbox::of(Path::new(DIR), application)
@@ -70,20 +131,43 @@ impl Sandbox {
             Some(Value::List(keys)) => keys.iter().filter_map(text).collect(),
             _ => Vec::new(),
         };
+        let map = |name| match get(name, &<Vec<IdMap>>::KIND)? {
+            Some(map) => map
+                .decode()
+                .map_err(|e| format!("{}: {name}: {e}", path.display())),
+            None => Ok(Vec::new()),
+        };
         Ok(Sandbox {
             images: images.unwrap_or_else(|| IMAGES.into()),
             keys,
+            takes_files: get("image_files", &Kind::Bool)? == Some(Value::Bool(true)),
+            ids: Ids {
+                users: map("uid_map")?,
+                groups: map("gid_map")?,
+            },
         })
     }
 
-    /// Whether lithos will run an image here. Errors: it is not signed as the sandbox wants it.
-    pub fn permit(&self, layout: &Layout, signature: Option<&str>) -> Result<(), String> {
+    /// Whether lithos will run the image of a version here. Errors: why not.
+    pub fn permit(&self, layout: &Layout, record: &Record) -> Result<(), String> {
+        let application = &record.said.application;
+        if layout.is_file() && !self.takes_files {
+            return Err(format!(
+                "sandbox {application} runs no images that are files: it needs image-files: true"
+            ));
+        }
+        if record.said.ids.as_ref().is_some_and(|ids| *ids != self.ids) {
+            return Err(format!(
+                "sandbox {application} maps ids otherwise than where {} was deployed: make the sandboxes alike, and deploy it again",
+                record.said.version
+            ));
+        }
         if self.keys.is_empty() {
             return Ok(());
         }
-        let signature = signature.ok_or(
-            "the sandbox runs only signed images: put DIR.sig beside the image with lithos_crypt sign",
-        )?;
+        let signature = record.image().signature.as_ref();
+        let signature = signature
+            .ok_or_else(|| format!("sandbox {application} runs only signed images: use --sign-key"))?;
         let signature =
             Signature::parse(signature.as_bytes()).map_err(|e| format!("the .sig of the image {e}"))?;
         let key = |path: &PathBuf| openssh::public(&String::from_utf8_lossy(&read_limited(path).ok()?)).ok();
@@ -92,7 +176,7 @@ impl Sandbox {
             Some(digest.to_string())
         });
         match digest {
-            None => Err("the image is signed by none of the image-keys of the sandbox".into()),
+            None => Err(format!("sandbox {application} runs only images that one of its image-keys has signed: use --sign-key")),
             Some(digest) if digest != layout.seal() => {
                 Err("the .sig beside the image is that of another content: sign it again".into())
             }
@@ -108,6 +192,28 @@ const KEYS: Kind = Kind::List(&ABSOLUTE);
 mod tests {
     use super::*;
     use crate::sys::fs::tests::Temp;
+
+    #[test]
+    fn owners_are_made_for_the_map() {
+        let t = Temp::new();
+        let text = "uid-map: [{inside: 0, outside: 310000, count: 2}]";
+        std::fs::write(t.0.join("shop.yaml"), text).unwrap();
+        let ids = Sandbox::of(&t.0, "shop").unwrap().ids;
+        for (uid, expected) in [
+            (1, (310_001, 0o6755)),
+            (310_000, (310_000, 0o6755)),
+            (2, (NOBODY, 0o2755)),
+        ] {
+            let mut file = Attributes {
+                uid,
+                gid: 7,
+                mode: 0o6755,
+                ..Attributes::default()
+            };
+            ids.apply(&mut file);
+            assert_eq!(((file.uid, file.mode), file.gid), (expected, 7));
+        }
+    }
 
     #[test]
     fn what_concerns_images_is_read_and_nothing_else() {

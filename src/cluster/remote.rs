@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::pass::{self, Asked};
 use super::Key;
-use crate::http::{Answer, Call, Client, Method};
+use crate::http::{Answer, Call, CallId, Client, Method};
 use crate::sys::poller::{Events, Poller};
 
 /// A pass without a challenge is valid so long, seconds; clocks differ.
@@ -57,22 +57,35 @@ impl Remote {
 
     /// Asks all at the same time; the answers are in the order of the questions.
     pub fn ask(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, String>> {
-        let ids: Vec<_> = calls.into_iter().map(|call| self.client.send(call)).collect();
+        let ids: Vec<_> = calls.into_iter().map(|call| self.send(call)).collect();
         let mut answers = BTreeMap::new();
-        let mut events = Events::new();
         while answers.len() < ids.len() {
-            while let Some((id, answer)) = self.client.result() {
-                answers.insert(id, answer.map_err(|e| e.to_string()));
-            }
-            if answers.len() < ids.len() {
-                if let Err(e) = self.poller.wait(&mut events, self.client.deadline()) {
-                    answers.extend(ids.iter().map(|id| (*id, Err(e.to_string()))));
-                }
-                self.client.turn(&events);
+            match self.receive() {
+                Ok((id, answer)) => drop(answers.insert(id, answer)),
+                Err(why) => answers.extend(ids.iter().map(|id| (*id, Err(why.clone())))),
             }
         }
         let answer = |id| answers.remove(id).unwrap_or_else(|| Err("no answer".into()));
         ids.iter().map(answer).collect()
+    }
+
+    /// Asks, without waiting.
+    pub fn send(&mut self, call: Call) -> CallId {
+        self.client.send(call)
+    }
+
+    /// Waits for the next answer to what was sent, which has to be something. Errors: the system does not let it wait.
+    pub fn receive(&mut self) -> Result<(CallId, Result<Answer, String>), String> {
+        let mut events = Events::new();
+        loop {
+            if let Some((id, answer)) = self.client.result() {
+                return Ok((id, answer.map_err(|e| e.to_string())));
+            }
+            self.poller
+                .wait(&mut events, self.client.deadline())
+                .map_err(|e| e.to_string())?;
+            self.client.turn(&events);
+        }
     }
 
     /// A question for a path without percent signs, with a pass: there may be secrets in the answer. An eavesdropper

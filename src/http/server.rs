@@ -84,6 +84,12 @@ impl Server {
         self
     }
 
+    /// Its answers are large, and not urgent: see [`stream::carry_bulk`].
+    #[cfg(feature = "verwalter")]
+    pub fn carry_bulk(&self) -> io::Result<()> {
+        self.listeners.iter().try_for_each(stream::carry_bulk)
+    }
+
     /// Listens at one more address, and tells it: port 0 becomes a free one.
     ///
     /// Errors: EADDRINUSE, EACCES (ports below 1024), EADDRNOTAVAIL.

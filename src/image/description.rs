@@ -13,6 +13,9 @@
 //! CONTENT  SHA-256 of a file's bytes, else -
 //! NAME     of each extended attribute user.* and security.capability, sorted, name and value as hex
 //! ```
+//!
+//! An image that is one file, squashfs or erofs, is told by another size of blocks. It is described as a directory with
+//! this one file in it, and CONTENT is its [seal](super::seal).
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -65,16 +68,21 @@ pub struct Writer {
 
 impl Default for Writer {
     fn default() -> Writer {
+        Writer::new(BLOCK_SIZE)
+    }
+}
+
+impl Writer {
+    /// For blocks of so many bytes.
+    pub fn new(block_size: u64) -> Writer {
         Writer {
-            index: IndexWriter::new(HashKind::Blake2b, BLOCK_SIZE),
+            index: IndexWriter::new(HashKind::Blake2b, block_size),
             attributes: MAGIC.to_string(),
             entries: 0,
             excess: None,
         }
     }
-}
 
-impl Writer {
     /// A directory by its path relative to the root.
     pub fn dir(&mut self, path: &Path, attributes: &Attributes) {
         self.index.dir(path);

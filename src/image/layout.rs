@@ -21,6 +21,11 @@ use super::index::{self, Node, BLOCK_SIZE};
 
 /// Extended attributes of one file.
 const MOST_ATTRIBUTES: usize = 100;
+/// Sizes of the blocks of an image that is one file. The smallest is that of erofs, so that what has not changed in it is
+/// found again; the others keep the description of a large file short.
+pub(super) const BLOCKS_OF_FILES: [u64; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
+/// The name that such an image has in its description.
+pub const ONLY_FILE: &str = "image";
 
 /// What an image consists of, in the order of its index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +36,7 @@ pub struct Layout {
     pub entries: Vec<Entry>,
     /// The blocks of all files, one after the other. A block's place here is its number.
     blocks: Vec<Block>,
+    block_size: u64,
 }
 
 /// A file, directory or link.
@@ -97,10 +103,11 @@ impl Layout {
             id: String::new(),
             entries: Vec::new(),
             blocks: Vec::new(),
+            block_size: BLOCK_SIZE,
         };
         let mut seen = HashMap::new();
         let mut bad = None;
-        index::read(index, &mut |path, node| {
+        let (_, block_size, ..) = index::read(index, &mut |path, node| {
             let line = lines.next().ok_or("it has no line among the attributes")?;
             let path = path.strip_prefix("/").map_err(|_| "not an absolute path")?;
             let told = attributes_of(line).inspect_err(|_| {
@@ -115,6 +122,13 @@ impl Layout {
             ),
             None => format!("index: {why}"),
         })?;
+        layout.block_size = block_size;
+        let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(ONLY_FILE) && matches!(only.what, What::File { .. }));
+        if layout.is_file() && !(is_one_file && BLOCKS_OF_FILES.contains(&block_size)) {
+            return Err(format!(
+                "index: line 1: these are no blocks of {block_size} bytes"
+            ));
+        }
         let written = layout.description();
         for (what, ours, theirs) in [
             ("index", &*written.index, index),
@@ -188,7 +202,7 @@ impl Layout {
 
     /// Both texts, as they were read.
     pub fn description(&self) -> Description {
-        let mut writer = Writer::default();
+        let mut writer = Writer::new(self.block_size);
         for entry in &self.entries {
             let (path, attributes) = (&entry.path, &entry.attributes);
             match &entry.what {
@@ -199,7 +213,7 @@ impl Layout {
                         .blocks
                         .iter()
                         .skip(*first)
-                        .take(count(*size))
+                        .take(self.count(*size))
                         .map(|block| block.digest)
                         .collect();
                     writer.file(path, *size, &blocks, content, attributes);
@@ -207,6 +221,24 @@ impl Layout {
             }
         }
         writer.finish()
+    }
+
+    /// The same content with other attributes, and so with another id.
+    pub fn with_attributes(mut self, change: impl Fn(&mut Attributes)) -> Layout {
+        for entry in &mut self.entries {
+            change(&mut entry.attributes);
+        }
+        self.id = self.description().id();
+        self
+    }
+
+    /// The image is one file with a file system in it.
+    pub fn is_file(&self) -> bool {
+        self.block_size != BLOCK_SIZE
+    }
+
+    fn count(&self, size: u64) -> usize {
+        size.div_ceil(self.block_size) as usize
     }
 
     /// How many blocks all files have.
@@ -238,11 +270,11 @@ impl Layout {
         let What::File { size, first, .. } = entry.what else {
             return None;
         };
-        let offset = (number - first) as u64 * BLOCK_SIZE;
+        let offset = (number - first) as u64 * self.block_size;
         Some(Place {
             path: &entry.path,
             offset,
-            length: (size - offset).min(BLOCK_SIZE) as usize,
+            length: (size - offset).min(self.block_size) as usize,
             digest: block.digest,
         })
     }
@@ -250,13 +282,18 @@ impl Layout {
     /// The numbers of the blocks of an entry, in order.
     pub fn blocks_of(&self, entry: &Entry) -> std::ops::Range<usize> {
         match entry.what {
-            What::File { size, first, .. } => first..first + count(size),
+            What::File { size, first, .. } => first..first + self.count(size),
             _ => 0..0,
         }
     }
 
     /// What a signature of this image is about, as [`super::seal::of_tree`] finds it in the files.
     pub fn seal(&self) -> String {
+        if let (true, Some(What::File { content, .. })) =
+            (self.is_file(), self.entries.last().map(|last| &last.what))
+        {
+            return content.to_hex();
+        }
         let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
         for entry in &self.entries {
             let (kind, content) = match &entry.what {
@@ -279,10 +316,6 @@ impl Layout {
 /// The digest that a block has to have.
 pub fn digest(block: &[u8]) -> [u8; DIGEST] {
     HashKind::Blake2b.of(block)
-}
-
-fn count(size: u64) -> usize {
-    size.div_ceil(BLOCK_SIZE) as usize
 }
 
 /// As [`crate::sys::fs::walk`] goes: in each directory first what is none, then the directories.
@@ -345,129 +378,4 @@ fn attributes_of(line: &str) -> Result<(Attributes, Option<[u8; DIGEST]>), &'sta
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::index::Index;
-    use super::super::{scan, seal};
-    use super::*;
-    use crate::sys::fs::tests::Temp;
-    use crate::sys::path::Root;
-    use std::fs;
-    use std::os::unix::fs::{symlink, PermissionsExt};
-
-    fn sample() -> (Temp, Root) {
-        let t = Temp::new();
-        for dir in ["a", "a b", "a/z"] {
-            fs::create_dir(t.0.join(dir)).unwrap();
-        }
-        fs::write(t.0.join("a/big"), vec![7; 70_000]).unwrap();
-        fs::write(t.0.join("a/z/empty"), "").unwrap();
-        fs::write(t.0.join("a-"), "x").unwrap();
-        fs::write(t.0.join("z"), "last of the files, before the directories").unwrap();
-        fs::set_permissions(t.0.join("z"), fs::Permissions::from_mode(0o4755)).unwrap();
-        symlink("../../etc", t.0.join("a/link")).unwrap();
-        let root = Root::open(&t.0).unwrap();
-        (t, root)
-    }
-
-    fn texts(root: &Root) -> String {
-        let all = scan::describe(root, &|uid, gid| (uid, gid)).unwrap();
-        all.index + &all.attributes
-    }
-
-    #[test]
-    fn what_is_written_is_read_back() {
-        let (_t, root) = sample();
-        let texts = texts(&root);
-        let layout = Layout::read(&texts).unwrap();
-        let all = layout.description();
-        assert_eq!(
-            (all.index.clone() + &all.attributes, all.id()),
-            (texts, layout.id.clone())
-        );
-        assert_eq!((layout.blocks(), layout.files(), layout.entries.len()), (5, 4, 9));
-        assert_eq!(layout.seal(), seal::of_tree(&root).unwrap());
-        let last = layout.place(4).unwrap();
-        assert_eq!(
-            (last.path, last.offset, last.length),
-            (Path::new("a/big"), 65536, 4464)
-        );
-        assert_eq!(last.digest, digest(&[7; 4464]));
-        assert!(layout.place(5).is_none());
-        let big = layout.entries.iter().find(|e| e.path.ends_with("big")).unwrap();
-        assert_eq!(layout.blocks_of(big), 2..5);
-    }
-
-    /// The texts after a change of the first one, with a last line that fits.
-    fn changed(texts: &str, from: &str, to: &str) -> String {
-        let (index, attributes) = texts.split_at(texts.find(MAGIC).unwrap());
-        let without = index.trim_end().rsplit_once('\n').unwrap().0;
-        assert!(without.contains(from) || attributes.contains(from), "{from}");
-        Index::sealed(&(without.replacen(from, to, 1) + "\n")) + &attributes.replacen(from, to, 1)
-    }
-
-    #[test]
-    fn what_leads_out_or_is_there_twice_is_refused_with_its_line() {
-        let (_t, root) = sample();
-        let texts = texts(&root);
-        assert!(Layout::read(&changed(&texts, "/a", "/a")).is_ok());
-        for (from, to, part) in [
-            ("  a- f", "  ../a f", "line 3: not the name"),
-            ("  a- f", "  a\\x2fb f", "line 3: not the name"),
-            ("  a- f", "  z f", "line 4: the path is there twice"),
-            ("  a- f", "  a f", "line 5: the path is there twice"),
-            ("\n/a\n", "\n/a/..\n", "line 5: not a plain"),
-            (
-                "\n/a/z\n",
-                "\n/b/z\n",
-                "line 8: its directory does not come before",
-            ),
-            (
-                "\n/a/z\n",
-                "\n/a/link/z\n",
-                "line 8: its directory does not come before",
-            ),
-            ("  z x 41", "  z x 99999", "line 4: the number of digests"),
-            ("  z x 41", "  z f 41", "line 4: it is written in another way"),
-            ("  z x 41", "  z x 041", "line 4: it is written in another way"),
-            (
-                "block_size=32768",
-                "block_size=65536",
-                "line 6: the number of digests",
-            ),
-            (
-                "block_size=32768",
-                "block_size=32768 more=1",
-                "line 1: it is written",
-            ),
-            (" -\n", " 00\n", "attributes: line 2: no digest"),
-            (
-                " -\n",
-                " - 757365722e78=00 757365722e78=00\n",
-                "line 2: attributes twice",
-            ),
-            (" -\n", " - 74727573746564=00\n", "line 2: only attributes"),
-            (MAGIC, "ATTRIBUTES.v2\n", "the attributes are missing"),
-        ] {
-            let error = Layout::read(&changed(&texts, from, to)).unwrap_err();
-            assert!(error.contains(part), "{from:?} {to:?}: {error}");
-        }
-        let short = texts.trim_end().rsplit_once('\n').unwrap().0;
-        assert!(Layout::read(short).unwrap_err().contains("no line among"));
-        assert!(Layout::read(&(texts.clone() + "755 0 0 0 -\n"))
-            .unwrap_err()
-            .contains("line 11"));
-        assert!(Layout::read("").is_err() && Layout::read(MAGIC).is_err());
-    }
-
-    static TEXTS: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| texts(&sample().1));
-
-    proptest::proptest! {
-        #[test]
-        fn any_lines_are_read_or_refused(from in 0usize..900, text in "[/a.\\\\x20fs -1\n]{0,9}") {
-            let mut texts = TEXTS.clone();
-            let at = from.min(texts.len());
-            texts.replace_range(at..(at + text.len()).min(texts.len()), &text);
-            let _ = Layout::read(&texts);
-        }
-    }
-}
+mod tests;

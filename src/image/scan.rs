@@ -18,15 +18,56 @@ use crate::sys::path::Root;
 ///
 /// Errors: name the path.
 pub fn describe(root: &Root, owner: &dyn Fn(u32, u32) -> (u32, u32)) -> io::Result<Description> {
+    describe_part(root, owner, &|_| true)
+}
+
+/// The same for the paths that are chosen, with which their directories have to be.
+pub fn describe_part(
+    root: &Root,
+    owner: &dyn Fn(u32, u32) -> (u32, u32),
+    is_chosen: &dyn Fn(&std::path::Path) -> bool,
+) -> io::Result<Description> {
     let mut writer = Writer::default();
     let mut block = vec![0; BLOCK_SIZE as usize];
     walk(root, &mut |visit| {
-        if visit.moment == Moment::Leave {
+        if visit.moment == Moment::Leave || !is_chosen(visit.path) {
             return Ok(());
         }
         add(&mut writer, visit, owner, &mut block)
             .map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path)))
     })?;
+    Ok(writer.finish())
+}
+
+/// Describes an image that is one file, from its present position to its end.
+#[cfg(feature = "verwalter")]
+pub fn describe_file(file: &File) -> io::Result<Description> {
+    use super::layout::{BLOCKS_OF_FILES, ONLY_FILE};
+    /// So many digests fit into a description.
+    const MOST_BLOCKS: u64 = 500_000;
+    let size = file.metadata()?.len();
+    let fits = BLOCKS_OF_FILES
+        .into_iter()
+        .find(|block| size / block < MOST_BLOCKS);
+    let block_size = fits.ok_or_else(|| io::Error::other("it is larger than 500 GB"))?;
+    let mut seal = Sha256::new_with_prefix(super::seal::OF_FILE);
+    let (mut file, mut block) = (file.try_clone()?, vec![0; block_size as usize]);
+    let blocks = digest::of_file(&mut file, size, HashKind::Blake2b, &mut block, &mut |part| {
+        seal.update(part)
+    })?;
+    let with_mode = |mode| Attributes {
+        mode,
+        ..Attributes::default()
+    };
+    let mut writer = Writer::new(block_size);
+    writer.dir("".as_ref(), &with_mode(0o755));
+    writer.file(
+        ONLY_FILE.as_ref(),
+        size,
+        &blocks,
+        &seal.finalize(),
+        &with_mode(0o644),
+    );
     Ok(writer.finish())
 }
 

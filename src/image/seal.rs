@@ -30,6 +30,8 @@ use crate::sys::path::Root;
 
 /// What is read at once, bytes.
 const PIECE: usize = 128 << 10;
+/// Comes before the bytes of an image that is a file.
+pub(super) const OF_FILE: &str = "lithos-image-v1 file\n";
 
 /// Of a directory with everything below it, 64 hex digits. Errors: name the path.
 pub fn of_tree(root: &Root) -> io::Result<String> {
@@ -50,7 +52,7 @@ pub fn of_tree(root: &Root) -> io::Result<String> {
 
 /// Of a file, 64 hex digits.
 pub fn of_file(file: &File) -> io::Result<String> {
-    let hasher = Sha256::new_with_prefix("lithos-image-v1 file\n");
+    let hasher = Sha256::new_with_prefix(OF_FILE);
     content(hasher, file, &mut vec![0; PIECE])
 }
 

@@ -21,6 +21,20 @@ pub fn give_back() -> io::Result<()> {
     }
 }
 
+/// Memory that is freed stays for the next use, up to so many bytes, until [`give_back`]: for a program that makes and drops large
+/// buffers all the time, each of whose pages the kernel would otherwise take and clear again.
+#[cfg(feature = "verwalter")]
+pub fn keep_freed(bytes: i32) {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: only numbers; one that is out of range is refused, and changes nothing.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, bytes);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, bytes);
+    }
+    #[cfg(not(target_env = "gnu"))]
+    let _ = bytes;
+}
+
 /// Address and length of the program's constants and code, whole pages: from the ELF header to the end of the
 /// code, by the symbols that linkers define for them (end(3)).
 fn code() -> (usize, usize) {

@@ -15,6 +15,26 @@ pub fn send_at_once(listener: &TcpListener) -> io::Result<()> {
     Ok(setsockopt(listener, sockopt::TcpNoDelay, &true)?)
 }
 
+/// For connections that this listener takes from now on, and that carry large answers: queues that tell packets apart let others pass
+/// theirs (DSCP AF11), and the kernel takes little more of an answer than it can send, so that the program knows who is still served.
+#[cfg(feature = "verwalter")]
+pub fn carry_bulk(listener: &TcpListener) -> io::Result<()> {
+    const AF11: i32 = 0x28;
+    const UNSENT: i32 = 64 << 10;
+    let class = match listener.local_addr()?.is_ipv6() {
+        true => (libc::IPPROTO_IPV6, libc::IPV6_TCLASS, AF11),
+        false => (libc::IPPROTO_IP, libc::IP_TOS, AF11),
+    };
+    for (level, name, value) in [class, (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, UNSENT)] {
+        let size = size_of_val(&value) as libc::socklen_t;
+        // SAFETY: an integer of the size announced, which the kernel only reads.
+        check(unsafe {
+            libc::setsockopt(listener.as_raw_fd(), level, name, (&raw const value).cast(), size)
+        })?;
+    }
+    Ok(())
+}
+
 /// The next connection, non-blocking and close-on-exec.
 ///
 /// Errors: EAGAIN (there is none), ECONNABORTED, EMFILE, ENFILE, ENOBUFS, ENOMEM.

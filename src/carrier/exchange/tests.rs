@@ -2,237 +2,252 @@
 
 use super::*;
 
-const ID: &str = "an image";
-const BLOCKS: usize = 60;
-/// A machine sends one block after the other, in this time each, ms.
+const IMAGE: &str = "shop.1";
+/// Each is one stripe of blocks, and travels by itself.
+const PIECES: usize = 60;
+/// A machine sends one piece after the other, in this time each, ms; the link between zones takes longer.
 const SENDING: u64 = 80;
-
-/// In place of the count of news: it has no time for the question.
-const BUSY: u64 = u64::MAX;
+const CROSSING: u64 = 800;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Sound,
     /// Sends wrong blocks, and tells that it has all.
     Wrong,
+    /// Tells that it has all, and sends nothing.
+    Mute,
     /// Never answers.
     Dead,
 }
 
-struct Node {
-    kind: Kind,
-    exchange: Exchange,
+#[derive(Default)]
+struct Disk {
     has_version: bool,
     has_index: bool,
-    have: Vec<bool>,
-    news: u64,
-    /// Blocks that others got from it.
+    have: BTreeSet<usize>,
+}
+
+struct Node {
+    kind: Kind,
+    zone: &'static str,
+    exchange: Exchange,
+    disk: Disk,
+    /// Pieces that others got from it.
     sent: usize,
-    /// When it had the whole image.
+    /// When it got something last.
     complete: u64,
     /// When it has sent what it was asked for.
     busy: u64,
 }
 
-impl Node {
-    fn part(&self) -> f64 {
-        self.have.iter().filter(|have| **have).count() as f64 / BLOCKS as f64
-    }
-}
-
-impl Here for Node {
-    fn news(&self) -> u64 {
-        self.news
-    }
+impl Here for Disk {
     fn wants_version(&self, _: &str, _: &str) -> bool {
         !self.has_version
     }
     fn wants_index(&self) -> Vec<String> {
-        if self.has_version && !self.has_index {
-            vec![ID.into()]
-        } else {
-            Vec::new()
-        }
+        Vec::from_iter((self.has_version && !self.has_index).then(|| IMAGE.into()))
     }
     fn wants_blocks(&self) -> Vec<String> {
-        if self.has_index && self.part() < 1.0 {
-            vec![ID.into()]
-        } else {
-            Vec::new()
-        }
+        Vec::from_iter((self.has_index && self.have.len() < PIECES).then(|| IMAGE.into()))
     }
 }
+
+/// An answer on its way: when it arrives, for whom, to what, and the piece in it.
+type Flight = (u64, usize, Ask, Came, Option<usize>);
 
 struct World {
     nodes: Vec<Node>,
     now: u64,
-    /// When an answer arrives, for whom, and what was asked.
-    waiting: Vec<(u64, usize, Ask, u64)>,
+    flights: Vec<Flight>,
     random: Random,
     questions: usize,
+    /// Pieces and descriptions that went from one zone to another, and when that link is free.
+    crossed: usize,
+    indexes_crossed: usize,
+    link: u64,
 }
 
 impl World {
-    /// The first one has an image, the others nothing.
-    fn new(kinds: &[Kind]) -> World {
-        let node = |(number, kind): (usize, &Kind)| Node {
-            kind: *kind,
-            exchange: Exchange::new(number as u64),
-            has_version: number == 0,
-            has_index: number == 0,
-            have: vec![number == 0 || *kind == Kind::Wrong; BLOCKS],
-            news: 1,
-            sent: 0,
-            complete: 0,
-            busy: 0,
+    /// The first one has an image, the others nothing; from the place `far` on they are in another zone.
+    fn new(kinds: &[Kind], far: usize) -> World {
+        let node = |(number, kind): (usize, &Kind)| {
+            let has_all = number == 0 || matches!(kind, Kind::Wrong | Kind::Mute);
+            let mut exchange = Exchange::new(number as u64);
+            let others = (0..kinds.len()).filter(|other| *other != number);
+            exchange.meet(
+                &others
+                    .map(|other| (other.to_string(), ([10, 0, 0, other as u8], 8380).into()))
+                    .collect(),
+            );
+            Node {
+                kind: *kind,
+                zone: if number < far { "east" } else { "west" },
+                exchange,
+                disk: Disk {
+                    has_version: has_all,
+                    has_index: has_all,
+                    have: (0..PIECES).filter(|_| has_all).collect(),
+                },
+                sent: 0,
+                complete: 0,
+                busy: 0,
+            }
         };
-        let mut world = World {
+        World {
             nodes: kinds.iter().enumerate().map(node).collect(),
             now: 1,
-            waiting: Vec::new(),
+            flights: Vec::new(),
             random: Random::new(5),
             questions: 0,
-        };
-        for number in 0..kinds.len() {
-            world.meet(number);
-        }
-        world
-    }
-
-    fn meet(&mut self, number: usize) {
-        let others = (0..self.nodes.len()).filter(|other| *other != number);
-        let address = |other: usize| (other.to_string(), ([10, 0, 0, other as u8], 8380).into());
-        let machines = others.map(address).collect();
-        self.nodes[number].exchange.meet(&machines);
-    }
-
-    fn told(&self, number: usize) -> News {
-        let node = &self.nodes[number];
-        let versions = [("shop/v1".to_string(), "d".to_string())];
-        News {
-            machine: number.to_string(),
-            versions: versions.into_iter().filter(|_| node.has_version).collect(),
-            images: BTreeMap::from([(ID.to_string(), node.part())]),
-            ..News::default()
+            crossed: 0,
+            indexes_crossed: 0,
+            link: 0,
         }
     }
 
     fn ask(&mut self) {
         let mut asked = Vec::new();
-        for number in 0..self.nodes.len() {
-            if self.nodes[number].kind == Kind::Dead {
-                continue;
-            }
-            let node = &mut self.nodes[number];
-            let mut exchange = std::mem::replace(&mut node.exchange, Exchange::new(0));
-            while let Some(ask) = exchange.next(node, self.now) {
-                asked.push((number, ask, node.news));
-            }
-            node.exchange = exchange;
+        for (number, node) in self
+            .nodes
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, node)| node.kind != Kind::Dead)
+        {
+            let tenths = (node.disk.have.len() * 10 / PIECES) as f64 / 10.0;
+            node.exchange.set_ours(News {
+                machine: number.to_string(),
+                zone: node.zone.into(),
+                takes: ["shop".to_string()].into(),
+                versions: node
+                    .disk
+                    .has_version
+                    .then(|| ("shop/v1".into(), "d".into()))
+                    .into_iter()
+                    .collect(),
+                images: node
+                    .disk
+                    .have
+                    .first()
+                    .map(|_| (IMAGE.into(), tenths.max(0.01)))
+                    .into_iter()
+                    .collect(),
+                ..News::default()
+            });
+            asked.extend(
+                node.exchange
+                    .next(&node.disk, self.now)
+                    .into_iter()
+                    .map(|ask| (number, ask)),
+            );
         }
-        for (number, ask, news) in asked {
-            self.send(number, ask, news);
-        }
-    }
-
-    fn send(&mut self, number: usize, ask: Ask, news: u64) {
-        self.questions += 1;
-        let mut at = self.now + self.random.between(1, 10);
-        if matches!(ask, Ask::Blocks(..)) {
+        for (number, ask) in asked {
+            self.questions += 1;
+            let at = self.now + self.random.between(1, 10);
             let of: usize = ask.machine().parse().unwrap();
-            if self.nodes[of].busy > self.now + 4 * SENDING {
-                self.waiting.push((at, number, ask, BUSY));
-                return;
-            }
-            at = at.max(self.nodes[of].busy) + SENDING;
-            self.nodes[of].busy = at;
+            let (at, came, piece) = match (&ask, self.nodes[of].kind) {
+                (_, Kind::Dead) | (Ask::Blocks(..), Kind::Mute) => (at + 5000, Came::Silence, None),
+                (Ask::Blocks(..), Kind::Wrong) => (at, Came::Wrong, None),
+                (Ask::Blocks(.., share), _) => self.send(of, number, *share, at),
+                _ => (at, Came::Good, None),
+            };
+            self.indexes_crossed +=
+                usize::from(matches!(ask, Ask::Index(..)) && self.nodes[of].zone != self.nodes[number].zone);
+            self.flights.push((at, number, ask, came, piece));
         }
-        self.waiting.push((at, number, ask, news));
     }
 
-    fn answer(&mut self, number: usize, ask: &Ask, news: u64) {
-        let of: usize = ask.machine().parse().unwrap();
-        let came = match (ask, self.nodes[of].kind) {
-            _ if news == BUSY => Came::Busy,
-            (_, Kind::Dead) => Came::Silence,
-            (Ask::News(_), _) => {
-                let (ours, theirs) = (self.told(number), self.told(of));
-                self.nodes[of].exchange.heard(ours);
-                self.nodes[number].exchange.heard(theirs);
-                Came::Good
-            }
-            (Ask::Blocks(..), Kind::Wrong) => Came::Wrong,
-            (Ask::Version(..), _) => self.learn(number, |node| node.has_version = true),
-            (Ask::Index(..), _) => self.learn(number, |node| node.has_index = true),
-            (Ask::Blocks(..), _) => {
-                let there = self.nodes[of].have.clone();
-                let useful = |block: &usize| there[*block] && !self.nodes[number].have[*block];
-                let useful: Vec<usize> = (0..BLOCKS).filter(useful).collect();
-                match useful.get(self.random.between(0, useful.len() as u64) as usize) {
-                    None => Came::Nothing,
-                    Some(block) => {
-                        self.nodes[of].sent += 1;
-                        self.learn(number, |node| node.have[*block] = true)
-                    }
-                }
-            }
+    fn send(&mut self, from: usize, to: usize, share: Share, at: u64) -> (u64, Came, Option<usize>) {
+        let missing = (0..PIECES).filter(|piece| !self.nodes[to].disk.have.contains(piece));
+        let mut useful = share.among(missing.map(|piece| piece * STRIPE).collect());
+        useful.retain(|block| self.nodes[from].disk.have.contains(&(block / STRIPE)));
+        let Some(block) = useful.get(self.random.between(0, useful.len() as u64) as usize) else {
+            return (at, Came::Nothing, None);
         };
-        self.nodes[number].exchange.done(ask, came, news, self.now);
+        let (line, time) = match share.is_far {
+            true => (&mut self.link, CROSSING),
+            false => (&mut self.nodes[from].busy, SENDING),
+        };
+        if *line > self.now + 4 * time {
+            return (at, Came::Busy, None);
+        }
+        *line = at.max(*line) + time;
+        let at = *line;
+        self.nodes[from].sent += 1;
+        self.crossed += usize::from(share.is_far);
+        (at, Came::Good, Some(block / STRIPE))
     }
 
-    fn learn(&mut self, number: usize, what: impl FnOnce(&mut Node)) -> Came {
-        what(&mut self.nodes[number]);
-        self.nodes[number].news += 1;
-        self.nodes[number].complete = self.now;
-        Came::Good
+    fn arrive(&mut self, (_, number, ask, came, piece): Flight) {
+        let of: usize = ask.machine().parse().unwrap();
+        let (ours, theirs) = (
+            self.nodes[number].exchange.ours().clone(),
+            self.nodes[of].exchange.ours().clone(),
+        );
+        let node = &mut self.nodes[number];
+        node.exchange.done(&ask, came, self.now);
+        match (ask, came) {
+            (Ask::News(..), Came::Good) => {
+                node.exchange.heard(theirs);
+                self.nodes[of].exchange.heard(ours);
+            }
+            (Ask::Version(..), Came::Good) => node.disk.has_version = true,
+            (Ask::Index(..), Came::Good) => node.disk.has_index = true,
+            (Ask::Blocks(..), Came::Good) => {
+                node.disk.have.extend(piece);
+                node.complete = self.now;
+            }
+            _ => {}
+        }
     }
 
-    /// Until nobody waits for anything; then the time is returned.
-    fn run(&mut self, longest: u64) -> u64 {
+    /// Until nothing is waited for, or until then.
+    fn run(&mut self, longest: u64) {
         loop {
             self.ask();
-            let answers = self.waiting.iter().map(|(at, ..)| *at);
-            let timers = self.nodes.iter().filter_map(|node| node.exchange.deadline());
+            let answers = self.flights.iter().map(|(at, ..)| *at);
+            let alive = self.nodes.iter().filter(|node| node.kind != Kind::Dead);
+            let timers = alive.filter_map(|node| node.exchange.deadline());
             let Some(next) = answers.chain(timers).min().filter(|at| *at < longest) else {
-                return self.now;
+                return;
             };
             self.now = next;
-            let due: Vec<_> = self.waiting.extract_due(next);
-            for (_, number, ask, news) in due {
-                self.answer(number, &ask, news);
-            }
+            let due: Vec<Flight>;
+            (due, self.flights) = std::mem::take(&mut self.flights)
+                .into_iter()
+                .partition(|(at, ..)| *at <= next);
+            due.into_iter().for_each(|flight| self.arrive(flight));
         }
     }
-}
 
-trait Due {
-    fn extract_due(&mut self, now: u64) -> Self;
-}
-
-impl Due for Vec<(u64, usize, Ask, u64)> {
-    fn extract_due(&mut self, now: u64) -> Self {
-        let (due, later) = std::mem::take(self).into_iter().partition(|(at, ..)| *at <= now);
-        *self = later;
-        due
+    /// When the last sound machine had everything.
+    fn took(&self) -> u64 {
+        let sound = self.nodes.iter().filter(|node| node.kind == Kind::Sound);
+        sound
+            .inspect(|node| assert_eq!(node.disk.have.len(), PIECES))
+            .map(|node| node.complete)
+            .max()
+            .unwrap()
     }
 }
 
 #[test]
-fn an_image_gets_everywhere_and_then_nobody_says_anything() {
-    let mut world = World::new(&[Kind::Sound; 30]);
+fn an_image_gets_everywhere_and_then_nothing_is_said() {
+    let mut world = World::new(&[Kind::Sound; 30], 30);
     world.run(600_000);
-    assert!(world.nodes.iter().all(|node| node.part() == 1.0));
     // As long as it takes to send the image to two machines one after the other.
     let (most, copy) = (
         world.nodes.iter().map(|node| node.sent).max().unwrap(),
-        BLOCKS as u64 * SENDING,
+        PIECES as u64 * SENDING,
     );
     assert!(
-        most < 3 * BLOCKS,
-        "one machine has sent {most} of {BLOCKS} blocks"
+        most < 3 * PIECES,
+        "one machine has sent {most} of {PIECES} pieces"
     );
-    let took = world.nodes.iter().map(|node| node.complete).max().unwrap();
-    assert!(took < 2 * copy + 1000, "{took} ms, one copy takes {copy} ms");
+    assert!(
+        world.took() < 2 * copy + 1000,
+        "{} ms, one copy takes {copy} ms",
+        world.took()
+    );
     let questions = world.questions;
     world.now += 3_600_000;
     world.run(u64::MAX);
@@ -241,20 +256,85 @@ fn an_image_gets_everywhere_and_then_nobody_says_anything() {
 }
 
 #[test]
-fn neither_a_dead_machine_nor_a_wrong_one_stops_the_others() {
-    let mut world = World::new(&[Kind::Sound, Kind::Wrong, Kind::Dead, Kind::Sound, Kind::Sound]);
+fn machines_that_are_dead_lie_or_send_nothing_stop_no_other() {
+    let mut world = World::new(
+        &[
+            Kind::Sound,
+            Kind::Wrong,
+            Kind::Dead,
+            Kind::Mute,
+            Kind::Sound,
+            Kind::Sound,
+        ],
+        6,
+    );
     world.run(60_000);
-    for node in world.nodes.iter().filter(|node| node.kind == Kind::Sound) {
-        assert_eq!(node.part(), 1.0);
-    }
+    assert!(world.took() < 20_000, "{}", world.took());
+    let named: Vec<String> = world.nodes[4].exchange.distrusted().collect();
+    assert!(named[0].starts_with("1 has sent something wrong"), "{named:?}");
+}
+
+#[test]
+fn a_machine_that_only_tells_of_blocks_is_named() {
+    let mut world = World::new(&[Kind::Mute, Kind::Sound], 2);
+    world.run(40_000);
+    let named: Vec<String> = world.nodes[1].exchange.distrusted().collect();
+    assert!(
+        matches!(&named[..], [one] if one.starts_with("0 tells of blocks")),
+        "{named:?}"
+    );
 }
 
 #[test]
 fn a_machine_that_comes_back_gets_what_it_has_missed() {
-    let mut world = World::new(&[Kind::Sound, Kind::Sound, Kind::Dead]);
+    let mut world = World::new(&[Kind::Sound, Kind::Sound, Kind::Dead], 3);
     world.run(10_000);
-    assert_eq!((world.nodes[1].part(), world.nodes[2].part()), (1.0, 0.0));
+    assert!(world.took() < 10_000 && world.nodes[2].disk.have.is_empty());
     world.nodes[2].kind = Kind::Sound;
-    world.run(world.now + 120_000);
-    assert_eq!(world.nodes[2].part(), 1.0);
+    let back = world.now;
+    world.run(back + 120_000);
+    assert!(world.took() < back + 10_000);
+}
+
+#[test]
+fn each_piece_crosses_the_link_between_two_zones_once() {
+    let mut world = World::new(&[Kind::Sound; 10], 5);
+    world.run(600_000);
+    assert_eq!((world.crossed, world.indexes_crossed), (PIECES, 1));
+    let link = PIECES as u64 * CROSSING;
+    assert!(
+        world.took() < link + link / 10,
+        "{} ms, the link takes {link}",
+        world.took()
+    );
+    let near = world.nodes[..5].iter().map(|node| node.complete).max().unwrap();
+    assert!(
+        near < 3 * PIECES as u64 * SENDING,
+        "the slow link has held up the near zone: {near} ms"
+    );
+}
+
+#[test]
+fn what_a_zone_has_is_not_fetched_from_another_one() {
+    let mut world = World::new(&[Kind::Sound; 3], 1);
+    world.nodes[2].disk = Disk {
+        has_version: true,
+        has_index: true,
+        have: (4..PIECES).collect(),
+    };
+    world.run(600_000);
+    assert!(
+        world.took() < 20_000 && world.crossed <= 6,
+        "{} pieces",
+        world.crossed
+    );
+}
+
+#[test]
+fn a_zone_does_without_its_machine_that_dies() {
+    let mut world = World::new(&[Kind::Sound; 4], 1);
+    world.run(10_000);
+    world.nodes[1].kind = Kind::Dead;
+    world.run(600_000);
+    assert!(world.took() < 2 * PIECES as u64 * CROSSING, "{}", world.took());
 }

@@ -218,9 +218,8 @@ impl Apply {
     }
 
     /// The variables that the schedule has for the roles of this machine, and those that are in force.
-    pub fn roles(&self) -> impl Iterator<Item = &Variables> {
-        let orders = self.order.iter();
-        orders.flat_map(|order| order.asked.values().chain(order.roles.values()))
+    pub fn roles(&self) -> Option<[&BTreeMap<String, Variables>; 2]> {
+        self.order.as_ref().map(|order| [&order.asked, &order.roles])
     }
 
     /// Renders all roles once more, in a new deployment.

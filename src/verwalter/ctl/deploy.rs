@@ -1,82 +1,176 @@
 //! `deploy` and `images`: what is given to the carriers of a cluster, and which machine has what.
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::flags::Opt;
+use super::flags::{Opt, TOOL};
 use super::Node;
+use crate::carrier::record::{is_application, CONFIGURATION};
 use crate::carrier::send::Deployment;
 use crate::carrier::PORT_AFTER;
 use crate::cli::Parsed;
+use crate::config::{duration, number};
+use crate::sys::names;
 use crate::verwalter::remote::PORT;
 use crate::verwalter::schedule::difference::plain;
 
-/// Sends an image; returns the exit code.
-pub fn deploy(parsed: &Parsed<Opt>, dir: &str) -> Result<i32, String> {
+/// How long a version is followed.
+const WAIT: Duration = Duration::from_secs(15 * 60);
+/// Bytes a second.
+const SLOWEST: i64 = 10_000;
+
+/// Sends an image, or configuration; returns the exit code.
+pub fn deploy(parsed: &Parsed<Opt>, path: &str) -> Result<i32, String> {
+    let mut deployment = match deployment(parsed, path) {
+        Ok(deployment) => deployment,
+        Err(why) => return Ok(TOOL.wrong(&why)),
+    };
+    let found: Vec<_> = parsed
+        .values(Opt::To)
+        .iter()
+        .map(|text| addresses(text))
+        .collect();
+    deployment.to = found.iter().flatten().flatten().copied().collect();
+    // One name that is gone does not keep the others from being tried.
+    match found
+        .into_iter()
+        .find_map(Result::err)
+        .filter(|_| deployment.to.is_empty())
+    {
+        Some(why) => Err(why),
+        None => deployment.run(),
+    }
+}
+
+/// Errors: the command line is wrong.
+fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
     let needed = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is needed"));
+    let of_images = [Opt::Application, Opt::Version, Opt::Set, Opt::SignKey];
+    let application = match parsed.has(Opt::Configuration) {
+        true if of_images.into_iter().any(|opt| parsed.has(opt)) => {
+            return Err(
+                "--application, --version, --set and --sign-key are for images, not for --configuration"
+                    .into(),
+            )
+        }
+        true => CONFIGURATION,
+        false if parsed.has(Opt::DryRun) => return Err("--dry-run is for --configuration".into()),
+        false => needed(Opt::Application, "--application NAME, or --configuration,")?,
+    };
+    if !is_application(application) && !parsed.has(Opt::Configuration) {
+        return Err(format!(
+            "--application {application}: the name of a sandbox is expected: small letters, digits and _.-"
+        ));
+    }
+    needed(Opt::To, "--to ADDRESS")?;
     let mut variables = Map::new();
     for text in parsed.values(Opt::Set) {
-        let (name, value) = text
-            .split_once('=')
-            .ok_or(format!("--set {text}: NAME=VALUE is expected"))?;
-        variables.insert(name.into(), value.into());
+        set(&mut variables, &text).ok_or(format!(
+            "--set {text}: NAME=VALUE is expected, or NAME/NAME=VALUE"
+        ))?;
     }
-    let to = parsed.values(Opt::To);
-    let to = to.iter().map(|text| address(text));
-    let deployment = Deployment {
-        dir: dir.into(),
-        application: needed(Opt::Application, "--application NAME")?.into(),
-        to: to.collect::<Result<Vec<_>, _>>()?,
+    let wait = parsed.last(Opt::Wait).map(|text| match text {
+        "0" => Ok(Duration::ZERO),
+        _ => duration::parse(text).map_err(|why| format!("--wait: {why}")),
+    });
+    let rate = parsed.last(Opt::Rate).map(|text| {
+        let rate = number::parse(text).ok().filter(|rate| *rate >= SLOWEST);
+        rate.map(i64::unsigned_abs).ok_or(format!(
+            "--rate {text}: bytes a second are expected, such as 2M, at least 10k"
+        ))
+    });
+    Ok(Deployment {
+        path: path.into(),
+        application: application.into(),
+        to: Vec::new(),
         key: needed(Opt::Key, "--key FILE")?.into(),
+        sign_key: parsed.last(Opt::SignKey).map(Into::into),
         version: parsed.last(Opt::Version).map(String::from),
         variables,
-    };
-    match deployment.to.is_empty() {
-        true => Err("--to ADDRESS is needed".into()),
-        false => deployment.run(),
+        wait: wait.transpose()?.unwrap_or(WAIT),
+        rate: rate.transpose()?,
+        is_dry: parsed.has(Opt::DryRun),
+    })
+}
+
+/// `daemons/web/config=TEXT` is a value in a table in a table.
+fn set(mut variables: &mut Map<String, Value>, text: &str) -> Option<()> {
+    let (path, value) = text.split_once('=')?;
+    let mut names: Vec<&str> = path.split('/').collect();
+    let last = names.pop().filter(|last| !last.is_empty())?;
+    for name in names {
+        variables = variables
+            .entry(name)
+            .or_insert(Map::new().into())
+            .as_object_mut()?;
     }
+    variables.insert(last.into(), value.into());
+    Some(())
 }
 
-/// `IP` or `IP:PORT` of a carrier.
-fn address(text: &str) -> Result<SocketAddr, String> {
-    let ip = || {
-        text.parse::<IpAddr>()
-            .map(|ip| SocketAddr::new(ip, PORT + PORT_AFTER))
-    };
-    let address = text.parse().or_else(|_| ip());
-    address
-        .map_err(|_| format!("--to {text}: an IP address is expected, such as 10.77.0.11 or 10.77.0.11:8380"))
+/// Of a carrier: a name or an address, with or without its port.
+pub fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
+    if let Ok(address) = text.parse() {
+        return Ok(vec![address]);
+    }
+    let with_port = text
+        .split_once(':')
+        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = with_port.unwrap_or((text.trim_matches(['[', ']']), PORT + PORT_AFTER));
+    names::addresses(host, port)
+        .map_err(|e| format!("{text}: {e}: the name or address of a machine is expected"))
 }
 
-/// Images that were deployed, and how much of them machines have.
-pub fn images(node: &mut Node) -> Result<Value, String> {
-    node.get("/v1/images")
+/// Images that were deployed, of one application or of all, and how much of them machines have.
+pub fn images(node: &mut Node, application: Option<&str>) -> Result<Value, String> {
+    let mut images = node.get("/v1/images")?;
+    if let Some((images, application)) = images.as_object_mut().zip(application) {
+        images.retain(|name, _| name.rsplit_once('.').is_some_and(|(of, _)| of == application));
+    }
+    Ok(images)
 }
 
-/// A line for each image.
+/// A line for each image that some machine has something of.
 pub fn images_text(images: &Value) -> String {
-    let mut text = String::new();
-    for (name, parts) in images.as_object().into_iter().flatten() {
-        let parts = parts.as_object().into_iter().flatten();
-        let part = |(machine, part): (&String, &Value)| match part.as_f64().unwrap_or_default() {
-            1.0.. => plain(machine),
-            part => format!("{} ({} %)", plain(machine), (part * 100.0) as u64),
-        };
-        let parts: BTreeSet<String> = parts.map(part).collect();
-        let parts: Vec<String> = parts.into_iter().collect();
-        let on = if parts.is_empty() {
-            "no machine that answers".into()
-        } else {
-            parts.join(", ")
-        };
-        text.push_str(&format!("{}  {on}\n", plain(name)));
+    let text = |value: &Value| value.as_str().map(plain).unwrap_or_default();
+    let part = |(machine, part): (&String, &Value)| match part.as_f64().unwrap_or_default() {
+        1.0.. => plain(machine),
+        part => format!("{} ({} %)", plain(machine), (part * 100.0) as u64),
+    };
+    let mut lines = Vec::new();
+    for (name, image) in images.as_object().into_iter().flatten() {
+        let machines: Vec<String> = image["machines"]
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(part)
+            .collect();
+        if !machines.is_empty() {
+            lines.push([
+                plain(name),
+                text(&image["version"]),
+                text(&image["by"]),
+                machines.join(", "),
+                text(&image["kept"]),
+            ]);
+        }
     }
-    match text.is_empty() {
-        true => "No image was deployed.\n".into(),
-        false => text,
+    lines.sort_by_key(|[name, version, ..]| {
+        (
+            name.rsplit_once('.').map(|(of, _)| of.to_string()),
+            version.clone(),
+        )
+    });
+    if lines.is_empty() {
+        return "No machine that answers has an image that was deployed.\n".into();
     }
+    lines.insert(
+        0,
+        ["IMAGE", "VERSION", "BY", "ON", "KEPT HERE, SINCE"].map(String::from),
+    );
+    super::show::table(&lines)
 }
 
 #[cfg(test)]
@@ -86,18 +180,42 @@ mod tests {
 
     #[test]
     fn addresses_have_the_port_of_carriers() {
-        assert_eq!(address("10.1.0.2").unwrap().to_string(), "10.1.0.2:8380");
-        assert_eq!(address("10.1.0.2:80").unwrap().port(), 80);
-        assert!(address("alpha").unwrap_err().contains("--to alpha"));
+        let first = |text| addresses(text).unwrap()[0].to_string();
+        assert_eq!(first("10.1.0.2"), "10.1.0.2:8380");
+        assert_eq!(first("10.1.0.2:80"), "10.1.0.2:80");
+        assert_eq!(
+            (first("::1"), first("[::1]")),
+            ("[::1]:8380".into(), "[::1]:8380".into())
+        );
+        assert!(first("localhost:80").ends_with(":80"));
+    }
+
+    #[test]
+    fn variables_can_be_in_tables() {
+        let mut variables = Map::new();
+        for text in ["a=b=c", "daemons/web/config=/x.yaml", "daemons/mail/config="] {
+            set(&mut variables, text).unwrap();
+        }
+        assert_eq!(
+            json!(variables),
+            json!({"a": "b=c", "daemons": {"web": {"config": "/x.yaml"}, "mail": {"config": ""}}})
+        );
+        for text in ["a", "=b", "a/b=c", "daemons/=c"] {
+            assert_eq!(set(&mut variables, text), None, "{text}");
+        }
     }
 
     #[test]
     fn a_line_tells_who_has_an_image() {
-        let images = json!({"shop.1": {"beta": 0.6, "alpha": 1.0}, "shop.2": {}});
+        let images = json!({
+            "shop.1": {"machines": {"beta": 0.6, "alpha": 1.0}, "version": "v1", "by": "ci", "kept": "it ran well"},
+            "shop.2": {"machines": {}},
+        });
+        let text = images_text(&images);
         assert_eq!(
-            images_text(&images),
-            "shop.1  alpha, beta (60 %)\nshop.2  no machine that answers\n"
+            text.lines().skip(1).collect::<Vec<_>>(),
+            ["shop.1  v1       ci  alpha, beta (60 %)  it ran well"]
         );
-        assert_eq!(images_text(&json!({})), "No image was deployed.\n");
+        assert!(images_text(&json!({})).starts_with("No machine"));
     }
 }

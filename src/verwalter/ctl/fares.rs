@@ -6,14 +6,9 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::Node;
+use crate::verwalter::instances::log::{last_lines, TAIL};
 use crate::verwalter::instances::{troubles, Instance, Services};
 use crate::verwalter::schedule::difference::plain;
-
-/// Lines of a log that are shown, and bytes that are read for them.
-const LINES: usize = 3;
-const TAIL: usize = 8000;
-/// Characters of a line that are shown.
-const LONGEST: usize = 300;
 
 /// The instances of a role on a machine, as the JSON of a role has them.
 fn services(role: &str, here: &Value) -> Option<Services> {
@@ -93,17 +88,6 @@ pub fn add_logs(node: &mut Node, roles: &mut Value) {
     }
 }
 
-/// What programs have written last. Lithos notes each start and end there: in a crash loop that would be all, so it is shown only if
-/// there is nothing else.
-fn last_lines(log: &str) -> Vec<String> {
-    let is_note = |line: &&str| line.contains(": ----- ") && line.ends_with(" -----");
-    let all = log.lines().filter(|line| !line.trim().is_empty());
-    let (notes, own): (Vec<&str>, Vec<&str>) = all.partition(is_note);
-    let lines = if own.is_empty() { notes } else { own };
-    let last = lines.iter().skip(lines.len().saturating_sub(LINES));
-    last.map(|line| line.chars().take(LONGEST).collect()).collect()
-}
-
 fn remote_address(machine: &Value) -> Option<std::net::SocketAddr> {
     crate::verwalter::remote::address(machine["primary_addr"].as_str()?)
 }
@@ -112,14 +96,6 @@ fn remote_address(machine: &Value) -> Option<std::net::SocketAddr> {
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn what_a_program_says_is_not_hidden_by_its_restarts() {
-        let note = "2031-04-05T06:07:08Z: ----- Starting \"shop/web.0\" -----\n";
-        let log = format!("no database\n{}", note.repeat(5));
-        assert_eq!(last_lines(&log), ["no database"]);
-        assert_eq!(last_lines(&note.repeat(5)), [note.trim_end(); 3]);
-    }
 
     #[test]
     fn instances_are_counted_and_what_is_wrong_stands_below() {

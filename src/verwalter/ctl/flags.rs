@@ -34,6 +34,20 @@ pub enum Opt {
     Version,
     /// `--set`
     Set,
+    /// `--sign-key`
+    SignKey,
+    /// `--wait`
+    Wait,
+    /// `--rate`
+    Rate,
+    /// `--configuration`
+    Configuration,
+    /// `--owner`
+    Owner,
+    /// `--zone`
+    Zone,
+    /// `--no-accept`
+    NoAccept,
 }
 
 const NODE: Flag<Opt> = Flag::new(
@@ -66,7 +80,7 @@ const ALL: Flag<Opt> = Flag::new(Opt::All, &["--all"], "On all machines that hav
 const TO: Flag<Opt> = Flag::new(
     Opt::To,
     &["--to"],
-    "Machine that takes it: IP or IP:PORT (default port 8380). Repeated: the next one if that does not answer",
+    "Any machine of the cluster: its name or address, and :PORT if that is not 8380. Repeated: the next one if that does not answer",
 )
 .takes("ADDRESS");
 const KEY: Flag<Opt> = Flag::new(
@@ -90,9 +104,55 @@ const VERSION: Flag<Opt> = Flag::new(
 const SET: Flag<Opt> = Flag::new(
     Opt::Set,
     &["--set"],
-    "One more variable of the version for the scheduler; `image` is there anyway",
+    "One more variable of the version for the scheduler; `image` is there anyway. NAME/NAME is one in a table",
 )
 .takes("NAME=VALUE");
+
+const SIGN_KEY: Flag<Opt> = Flag::new(
+    Opt::SignKey,
+    &["--sign-key"],
+    "Another key for the image, where the sandbox has image-keys",
+)
+.takes("FILE");
+const WAIT: Flag<Opt> = Flag::new(
+    Opt::Wait,
+    &["--wait"],
+    "How long to follow it (default 15m); 0: until a second machine has the image",
+)
+.takes("DURATION");
+const RATE: Flag<Opt> = Flag::new(
+    Opt::Rate,
+    &["--rate"],
+    "Send no more than so many bytes a second, such as 2M",
+)
+.takes("SIZE");
+const CONFIGURATION: Flag<Opt> = Flag::new(
+    Opt::Configuration,
+    &["--configuration"],
+    "It is no image: the directories in it replace those of their names on all machines",
+);
+const COMPARE: Flag<Opt> = Flag::new(
+    Opt::DryRun,
+    &["--dry-run"],
+    "Print which files of the configuration differ, and change nothing",
+);
+const OWNER: Flag<Opt> = Flag::new(
+    Opt::Owner,
+    &["--owner"],
+    "Public ed25519 key of OpenSSH whose owner may deploy everything; may be given several times",
+)
+.takes("FILE");
+const ZONE: Flag<Opt> = Flag::new(
+    Opt::Zone,
+    &["--zone"],
+    "Place of this machine, such as a room or a data centre",
+)
+.takes("NAME");
+const NO_ACCEPT: Flag<Opt> = Flag::new(
+    Opt::NoAccept,
+    &["--no-accept"],
+    "Do not copy accept.yaml: this machine takes nothing, or has its own",
+);
 
 const ROLE: Positional = Positional {
     name: "ROLE",
@@ -137,20 +197,32 @@ pub const TOOL: Tool<Opt> = Tool {
         },
         Command {
             name: "images",
-            about: "List images that were deployed, and which machine has how much of them",
+            about: "List images that were deployed, which machine has how much of them, and why they are kept",
             flags: &[NODE, JSON],
-            positionals: &[],
+            positionals: &[Positional { name: "APPLICATION", help: "Only those of this one", ..MAYBE_ROLE }],
         },
         Command {
             name: "deploy",
-            about: "Send an image to one machine, from which all others get it, and wait until they have it",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET],
+            about: "Send an image or configuration to one machine, from which all others get it, and wait until it is in force",
+            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, COMPARE],
             positionals: &[Positional {
-                name: "DIR",
-                help: "Directory of the image, with owners as they are on the machines",
+                name: "PATH",
+                help: "The image: a directory, or a file with squashfs or erofs",
                 offer: Offer::Files,
                 ..ROLE
             }],
+        },
+        Command {
+            name: "init",
+            about: "Make this machine the first one of a cluster: write its key and options, and start the daemons",
+            flags: &[OWNER, ZONE],
+            positionals: &[],
+        },
+        Command {
+            name: "join",
+            about: "Make this machine one of the cluster whose key it has in /etc/orchestration.key, and start the daemons",
+            flags: &[ZONE, NO_ACCEPT],
+            positionals: &[Positional { name: "ADDRESS", help: "Any machine of it", ..ROLE }],
         },
         Command {
             name: "events",
@@ -261,8 +333,8 @@ pub const TOOL: Tool<Opt> = Tool {
                 ("0", "Done."),
                 ("1", "No answer, or a refusal."),
                 ("2", "Wrong usage."),
-                ("10", "status: something is wrong. diff: something is different. --dry-run: something would change. drain: something has no other place."),
-                ("11", "deploy: some machines do not have the image, and nothing has come for a minute."),
+                ("10", "status: something is wrong. diff: something is different. --dry-run: something would change. drain: something has no other place. deploy: it went back to the former version."),
+                ("11", "deploy: the time is up, something is wrong and nothing has changed for a minute, or a newer version has taken its place."),
             ],
         )],
         see_also: &["verwalter(8)", "verwalter_plan(1)"],

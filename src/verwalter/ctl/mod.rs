@@ -8,6 +8,7 @@ pub mod flags;
 mod logs;
 mod placing;
 mod rotate;
+mod setup;
 mod show;
 
 use std::net::SocketAddr;
@@ -40,8 +41,11 @@ pub fn main() -> i32 {
 
 fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
-    if let ["deploy", dir] = words[..] {
-        return deploy::deploy(parsed, dir);
+    match words[..] {
+        ["deploy", path] => return deploy::deploy(parsed, path),
+        ["init"] => return setup::init(parsed),
+        ["join", other] => return setup::join(parsed, other),
+        _ => {}
     }
     let mut node = Node::of(parsed)?;
     let is_json = parsed.has(Opt::Json);
@@ -64,7 +68,11 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
             let nodes = show::nodes(&node.schedule()?, &node.machines()?);
             say(is_json, &nodes, show::nodes_text)
         }
-        ["images"] => say(is_json, &deploy::images(&mut node)?, deploy::images_text),
+        ["images", ref application @ ..] => say(
+            is_json,
+            &deploy::images(&mut node, application.first().copied())?,
+            deploy::images_text,
+        ),
         ["logs", ref role @ ..] => logs::print(&mut node, role.first().copied(), parsed.has(Opt::Follow)),
         ["action", ref words @ ..] => action(&mut node, words, parsed.has(Opt::DryRun)),
         ["diff", "list"] => list(&mut node),

@@ -265,7 +265,7 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Columns as wide as their longest text.
-fn table<const N: usize>(lines: &[[String; N]]) -> String {
+pub fn table<const N: usize>(lines: &[[String; N]]) -> String {
     let width = |column: usize| {
         lines
             .iter()

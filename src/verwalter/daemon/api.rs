@@ -12,12 +12,10 @@ use super::{access, charts, files, frontend, graphql, history, page, status, Dae
 use crate::cluster::{remote, Now};
 use crate::http::{self, protect, Found, Id, Method, Ready, Request, Response};
 use crate::sys::path::Root;
+use crate::verwalter::instances;
 use crate::verwalter::logs::external::Folders;
 use crate::verwalter::logs::reader::{self, Source};
 use crate::verwalter::schedule::{backup, Schedule, Stamp};
-
-/// A file for each sandbox, which has the name of its role.
-const CONTAINER_LOGS: &str = "/var/log/lithos/stderr";
 
 /// The schedule as followers fetch it: all at the same time, so it is written once.
 #[derive(Default)]
@@ -207,7 +205,7 @@ fn value(daemon: &Daemon, call: Call, now: Now) -> Result<Option<Value>, Respons
             let last = last(daemon)?;
             json!(daemon.in_force.roles(last))
         }
-        Call::Images => json!(daemon.carrier.images()),
+        Call::Images => daemon.carrier.shown(),
         Call::Events => json!(daemon.history.all()),
         Call::Files => json!(files::digests(&daemon.options.config).map_err(|e| Response::error(500, &e))?),
         Call::Backups => json!(backup::names(&daemon.options.storage)),
@@ -338,7 +336,7 @@ fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Resp
 
 /// From where lithos keeps such logs if its configuration says nothing else.
 fn containers(role: &str) -> Result<Response, Response> {
-    let file = Root::open(CONTAINER_LOGS).and_then(|root| root.open_read(format!("{role}.log")));
+    let file = Root::open(instances::log::DIR).and_then(|root| root.open_read(format!("{role}.log")));
     let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
     answer.map_err(|_| missing("there is no such log in /var/log/lithos/stderr"))
 }

@@ -1,5 +1,5 @@
 //! The process that moves images ([`crate::carrier`]): started while there is an `accept.yaml`, ended with it or with this
-//! daemon, and told who the other machines are.
+//! daemon, and told who the other machines are and how the roles of this one fare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,26 +8,31 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use serde_json::{Map, Value};
+use serde_json::{json, Map, Value};
 
 use super::flags::Options;
+use super::in_force::InForce;
+use super::instances::Instances;
 use super::network::Network;
-use crate::carrier::accept::Rules;
-use crate::carrier::lines::{Known, Lines, Orders};
-use crate::carrier::process::{Settings, NAME, SOCKET};
-use crate::carrier::record::is_application;
-use crate::carrier::PORT_AFTER;
+use crate::carrier::accept::{Rules, FILE};
+use crate::carrier::lines::{Known, Lines, Orders, Role, Settings, State};
+use crate::carrier::process::{NAME, SOCKET};
+use crate::carrier::{sandbox, PORT_AFTER};
 use crate::sys::monotonic::millis;
 use crate::sys::poller::{Interest, Poller};
 use crate::sys::process::{spawn, wait, Child, Start, WaitOptions};
+use crate::verwalter::instances::{self, troubles, Services};
+use crate::verwalter::schedule::disk;
 
-/// What decides about images, beside the configuration directory.
-const SANDBOXES: &str = "/etc/lithos/sandboxes";
 /// A process that has ended is started again after so long, and twice as long each time, milliseconds.
 const AGAIN: (u64, u64) = (1000, 60_000);
 
 /// A carrier tells what it has within so long, milliseconds.
 const EARLY: u64 = 10_000;
+/// It is told what is new this often at most: a leader of many machines has thousands of turns a second.
+const TELL: u64 = 100;
+/// Lines of the error of a role that are told.
+const LINES: usize = 4;
 
 /// See the module.
 pub struct Carrier {
@@ -37,6 +42,7 @@ pub struct Carrier {
     /// When the files were written that it goes by.
     files: u64,
     orders: Orders,
+    tell_at: u64,
     known: Known,
     /// Why nothing is taken although there is an `accept.yaml`.
     error: Option<String>,
@@ -69,6 +75,7 @@ impl Carrier {
             running: None,
             files: 0,
             orders: Orders::default(),
+            tell_at: 0,
             known: Known::default(),
             error: None,
             start_at: 0,
@@ -78,7 +85,7 @@ impl Carrier {
 
     /// Looks whether there are rules, and whether they have changed; to be called now and then.
     pub fn look(&mut self, options: &Options, now: u64) {
-        if options.dry_run || !options.config.join("accept.yaml").exists() {
+        if options.dry_run || !options.config.join(FILE).exists() {
             (self.running, self.error, self.files) = (None, None, 0);
             self.known = Known::default();
             return;
@@ -92,7 +99,7 @@ impl Carrier {
             return;
         }
         self.files = files;
-        let rules = Rules::read(&options.config);
+        let rules = Rules::read(&settings(options));
         self.error = match rules {
             Err(why) => Some(why),
             Ok(_) if options.keys.all().is_empty() => Some(
@@ -104,16 +111,7 @@ impl Carrier {
     }
 
     fn start(&mut self, options: &Options) -> io::Result<()> {
-        let mut address = options.address;
-        address.set_port(address.port().saturating_add(PORT_AFTER));
-        let settings = Settings {
-            config: options.config.clone(),
-            storage: options.storage.clone(),
-            address,
-            hostname: options.hostname.clone(),
-            key: options.key_file.clone(),
-        };
-        let settings = serde_json::to_string(&settings)?;
+        let settings = serde_json::to_string(&settings(options))?;
         let (ours, its) = UnixStream::pair()?;
         let log = std::env::var_os("RUST_LOG").map(|value| ("RUST_LOG".into(), value));
         let child = spawn(&Start {
@@ -135,12 +133,10 @@ impl Carrier {
         Ok(())
     }
 
-    /// Hears what it knows, and tells it what is new. `needed`: texts among the variables of the roles of this machine. True: some
-    /// machine has a whole image that it had not, or a version is new.
+    /// Hears what it knows, and tells it what is new. True: some machine has a whole image that it had not, or a version is new.
     pub fn turn(
         &mut self,
-        network: &Network,
-        needed: &dyn Fn() -> BTreeSet<String>,
+        (network, in_force, instances): (&Network, &InForce, &Instances),
         said: bool,
         now: u64,
     ) -> bool {
@@ -166,24 +162,16 @@ impl Carrier {
                 }
             }
         }
-        let members = network
-            .election()
-            .members()
-            .iter()
-            .filter(|member| member.answers);
-        let machine = |id| {
-            let mut address = network.address(id)?;
-            address.set_port(address.port().saturating_add(PORT_AFTER));
-            Some((network.peers().get(&id)?.hostname.clone(), address))
-        };
-        let orders = Orders {
-            machines: members.filter_map(|member| machine(member.id)).collect(),
-            needed: needed(),
-            files: self.files,
-        };
-        if orders != self.orders {
-            running.lines.send(&orders);
-            self.orders = orders;
+        if now >= self.tell_at {
+            self.tell_at = now + TELL;
+            let orders = Orders {
+                files: self.files,
+                ..orders(network, in_force, instances, now)
+            };
+            if orders != self.orders {
+                running.lines.send(&orders);
+                self.orders = orders;
+            }
         }
         running.lines.flush();
         is_news
@@ -194,7 +182,19 @@ impl Carrier {
         &self.known.images
     }
 
-    /// The same for those who must not act before it is known: none for a moment after the start.
+    /// For people: by name the machines that have an image, where it comes from, and why it stays here.
+    pub fn shown(&self) -> Value {
+        let shown = self.known.notes.iter().map(|(name, note)| {
+            let machines = self.known.images.get(name);
+            (
+                name.clone(),
+                json!({ "machines": machines, "version": note.version, "by": note.by, "kept": note.kept }),
+            )
+        });
+        shown.collect()
+    }
+
+    /// [`Carrier::images`] for those who must not act before it is known: none for a moment after the start.
     pub fn known_images(&self, now: u64) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
         let is_early = |running: &Running| !running.is_heard && now < running.begun + EARLY;
         (!self.running.as_ref().is_some_and(is_early)).then_some(&self.known.images)
@@ -205,11 +205,100 @@ impl Carrier {
         &self.known.versions
     }
 
+    /// Where another machine stands, if its carrier has told it.
+    pub fn zone(&self, machine: &str) -> Option<String> {
+        self.known.zones.get(machine).cloned()
+    }
+
     /// What is wrong.
     pub fn error(&self) -> Option<String> {
         let known = self.known.errors.iter().cloned();
         let all: Vec<String> = self.error.clone().into_iter().chain(known).collect();
         (!all.is_empty()).then(|| all.join("; "))
+    }
+}
+
+fn settings(options: &Options) -> Settings {
+    let mut address = options.address;
+    address.set_port(address.port().saturating_add(PORT_AFTER));
+    Settings {
+        config: options.config.clone(),
+        storage: options.storage.clone(),
+        schedule: disk::path(&options.storage),
+        address,
+        hostname: options.hostname.clone(),
+        zone: options.zone.clone(),
+        cluster: options.cluster.clone(),
+        key: options.key_file.clone(),
+    }
+}
+
+fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64) -> Orders {
+    let machine = |id| {
+        let mut address = network.address(id)?;
+        address.set_port(address.port().saturating_add(PORT_AFTER));
+        Some((network.peers().get(&id)?.hostname.clone(), address))
+    };
+    let none = BTreeMap::new();
+    let [asked, given] = in_force.variables().unwrap_or([&none; 2]);
+    let mut roles: BTreeMap<String, Role> = given
+        .iter()
+        .map(|(name, variables)| (name.clone(), Role::of([variables])))
+        .collect();
+    roles.retain(|_, role| !role.images.is_empty());
+    let statuses = if roles.is_empty() {
+        Vec::new()
+    } else {
+        in_force.status(now)
+    };
+    for status in statuses {
+        if let Some(role) = roles.get_mut(&status.role) {
+            role.state = state(&status.role, status.state, status.error, instances.own());
+        }
+    }
+    let mut needed: BTreeSet<String> = Role::of(asked.values()).images;
+    needed.extend(roles.values().flat_map(|role| role.images.iter().cloned()));
+    let schedule = network.exchange().last();
+    let upgrades = schedule.and_then(|schedule| schedule.data().get("upgrades")?.as_object());
+    let upgrades = upgrades.into_iter().flatten();
+    Orders {
+        machines: network.peers().keys().filter_map(|id| machine(*id)).collect(),
+        silent: instances
+            .silent(network, now)
+            .into_iter()
+            .map(String::from)
+            .collect(),
+        needed,
+        roles,
+        upgrades: upgrades
+            .filter_map(|(role, upgrade)| {
+                Some((role.clone(), serde::Deserialize::deserialize(upgrade).ok()?))
+            })
+            .collect(),
+        schedule: schedule
+            .map(|schedule| schedule.stamp().hash.clone())
+            .unwrap_or_default(),
+        lacks_leader: network.lacks_leader(now),
+        files: 0,
+    }
+}
+
+/// How a role fares, by the state of its rendering and by its instances.
+fn state(role: &str, rendering: &str, error: Option<String>, instances: &Services) -> State {
+    let trouble = troubles("", instances).find(|trouble| trouble.role == role);
+    let mut own = instances
+        .get(role)
+        .into_iter()
+        .flat_map(BTreeMap::values)
+        .flatten();
+    match (rendering, trouble, error) {
+        ("applied", Some(trouble), _) | (_, Some(trouble), Some(_)) => {
+            let why = format!("{role}/{} {}", trouble.daemon, trouble.text);
+            State::Fails([vec![why], instances::log::of_role(role).unwrap_or_default()].concat())
+        }
+        (_, None, Some(error)) => State::Fails(error.lines().take(LINES).map(String::from).collect()),
+        ("applied", ..) if own.all(|instance| instance.is_ready()) => State::Runs,
+        _ => State::Starts,
     }
 }
 
@@ -224,7 +313,7 @@ fn complete(known: &Known) -> BTreeSet<(&String, &String)> {
 
 /// Changes when somebody has written a file that decides about images.
 fn stamp(config: &Path) -> u64 {
-    let paths = [config.join("accept.yaml"), config.join("keys"), SANDBOXES.into()];
+    let paths = [config.join(FILE), config.join("keys"), sandbox::DIR.into()];
     let files = paths
         .iter()
         .skip(1)
@@ -241,14 +330,4 @@ fn stamp(config: &Path) -> u64 {
         )
     };
     all.filter_map(time).fold(1, u64::wrapping_add)
-}
-
-/// All texts of a value that can be names of images.
-pub fn names(value: &Value, found: &mut BTreeSet<String>) {
-    match value {
-        Value::String(text) if text.contains('.') && is_application(text) => drop(found.insert(text.clone())),
-        Value::Array(values) => values.iter().for_each(|value| names(value, found)),
-        Value::Object(values) => values.values().for_each(|value| names(value, found)),
-        _ => {}
-    }
 }

@@ -1,19 +1,18 @@
 //! What is in force on this machine: the schedule that was confirmed last, its copy on the disk, and its
 //! roles.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::carrier::names;
 use super::flags::Options;
 use super::query_module::{Found, QueryModule, Roles};
 use crate::http::{Id, Response};
 use crate::sys::calendar::Date;
 use crate::sys::poller::Poller;
-use crate::verwalter::apply::{Apply, Program, RoleStatus, Settings};
+use crate::verwalter::apply::{Apply, Program, RoleStatus, Settings, Variables};
 use crate::verwalter::roles;
 use crate::verwalter::schedule::{backup, disk, Schedule};
 
@@ -182,13 +181,9 @@ impl InForce {
             .set_incomplete(incomplete.map(|(name, part)| (name.clone(), part)).collect(), now);
     }
 
-    /// Texts of the roles of this machine that can be names of images.
-    pub fn names_of_images(&self) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
-        for variables in self.apply.roles() {
-            variables.values().for_each(|value| names(value, &mut found));
-        }
-        found
+    /// The roles of this machine with the variables that the schedule has for them, and with those that they have while images are missing.
+    pub fn variables(&self) -> Option<[&BTreeMap<String, Variables>; 2]> {
+        self.apply.roles()
     }
 
     /// Renders everything once more, with templates as they are now.

@@ -290,6 +290,20 @@ impl Instances {
         &self.troubles
     }
 
+    /// Machines that do not answer the leader, or this machine while none leads.
+    pub fn silent<'a>(&'a self, network: &'a Network, now: u64) -> BTreeSet<&'a str> {
+        let told = self
+            .troubles
+            .iter()
+            .filter(|trouble| trouble.text == instances::SILENT);
+        network
+            .unheard(now)
+            .into_iter()
+            .flatten()
+            .chain(told.map(|trouble| &*trouble.node))
+            .collect()
+    }
+
     /// The instances of this machine.
     pub fn own(&self) -> &Services {
         &self.own

@@ -337,11 +337,8 @@ impl Daemon {
 
     /// Lets the process that moves images know what is needed here. `said`: it has news.
     fn carry(&mut self, said: bool, now: Now) {
-        let in_force = &self.in_force;
-        if self
-            .carrier
-            .turn(&self.network, &|| in_force.names_of_images(), said, now.steady)
-        {
+        let known = (&self.network, &self.in_force, &self.instances);
+        if self.carrier.turn(known, said, now.steady) {
             self.scheduling.hurry(now);
         }
         self.in_force

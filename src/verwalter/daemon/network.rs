@@ -210,12 +210,17 @@ impl Network {
         std::mem::take(&mut self.progressed)
     }
 
-    /// Why no machine leads, if that has lasted for longer than an election.
-    pub fn lacks_leader(&self, now: u64) -> Option<String> {
+    /// The machines that are not heard, while none leads and that has lasted for longer than an election.
+    pub fn unheard(&self, now: u64) -> Option<Vec<&str>> {
         self.lost.filter(|since| now >= since + ELECTION)?;
         let is_silent = |id: &MachineId| self.heard_at.get(id).is_none_or(|at| now >= at + ELECTION);
         let silent = self.peers().iter().filter(|(id, _)| is_silent(id));
-        let silent: Vec<&str> = silent.map(|(_, peer)| &*peer.hostname).collect();
+        Some(silent.map(|(_, peer)| &*peer.hostname).collect())
+    }
+
+    /// Why no machine leads, if that has lasted for longer than an election.
+    pub fn lacks_leader(&self, now: u64) -> Option<String> {
+        let silent = self.unheard(now)?;
         let known = self.peers().len() + 1;
         Some(match silent.is_empty() {
             true => "no machine has been elected: nothing is decided, what runs goes on".into(),

@@ -27,6 +27,7 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
     errors.extend(problems.clone());
     errors.extend(last.and_then(roles::misfit).map(|why| ("schedule".into(), why)));
     errors.extend(network.lacks_leader(now.steady).map(|why| ("leader".into(), why)));
+    errors.extend(silent_zones(daemon, now));
     let troubles = daemon.instances.troubles();
     errors.extend(
         troubles
@@ -70,6 +71,37 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "schedule_id": exchange.stable().map(|schedule| &schedule.stamp().hash),
         "schedule_status": schedule_status(&election, exchange),
     })
+}
+
+/// Other zones of which no machine answers, by subject: it is more likely the link than each of them.
+fn silent_zones(daemon: &Daemon, now: Now) -> Vec<(String, String)> {
+    let network = &daemon.network;
+    let silent = daemon.instances.silent(network, now.steady);
+    let mut zones: BTreeMap<String, Vec<bool>> = BTreeMap::new();
+    for (id, peer) in network.peers().iter().filter(|_| !silent.is_empty()) {
+        // A follower may never have had a packet of another one.
+        let zone = daemon
+            .carrier
+            .zone(&peer.hostname)
+            .unwrap_or_else(|| network.facts(*id).zone);
+        zones
+            .entry(zone)
+            .or_default()
+            .push(silent.contains(&*peer.hostname));
+    }
+    zones.retain(|zone, all| {
+        !zone.is_empty() && *zone != daemon.options.zone && all.len() > 1 && !all.contains(&false)
+    });
+    let line = |(zone, all): (String, Vec<bool>)| {
+        (
+            format!("zone {zone}"),
+            format!(
+                "all its {} machines are silent: the link to it may be cut",
+                all.len()
+            ),
+        )
+    };
+    zones.into_iter().map(line).collect()
 }
 
 /// The election as `/v1/election` shows it.

@@ -2,6 +2,7 @@
 //! ([`lithos`]) and tells the leader, which tells all machines what is wrong.
 
 pub mod lithos;
+pub mod log;
 
 use std::collections::BTreeMap;
 

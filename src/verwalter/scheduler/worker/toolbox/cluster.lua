@@ -341,6 +341,18 @@ local function running(parents, role)
     return result
 end
 
+-- An image that variables name and that is not complete on a machine, and how much of it is there. Of one that was copied by hand nothing is known.
+local function lacking_image(images, host, value)
+    if type(value) ~= "table" then
+        local part = images[value] and (images[value][host] or 0)
+        return part and part < 1 and value or nil, part
+    end
+    for _, inner in pairs(value) do
+        local image, part = lacking_image(images, host, inner)
+        if image then return image, part end
+    end
+end
+
 -- Whether an operator asks for a version of a role.
 local function is_asked_for(state, role, name)
     for _, action in pairs(state.actions or {}) do
@@ -383,6 +395,7 @@ function Plan:upgrade(role, versions, options)
     local now, change = upgrade.step(before, {
         wanted = wanted, machines = machines, silent = silent, now = self.state.now, pause = options.pause or 0, healthy = options.healthy or HEALTHY,
         hosts = function() return self:hosts_of(role) end, retry = is_asked_for(self.state, role, wanted),
+        lacks = function(host, name) return lacking_image(self.state.images or {}, host, versions[name]) end,
     })
     if lacking and before.lacking ~= lacking then
         self:change(role, before.to .. " stays, although " .. lacking .. ", which leads now, has no file of it")

@@ -172,7 +172,7 @@ local function shop()
             peer.errors, peer.applied = errors[peer.hostname] or 0, errors.busy ~= peer.hostname
             peer.instances = errors.instances
         end
-        now.instances = errors.instances
+        now.instances, now.images = errors.instances, errors.images
         local plan = cluster.plan(now)
         plan:spread("shop", "web", 3, { config = "web.yaml" }, { at_most = 1, hosts = errors.hosts })
         plan:upgrade("shop", versions, { pause = 5, healthy = errors.healthy, version = errors.version })
@@ -247,6 +247,18 @@ function tests.upgrades_wait_for_no_instances_where_there_are_none()
     run(0, V1, nothing)
     run(1, V2, nothing)
     same(images(run(6, V2, nothing)), { "i2", "i2", "i1" })
+end
+
+function tests.upgrades_begin_where_the_image_has_arrived()
+    local run = shop()
+    local function having(parts) return { images = { i2 = parts } } end
+    run(0, V1)
+    local waiting = run(1, V2, having { a = 0.6 })
+    same({ images(waiting), waiting.upgrades.shop.waits }, { { "i1", "i1", "i1" }, "image i2 is not on a (60 %) and 2 more yet" })
+    same(images(run(6, V2, having { a = 0.6, c = 1 })), { "i1", "i1", "i2" })
+    same(images(run(11, V2, having { a = 1, c = 1 })), { "i2", "i1", "i2" })
+    same(run(99, V2, having { a = 1, c = 1 }).upgrades.shop.waits, "image i2 is not on b yet")
+    same(images(run(100, V2, having { a = 1, b = 1, c = 1 })), { "i2", "i2", "i2" })
 end
 
 function tests.upgrades_pass_machines_without_the_role_over()

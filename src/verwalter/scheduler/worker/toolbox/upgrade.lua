@@ -114,6 +114,7 @@ end
 --     machines  { host = { errors = number, applied = boolean, instances = { total, ready, crashing } } }: those that live, how much is wrong
 --               there, whether all is in force, and how the instances of the role fare; nil: there are none, or the machine does not tell
 --     hosts     a function that lists those of them which have the role; the others prove nothing about a version
+--     lacks     a function(host, version) that returns an image of the version that the machine has not all of, and how much; nil: there is none
 --     silent    { host = true }: those that do not answer
 --     now       ms
 --     pause     seconds that a machine has the new version at least before the next one gets it
@@ -149,7 +150,22 @@ function upgrade.step(state, options)
             return state
         end
     end
-    local host = next_host(state, options.hosts())
+    local hosts, lacking = {}, {}
+    for _, host in ipairs(options.hosts()) do
+        local image, part = options.lacks(host, state.to)
+        if image and not state.done[host] then
+            lacking[#lacking + 1] = { image = image, text = part > 0 and ("%s (%d %%)"):format(host, math.floor(part * 100 + 0.5)) or host }
+        else
+            hosts[#hosts + 1] = host
+        end
+    end
+    local host = next_host(state, hosts)
+    if not host and lacking[1] then
+        local more = #lacking > 1 and " and " .. #lacking - 1 .. " more" or ""
+        -- No pause has begun before the first machine.
+        state.since, state.waits = state.since or 0, "image " .. lacking[1].image .. " is not on " .. lacking[1].text .. more .. " yet"
+        return state
+    end
     if host then
         local between = func.copy(state.between or {})
         state.done = func.merge_tables(state.done, { [host] = (between[host] or machines[host]).errors })

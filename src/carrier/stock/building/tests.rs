@@ -1,4 +1,6 @@
 use super::*;
+use crate::carrier::reader::Reader;
+use crate::image::scan::{describe, describe_file};
 use crate::sys::fs::tests::Temp;
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
@@ -22,20 +24,34 @@ fn layout(dir: &Path) -> Rc<Layout> {
     Rc::new(Layout::read(&(all.index + &all.attributes)).unwrap())
 }
 
+fn named(name: &str, layout: &Layout) -> Image {
+    Image {
+        name: name.into(),
+        id: layout.id.clone(),
+        signature: Some("a signature".into()),
+    }
+}
+
 fn begin(images: &Path, name: &str, layout: &Rc<Layout>, others: &[Other]) -> Building {
-    let mut building = Building::begin(images, name, layout, Some("a signature"), others, 0).unwrap();
+    let mut building =
+        Building::begin(images, &named(name, layout), layout, others, Reserve::Size(0)).unwrap();
     while !building.search().unwrap() {}
     building
 }
 
+fn body(layout: &Layout, from: &Path, wanted: &[usize]) -> Vec<u8> {
+    let mut body = (numbers::write(wanted.iter().copied()) + "\n").into_bytes();
+    let mut reader = Reader::new(from, layout).unwrap();
+    wanted
+        .iter()
+        .for_each(|number| reader.read(*number, &mut body).unwrap());
+    body
+}
+
 /// Sends what is missing; returns the numbers.
 fn complete(building: &mut Building, from: &Path) -> Vec<usize> {
-    let root = Root::open(from).unwrap();
     let missing: Vec<usize> = building.missing().collect();
-    for number in &missing {
-        let block = read(&root, &building.layout, *number).unwrap();
-        assert!(building.write(*number, &block).unwrap());
-    }
+    assert_eq!(building.take(&body(&building.layout(), from, &missing)), Ok(true));
     missing
 }
 
@@ -45,12 +61,22 @@ fn an_image_arrives_as_it_was() {
     let layout = layout(&image);
     let mut building = begin(&images, "shop.1", &layout, &[]);
     assert_eq!(building.left(), 5);
-    assert!(!building.write(0, b"something else").unwrap());
-    assert!(!building.write(5, b"").unwrap());
+    let sound = body(&layout, &image, &[0, 4]);
+    let (last, first) = sound.split_last().unwrap();
+    for wrong in [
+        first.to_vec(),
+        [first, &[!last]].concat(),
+        [&sound[..], b"x"].concat(),
+        b"5\n".into(),
+        b"\n".into(),
+        vec![],
+    ] {
+        assert_eq!((building.take(&wrong), building.left()), (Ok(false), 5));
+    }
     assert_eq!(complete(&mut building, &image).len(), 5);
     assert!(!images.join("shop.1").exists());
-    let top = building.finish().unwrap();
-    assert_eq!(self::layout(top.path()).id, layout.id);
+    building.finish().unwrap();
+    assert_eq!(self::layout(&images.join("shop.1")).id, layout.id);
     assert_eq!(
         fs::read_to_string(images.join("shop.1.sig")).unwrap(),
         "a signature\n"
@@ -101,12 +127,7 @@ fn half_an_image_goes_on_where_it_was() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
     let mut building = begin(&images, "shop.1", &layout, &[]);
-    let root = Root::open(&image).unwrap();
-    for number in [0, 3] {
-        building
-            .write(number, &read(&root, &layout, number).unwrap())
-            .unwrap();
-    }
+    building.take(&body(&layout, &image, &[0, 3])).unwrap();
     drop(building);
     let mut building = begin(&images, "shop.1", &layout, &[]);
     assert_eq!(complete(&mut building, &image), [1, 2, 4]);
@@ -117,7 +138,46 @@ fn half_an_image_goes_on_where_it_was() {
 #[test]
 fn a_full_disk_is_told_before_anything_is_written() {
     let (_t, image, images) = sample();
-    let why = Building::begin(&images, "shop.1", &layout(&image), None, &[], 100).unwrap_err();
-    assert!(why.contains("shop.1: no room: 0 MB are needed"), "{why}");
-    assert_eq!(fs::read_dir(&images).unwrap().count(), 0);
+    let layout = layout(&image);
+    let why = Building::begin(
+        &images,
+        &named("shop.1", &layout),
+        &layout,
+        &[],
+        Reserve::Percent(100),
+    )
+    .unwrap_err();
+    assert!(why.contains("no room for shop.1: 100 kB are needed"), "{why}");
+    assert!(!images.exists());
+}
+
+#[test]
+fn blocks_that_have_moved_in_a_file_are_found_again() {
+    let (_t, image, images) = sample();
+    let file = image.join("bin/data");
+    let described = || {
+        let all = describe_file(&File::open(&file).unwrap()).unwrap();
+        Rc::new(Layout::read(&(all.index + &all.attributes)).unwrap())
+    };
+    let old = described();
+    let mut building = begin(&images, "shop.1", &old, &[]);
+    assert_eq!(complete(&mut building, &file).len(), 25);
+    building.finish().unwrap();
+    let data = [vec![9; 4096], fs::read(&file).unwrap()].concat();
+    fs::write(&file, &data).unwrap();
+    let mut building = begin(
+        &images,
+        "shop.2",
+        &described(),
+        &[Other {
+            name: "shop.1".into(),
+            layout: old,
+        }],
+    );
+    assert_eq!(complete(&mut building, &file), [0]);
+    building.finish().unwrap();
+    assert_eq!(
+        (fs::read(images.join("shop.2")).unwrap(), unfinished(&images)),
+        (data, vec![])
+    );
 }

@@ -1,5 +1,7 @@
-//! An image while it is put together: `IMAGE-DIR/.carry.ID`, which becomes `IMAGE-DIR/NAME` when everything in it is what its
+//! An image while it is put together: `IMAGE-DIR/.carry.NAME`, which becomes `IMAGE-DIR/NAME` when everything in it is what its
 //! description says. Before that nothing else can enter it, and nothing of it counts that has not been read again.
+
+mod room;
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -12,10 +14,14 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use nix::fcntl::OFlag;
-use nix::sys::statvfs::statvfs;
 
-use crate::image::layout::{digest, Entry, Layout, What};
-use crate::image::scan::describe;
+pub use self::room::room_for;
+use self::room::{likeness, room, Likeness};
+use crate::carrier::accept::Reserve;
+use crate::carrier::numbers;
+use crate::carrier::record::Image;
+use crate::image::layout::{digest, Entry, Layout, What, ONLY_FILE};
+use crate::image::seal;
 use crate::sys::at;
 use crate::sys::fs::{replace, Time};
 use crate::sys::monotonic;
@@ -29,7 +35,7 @@ const SLICE: u64 = 50;
 /// An image that is complete and whose description is known: what is in it need not travel.
 #[derive(Debug, Clone)]
 pub struct Other {
-    /// Name of its directory.
+    /// Of its directory, or file.
     pub name: String,
     /// What is in it.
     pub layout: Rc<Layout>,
@@ -42,8 +48,8 @@ pub struct Building {
     /// The directory of images.
     images: Root,
     dir: Root,
-    name: String,
-    signature: Option<String>,
+    image: Image,
+    free: Reserve,
     have: Vec<bool>,
     left: usize,
     search: Option<Search>,
@@ -54,47 +60,59 @@ pub struct Building {
 struct Search {
     next: usize,
     /// By all that is said of a file.
-    files: HashMap<(u64, [u8; 32], crate::image::description::Attributes), PathBuf>,
+    files: HashMap<Likeness, Rc<Path>>,
     /// By digest: the path of the file, and where in it.
-    blocks: HashMap<[u8; 32], (PathBuf, u64)>,
+    blocks: HashMap<[u8; 32], (Rc<Path>, u64)>,
 }
 
 impl Building {
-    /// Begins an image in a directory, or goes on with what is there of it. `free`: percent of the disk that have to stay
-    /// free. Blocks count only when [`Building::search`] has looked at everything.
+    /// Begins an image in a directory, or goes on with what is there of it. Blocks count only when [`Building::search`] has looked at
+    /// everything.
     ///
     /// Errors: one line that names the image.
     pub fn begin(
         images: &Path,
-        name: &str,
+        image: &Image,
         layout: &Rc<Layout>,
-        signature: Option<&str>,
         others: &[Other],
-        free: u64,
+        free: Reserve,
     ) -> Result<Building, String> {
-        let fail = |e: io::Error| format!("{}: {e}", images.join(name).display());
+        let fail = |e: io::Error| format!("{}: {e}", images.join(&image.name).display());
+        room_for(images, &image.name, layout, others, free)?;
         let mut builder = fs::DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(images).map_err(fail)?;
+        let temporary = format!("{UNFINISHED}{}", image.name);
+        builder
+            .recursive(true)
+            .mode(0o700)
+            .create(images.join(&temporary))
+            .map_err(fail)?;
         let images = Root::open(images).map_err(fail)?;
-        let temporary = format!("{UNFINISHED}{}", layout.id);
-        let search = Search::new(others);
-        if !images.exists(&temporary) {
-            room(&images, search.lacks(layout), free).map_err(|why| format!("{name}: {why}"))?;
-            images.mkdir(&temporary, 0o700).map_err(fail)?;
-        }
-        let dir = images.sub(&temporary).map_err(fail)?;
         let mut building = Building {
             have: vec![false; layout.blocks()],
             left: layout.blocks(),
             layout: Rc::clone(layout),
+            dir: images.sub(&temporary).map_err(fail)?,
             images,
-            dir,
-            name: name.into(),
-            signature: signature.map(String::from),
-            search: Some(search),
+            image: image.clone(),
+            free,
+            search: Some(Search::new(others)),
         };
         building.make_dirs().map_err(fail)?;
         Ok(building)
+    }
+
+    /// What it will be.
+    pub fn layout(&self) -> Rc<Layout> {
+        Rc::clone(&self.layout)
+    }
+
+    /// Where it grows.
+    pub fn path(&self) -> PathBuf {
+        self.images.path().join(self.temporary())
+    }
+
+    fn temporary(&self) -> String {
+        format!("{UNFINISHED}{}", self.image.name)
     }
 
     fn make_dirs(&mut self) -> io::Result<()> {
@@ -125,7 +143,7 @@ impl Building {
             }
             search.next += 1;
             self.find(entry, &search)
-                .map_err(|e| format!("{}: {}: {e}", self.name, entry.path.display()))?;
+                .map_err(|e| format!("{}: {}: {e}", self.image.name, entry.path.display()))?;
         }
         Ok(true)
     }
@@ -137,8 +155,7 @@ impl Building {
         let numbers = self.layout.blocks_of(entry);
         if let Ok(file) = self.dir.open_read(&entry.path) {
             for number in numbers.clone() {
-                let block = self.read_from(&file, number);
-                self.count(number, block.is_ok());
+                self.count(number, self.is_in(&file, number));
             }
             // A file of two images must not be written to.
             let is_shared = at::fstat(file.as_fd())?.nlink > 1;
@@ -154,10 +171,7 @@ impl Building {
         if let Some(path) = same.filter(|_| size > 0) {
             let is_linked = self.images.open_read(path).is_ok_and(|file| {
                 let whole = at::fstat(file.as_fd()).is_ok_and(|stat| stat.size == size);
-                whole
-                    && numbers
-                        .clone()
-                        .all(|number| self.read_from(&file, number).is_ok())
+                whole && numbers.clone().all(|number| self.is_in(&file, number))
             }) && self.link(path, &entry.path).is_ok();
             if is_linked {
                 numbers.for_each(|number| self.count(number, true));
@@ -179,8 +193,7 @@ impl Building {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
         }
-        let here = format!("{UNFINISHED}{}", self.layout.id);
-        self.images.hard_link(from, Path::new(&here).join(to))
+        self.images.hard_link(from, Path::new(&self.temporary()).join(to))
     }
 
     fn copy(&mut self, number: usize, search: &Search) -> io::Result<()> {
@@ -198,7 +211,7 @@ impl Building {
             .images
             .open_read(path)
             .and_then(|file| file.read_exact_at(&mut block, *offset));
-        if read.is_ok() {
+        if read.is_ok() && digest(&block) == place.digest {
             self.write(number, &block)?;
         }
         Ok(())
@@ -246,82 +259,142 @@ impl Building {
         (all - self.left as f64) / all
     }
 
-    /// Writes a block. False: its digest is not the one that it should be.
-    pub fn write(&mut self, number: usize, block: &[u8]) -> io::Result<bool> {
-        let Some(place) = self.layout.place(number) else {
+    /// Writes blocks with the line of their numbers before them. False: some are wrong, and none of them counts.
+    ///
+    /// Errors: one line that names the image; the disk does not take them, or others have filled it meanwhile.
+    pub fn take(&mut self, body: &[u8]) -> Result<bool, String> {
+        let Some(blocks) = checked(&self.layout, body) else {
             return Ok(false);
         };
-        if digest(block) != place.digest {
-            return Ok(false);
-        }
-        if self.has(number) {
-            return Ok(true);
-        }
-        let file = File::from(
-            self.dir
-                .open_with(place.path, OFlag::O_WRONLY | OFlag::O_NOFOLLOW, 0)?,
-        );
-        file.write_all_at(block, place.offset)?;
+        room(self.images.path(), &self.image.name, body.len() as u64, self.free)?;
+        let written = blocks
+            .into_iter()
+            .try_for_each(|(number, block)| self.write(number, block));
+        written
+            .map(|()| true)
+            .map_err(|e| format!("{}: {e}", self.image.name))
+    }
+
+    fn write(&mut self, number: usize, block: &[u8]) -> io::Result<()> {
+        let Some(place) = self.layout.place(number).filter(|_| !self.has(number)) else {
+            return Ok(());
+        };
+        let file = self
+            .dir
+            .open_with(place.path, OFlag::O_WRONLY | OFlag::O_NOFOLLOW, 0)?;
+        File::from(file).write_all_at(block, place.offset)?;
         self.count(number, true);
-        Ok(true)
+        Ok(())
     }
 
-    /// A block that is here.
-    pub fn read(&self, number: usize) -> io::Result<Vec<u8>> {
-        read(&self.dir, &self.layout, number)
-    }
-
-    /// A block of a file that may have another content. Errors: it has.
-    fn read_from(&self, file: &File, number: usize) -> io::Result<()> {
-        read_block(file, &self.layout, number).map(drop)
+    /// Whether a file has a block in its place.
+    fn is_in(&self, file: &File, number: usize) -> bool {
+        self.layout.place(number).is_some_and(|place| {
+            let mut block = vec![0; place.length];
+            file.read_exact_at(&mut block, place.offset).is_ok() && digest(&block) == place.digest
+        })
     }
 
     /// Gives everything its links, owners, modes and times, compares all of it with the description, and puts it in place.
-    /// An image that is there already stays. Returns its directory.
+    /// An image that is there already stays.
     ///
-    /// Errors: one line that names the image; what is unfinished is gone if it can never be finished.
-    pub fn finish(&mut self) -> Result<Root, String> {
-        let fail = |what: &str, e: io::Error| format!("{}: {what}: {e}", self.name);
-        for entry in self.layout.entries.iter().rev() {
+    /// Errors: one line that names the image.
+    pub fn finish(&mut self) -> Result<(), String> {
+        let name = &self.image.name;
+        let fail = |what: &str, e: io::Error| format!("{name}: {what}: {e}");
+        for entry in self
+            .layout
+            .entries
+            .iter()
+            .rev()
+            .filter(|_| !self.layout.is_file())
+        {
             dress(&self.dir, entry).map_err(|e| fail(&entry.path.display().to_string(), e))?;
         }
-        let found = describe(&self.dir, &|uid, gid| (uid, gid)).map_err(|e| fail("reading it again", e))?;
-        if found.id() != self.layout.id {
-            self.abandon();
+        let found = match self.layout.is_file() {
+            true => self
+                .dir
+                .open_read(ONLY_FILE)
+                .and_then(|file| seal::of_file(&file)),
+            false => seal::of_tree(&self.dir),
+        };
+        if found.map_err(|e| fail("reading it again", e))? != self.layout.seal() {
             return Err(format!(
-                "{}: the disk has another content than was written: it is fetched once more",
-                self.name
+                "{name}: the disk has another content than was written: it is fetched once more"
             ));
         }
-        let in_place = self.put_in_place().and_then(|()| self.images.sub(&self.name));
-        in_place.map_err(|e| fail("putting it in place", e))
+        self.put_in_place().map_err(|e| fail("putting it in place", e))
     }
 
     fn put_in_place(&self) -> io::Result<()> {
-        let top = self
-            .images
-            .open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
+        let top = File::open(self.images.path())?;
         nix::unistd::syncfs(&top)?;
-        if let Some(signature) = &self.signature {
-            let file = self.images.path().join(format!("{}.sig", self.name));
-            replace(&file, format!("{}\n", signature.trim_end()).as_bytes(), 0o644)?;
-        }
-        let unfinished = format!("{UNFINISHED}{}", self.layout.id);
-        match self.images.rename_new(&unfinished, &self.name) {
+        sign(self.images.path(), &self.image)?;
+        let whole = match self.layout.is_file() {
+            true => format!("{}/{ONLY_FILE}", self.temporary()),
+            false => self.temporary(),
+        };
+        match self.images.rename_new(whole, &self.image.name) {
             // Names have the content in them: it is the same image, copied by hand.
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => self.images.remove_all(&unfinished)?,
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             renamed => renamed?,
         }
-        File::from(top).sync_all()
+        self.abandon();
+        top.sync_all()
     }
 
     /// Removes what is there of it.
     pub fn abandon(&self) {
-        let unfinished = format!("{UNFINISHED}{}", self.layout.id);
-        if let Err(e) = self.images.remove_all(&unfinished) {
-            log::warn!("{}: {e}", self.images.path().join(unfinished).display());
+        if let Err(e) = self.images.remove_all(self.temporary()) {
+            log::warn!("{}: {e}", self.path().display());
         }
     }
+}
+
+/// The blocks of a body by their numbers, if all are what the description says.
+fn checked<'a>(layout: &Layout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
+    let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')?);
+    let numbers = numbers::read(std::str::from_utf8(line).ok()?, layout.blocks())?;
+    let mut rest = rest.get(1..)?;
+    let blocks = numbers.into_iter().flatten().map(|number| {
+        let place = layout.place(number)?;
+        let block;
+        (block, rest) = rest.split_at_checked(place.length)?;
+        (digest(block) == place.digest).then_some((number, block))
+    });
+    let blocks: Vec<_> = blocks.collect::<Option<_>>()?;
+    (rest.is_empty() && !blocks.is_empty()).then_some(blocks)
+}
+
+/// Half images in a directory, by name.
+pub fn unfinished(images: &Path) -> Vec<(String, PathBuf)> {
+    let entries = fs::read_dir(images).into_iter().flatten().flatten();
+    let half = |entry: fs::DirEntry| {
+        Some((
+            entry.file_name().to_str()?.strip_prefix(UNFINISHED)?.into(),
+            entry.path(),
+        ))
+    };
+    entries.filter_map(half).collect()
+}
+
+/// Whether its signature is beside an image, if it has one.
+pub fn is_signed(images: &Path, image: &Image) -> bool {
+    let there = || fs::read_to_string(images.join(format!("{}.sig", image.name))).unwrap_or_default();
+    image
+        .signature
+        .as_ref()
+        .is_none_or(|signature| there().trim_end() == signature.trim_end())
+}
+
+/// Puts it there.
+pub fn sign(images: &Path, image: &Image) -> io::Result<()> {
+    let file = images.join(format!("{}.sig", image.name));
+    let line = image
+        .signature
+        .as_ref()
+        .map(|signature| format!("{}\n", signature.trim_end()));
+    line.map_or(Ok(()), |line| replace(&file, line.as_bytes(), 0o644))
 }
 
 impl Search {
@@ -333,54 +406,22 @@ impl Search {
         };
         for other in others {
             for entry in &other.layout.entries {
-                let What::File { size, content, .. } = entry.what else {
+                let Some(all) = likeness(entry) else {
                     continue;
                 };
-                let path = Path::new(&other.name).join(&entry.path);
+                let path: Rc<Path> = match other.layout.is_file() {
+                    true => Path::new(&other.name).into(),
+                    false => Path::new(&other.name).join(&entry.path).into(),
+                };
                 for number in other.layout.blocks_of(entry) {
                     if let Some(place) = other.layout.place(number) {
                         search.blocks.insert(place.digest, (path.clone(), place.offset));
                     }
                 }
-                let all = (size, content, entry.attributes.clone());
                 search.files.insert(all, path);
             }
         }
         search
-    }
-
-    /// Bytes of files that no other image has with the same attributes: these take room.
-    fn lacks(&self, layout: &Layout) -> u64 {
-        let sizes = layout.entries.iter().map(|entry| match entry.what {
-            What::File { size, content, .. } => {
-                let is_there = self
-                    .files
-                    .contains_key(&(size, content, entry.attributes.clone()));
-                if is_there {
-                    0
-                } else {
-                    size
-                }
-            }
-            _ => 0,
-        });
-        sizes.sum()
-    }
-}
-
-/// A block of an image, if its digest is right.
-pub fn read(dir: &Root, layout: &Layout, number: usize) -> io::Result<Vec<u8>> {
-    let place = layout.place(number).ok_or(io::ErrorKind::NotFound)?;
-    read_block(&dir.open_read(place.path)?, layout, number)
-}
-
-fn read_block(file: &File, layout: &Layout, number: usize) -> io::Result<Vec<u8>> {
-    let place = layout.place(number).ok_or(io::ErrorKind::NotFound)?;
-    let mut block = vec![0; place.length];
-    file.read_exact_at(&mut block, place.offset)?;
-    match digest(&block) == place.digest {
-        true => Ok(block),
-        false => Err(io::Error::other("it has changed")),
     }
 }
 
@@ -415,23 +456,6 @@ fn dress(dir: &Root, entry: &Entry) -> io::Result<()> {
         nsec: 0,
     };
     dir.set_times(path, time, time)
-}
-
-/// Errors: the disk would have less than `free` percent left.
-fn room(images: &Root, size: u64, free: u64) -> Result<(), String> {
-    let disk = statvfs(images.path()).map_err(|e| e.to_string())?;
-    #[allow(clippy::useless_conversion)] // Their types depend on the architecture.
-    let bytes = |blocks| u64::from(blocks).saturating_mul(disk.fragment_size());
-    let kept = bytes(disk.blocks()) / 100 * free;
-    let usable = bytes(disk.blocks_available()).saturating_sub(kept);
-    match size <= usable {
-        true => Ok(()),
-        false => Err(format!(
-            "no room: {} MB are needed, {} MB are free above the reserve of {free} %",
-            size / 1_000_000,
-            usable / 1_000_000
-        )),
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,190 @@
+# Who may deploy what, and configuration that the cluster carries.
+# bats file_tags=root,young
+bats_require_minimum_version 1.5.0
+load machines.bash
+load deploy.bash
+load servers.bash
+
+NAMES=(alpha beta gamma)
+
+setup() { carriers_begin; }
+teardown() { carriers_end; }
+
+DIRECTORIES='configuration: {keys: /etc/verwalter/keys, sandboxes: /etc/lithos/sandboxes, templates: /etc/verwalter/templates, scheduler: /etc/verwalter/scheduler}'
+
+configure() { outside "$CLUSTER/bin/verwalter_ctl" deploy --configuration etc --to "${ENTRY:-10.77.0.11}" --key ops "$@"; }
+
+# Machines without any configuration but their accept.yaml.
+empty() {
+    local name
+    carriers_new "$@"
+    for name; do
+        rm -r "$CLUSTER/$name"/etc/{verwalter/{scheduler,templates},lithos/sandboxes}
+        accept "$name" "$DIRECTORIES"
+    done
+    configuration_new etc
+    mkdir etc/keys
+    printf 'key: %s\napplications: [shop]\n' "$(cat ci.pub)" > etc/keys/ci.yaml
+}
+
+# All files of a machine are those of etc.
+alike() {
+    local dir
+    for dir in verwalter/keys lithos/sandboxes verwalter/templates verwalter/scheduler; do
+        diff -r "etc/${dir#*/}" "$CLUSTER/$1/etc/$dir" || return 1
+    done
+}
+
+@test "without accept.yaml the port is closed, and a broken one leaves the former rules in force" {
+    carriers_new alpha
+    rm "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    machine_start alpha
+    took 60 knows alpha 1
+    run ! port_is_open alpha
+    run -1 spread image
+    [[ $output == *'nothing is taken there'* ]]
+    errors() { on alpha verwalter_ctl status --json | grep -o '"carrier": .*'; }
+    accept alpha 'free: much'
+    took 20 errors
+    [[ $(errors) == *'accept.yaml:3:7: '*'percent'* ]]
+    run ! port_is_open alpha
+    accept alpha
+    took 20 port_is_open alpha
+    run ! errors
+    accept alpha 'configuration: {all: /etc/verwalter}'
+    run -0 spread image
+    took 20 errors
+    [[ $(errors) == *'accept.yaml:3:'*'/etc/verwalter cannot be replaced without /etc/verwalter/accept.yaml'* ]]
+}
+
+@test "a deploy key may do what its file says until that is removed" {
+    carriers_new alpha
+    accept alpha "$DIRECTORIES"
+    mkdir "$CLUSTER/alpha/etc/verwalter/keys"
+    key=$CLUSTER/alpha/etc/verwalter/keys/ci.yaml
+    printf 'key: %s\napplications: [blog]\n' "$(cat ci.pub)" > "$key"
+    carriers_start alpha
+    refused() {
+        local words=$1; shift
+        run -1 spread image "$@"
+        [[ $output == *"$words"* ]]
+        [ -z "$(find "$CLUSTER"/alpha/{lib/verwalter/carry,srv} -type f)" ]
+    }
+    refused 'an owner adds it' --key stranger
+    refused 'ci may deploy blog, not shop' --key ci
+    sed -i 's/blog/shop/' "$key"
+    refused 'not possible with a deploy key' --key ci --set 'note=$(id)'
+    refused 'not the name of a version' --key ci --version 'v1$(id)'
+    configuration_new etc
+    run -1 configure --key ci
+    [[ $output == *'configuration needs the key of an owner' ]]
+    echo 'image-keys: [/etc/release.pub]' >> "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
+    cp stranger.pub "$CLUSTER/alpha/etc/release.pub"
+    refused 'use --sign-key'
+    "$CLUSTER/bin/lithos_crypt" sign -i ci image
+    refused 'use --sign-key'
+    run -0 spread image --key ci --sign-key stranger
+    "$CLUSTER/bin/lithos_crypt" verify -k stranger.pub "$CLUSTER/alpha/srv/images/$(image_of "$output")"
+    "$CLUSTER/bin/lithos_crypt" sign -i stranger image
+    run -0 spread image --key ci
+    # Without a key nothing is answered.
+    for request in GET:v1/{terms/shop,follow/shop/v1,index/x,version/shop/v1,welcome} POST:v1/{news,version,blocks/x,far/x} PUT:v1/{blocks/x,index/x/0/1} GET:x; do
+        [ "$(outside curl -s -o /dev/null -w '%{http_code}' -X "${request%:*}" -d '' "http://10.77.0.11:8380/${request#*:}")" = 401 ]
+    done
+    echo 'until: 2020-02-03' >> "$key"
+    run -1 spread image --key ci
+    [[ $output == *'ci was taken back at 2020-02-03'* ]]
+    rm "$key"
+    run -1 spread image --key ci
+    [[ $output == *'an owner adds it'* ]]
+}
+
+@test "configuration gets to empty machines, a key is taken back at one for all, and what it has deployed stays" {
+    empty "${NAMES[@]}"
+    carriers_start alpha beta
+    # As git leaves them for somebody with another umask.
+    chown -R 1234 etc
+    chmod -R g+w etc
+    chmod 700 etc/templates/shop/v1/run.trm
+    mkdir etc/.git etc/other
+    echo 'for people' > etc/README.md
+    run -1 configure
+    [[ $output == *'etc/other: alpha takes only keys, sandboxes, scheduler, templates (accept.yaml)' ]]
+    rmdir etc/other
+    run -0 configure --dry-run
+    [ "$output" = $'keys: new\nsandboxes: new\nscheduler: new\ntemplates: new' ]
+    [ ! -e "$CLUSTER/alpha/etc/verwalter/keys" ]
+    run -0 configure
+    [ "${lines[-1]}" = 'in force on 2 of 2 machines' ]
+    alike alpha
+    alike beta
+    [ "$(cd "$CLUSTER/beta/etc/verwalter" && stat -c '%u %a' keys keys/ci.yaml templates/shop/v1/run.trm | xargs)" = '0 755 0 644 0 700' ]
+    run -0 spread image --key ci --version v1
+    first=$(image_of "$output")
+    took 60 runs "v1 $first" alpha beta
+
+    # Templates that change are rendered; directories that are not sent stay.
+    sed -i 's/echo /echo new /' etc/templates/shop/v1/run.trm
+    rm etc/keys/ci.yaml
+    mv etc/scheduler .
+    run -0 configure
+    [ "$output" = $'keys: ci.yaml gone\nsandboxes: as it is\ntemplates: shop/v1/run.trm changed\nin force on 2 of 2 machines' ]
+    mv scheduler etc/
+    [ -e "$CLUSTER/beta/etc/verwalter/.keys.former/ci.yaml" ]
+    ENTRY=10.77.0.12 run -1 spread image --key ci --version v2
+    [[ $output == *'an owner adds it'* ]]
+    took 60 runs "new v1 $first" alpha beta
+
+    machine_start gamma
+    took 60 runs "new v1 $first" gamma
+    alike gamma
+
+    # So is another scheduler.
+    sed -i 's/version = newest/version = "other"/' etc/scheduler/v1/main.lua
+    configure
+    took 60 runs "new other $first" "${NAMES[@]}"
+}
+
+@test "a machine with the key of the cluster and an owner of its own changes the configuration of no other" {
+    empty alpha beta
+    sed -i "s|^owners: \[|&\"$(cat stranger.pub)\", |" "$CLUSTER/beta/etc/verwalter/accept.yaml"
+    carriers_start alpha beta
+    configure
+    echo 'allow-root: true' >> etc/sandboxes/shop.yaml
+    ENTRY=10.77.0.12 run -11 configure --key stranger --wait 3s
+    [[ $output == *'alpha has 0 %: configuration v'*' is refused: key SHA256:'* ]]
+    alike beta
+    run ! grep allow-root "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
+    took 20 says alpha 'is that of no owner'
+    sed -i /allow-root/d etc/sandboxes/shop.yaml
+    configure
+    alike beta
+    is_over() { ! says alpha 'no owner'; }
+    took 20 is_over
+}
+
+@test "init and join overwrite nothing, and join wants the key of the other machine" {
+    servers_empty "$VAGGA_SOURCE" alpha beta
+    servers_boot alpha beta
+    cp ops ops.pub "$CLUSTER/alpha/srv/"
+    run -1 on alpha verwalter_ctl init --owner /srv/ops
+    [[ $output == *'/srv/ops: '* && $output != *PRIVATE*KEY*b3Bl* ]]
+    run -0 on alpha verwalter_ctl init --owner /srv/ops.pub
+    [[ ${lines[-1]} == *'verwalter_ctl join 10.77.0.11' ]]
+    key=$(cat "$CLUSTER/alpha/etc/orchestration.key")
+    run -0 on alpha verwalter_ctl init --owner /srv/ops.pub
+    [[ $output != *wrote* && $(cat "$CLUSTER/alpha/etc/orchestration.key") == "$key" ]]
+    run -1 on alpha verwalter_ctl init --owner /srv/ops.pub --zone east
+    [[ $output == *'/etc/default/verwalter is there and says something else'* ]]
+
+    run -1 on beta verwalter_ctl join alpha
+    [[ $output == *'/etc/orchestration.key is missing: copy it from alpha'* ]]
+    (umask 077; echo 'the key of another cluster' > "$CLUSTER/beta/etc/orchestration.key")
+    run -1 on beta verwalter_ctl join alpha
+    [[ $output == *'another key'* && ! -e $CLUSTER/beta/etc/default/cantal ]]
+    echo "$key" > "$CLUSTER/beta/etc/orchestration.key"
+    run -0 on beta verwalter_ctl join alpha --zone west
+    [ "${lines[-1]}" = '2 machines: alpha, beta' ]
+    cmp "$CLUSTER"/{alpha,beta}/etc/verwalter/accept.yaml
+    on beta verwalter_ctl status --json | grep '"zone": "west"'
+}

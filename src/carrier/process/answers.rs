@@ -1,0 +1,130 @@
+//! What a carrier answers. Without one of the keys: nothing.
+//!
+//! | request | for whom | |
+//! |---|---|---|
+//! | `GET /v1/terms/APPLICATION` | a [deploy key](crate::carrier::pass) | what one has to know to deploy it here |
+//! | `POST /v1/version` | the same | takes the record of a version; what is missing of it |
+//! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | the same | takes a part of a description |
+//! | `PUT /v1/blocks/IMAGE` | the same | takes blocks; milliseconds to wait before the next ones |
+//! | `GET /v1/follow/APPLICATION/VERSION` | the same | how far it has come |
+//! | `POST /v1/news` | the cluster's key | takes news of another machine; ours, sealed |
+//! | `GET /v1/version/APPLICATION/VERSION`, `GET /v1/welcome` | the same | a record; what a new machine needs; sealed |
+//! | `GET /v1/index/IMAGE` | the same | a description |
+//! | `POST /v1/blocks/IMAGE`, `POST /v1/far/IMAGE` | the same | of the blocks with these numbers some that are here; for another zone |
+//!
+//! Blocks have a line with their numbers before them.
+
+use super::{entry, Carrier};
+use crate::carrier::pace::Pace;
+use crate::carrier::pass;
+use crate::carrier::told::Welcome;
+use crate::cluster::{pass as cluster, Now};
+use crate::http::{Id, Method, Request, Response};
+use crate::sys::random;
+
+/// Machines of this zone, and of others, that get blocks at the same time: the sooner one has something, the sooner it can pass it on,
+/// and a slow link holds up none that is near.
+const AT_ONCE: (usize, usize) = (3, 1);
+
+/// A refusal: status and sentence.
+pub(super) type Refused = (u16, String);
+
+/// Answers a request.
+pub(super) fn answer(carrier: &mut Carrier, id: Id, request: &Request, now: Now) {
+    let parts: Vec<&str> = request.path.split('/').skip(1).collect();
+    let answer = match (request.method, &parts[..]) {
+        (Method::Get, ["v1", "terms", application]) => entry::terms(carrier, application, request, now),
+        (Method::Post, ["v1", "version"]) => entry::version(carrier, request, now),
+        (Method::Put, ["v1", "index", image, offset, length]) => {
+            entry::index(carrier, [image, offset, length], request, now)
+        }
+        (Method::Put, ["v1", "blocks", image]) => entry::blocks(carrier, image, request, now),
+        (Method::Get, ["v1", "follow", application, version]) => {
+            entry::follow(carrier, [application, version], request, now)
+        }
+        (_, parts) => {
+            // A key that others sign with may have come a moment ago.
+            let _ = carrier.keys.renew();
+            match cluster::authenticate(carrier.keys.all(), request, now) {
+                Err(refusal) => Ok(refusal),
+                Ok(()) => of_machine(carrier, id, parts, request, now)
+                    .map(|bytes| Response::bytes(200, "application/octet-stream", bytes)),
+            }
+        }
+    };
+    carrier.server.answer(
+        id,
+        answer.unwrap_or_else(|(status, why)| Response::error(status, &why)),
+    );
+}
+
+fn of_machine(
+    carrier: &mut Carrier,
+    id: Id,
+    parts: &[&str],
+    request: &Request,
+    now: Now,
+) -> Result<Vec<u8>, Refused> {
+    let nothing = || (404, "there is nothing of that here".to_string());
+    let told = match (request.method, parts) {
+        (Method::Post, ["v1", way @ ("blocks" | "far"), image]) => {
+            return blocks(carrier, (id, *way == "far"), image, &request.body, now)?.ok_or_else(nothing);
+        }
+        (Method::Get, ["v1", "index", image]) => {
+            let texts = carrier
+                .stock
+                .record_of(image)
+                .and_then(|record| carrier.stock.layouts.texts(record.image()));
+            return texts.map(String::into_bytes).ok_or_else(nothing);
+        }
+        (Method::Post, ["v1", "news"]) => {
+            let news = serde_json::from_slice(&request.body);
+            carrier
+                .exchange
+                .heard(news.map_err(|e| (400, format!("these are no news: {e}")))?);
+            serde_json::to_vec(carrier.exchange.ours()).ok()
+        }
+        (Method::Get, ["v1", "version", application, version]) => {
+            let record = carrier.stock.versions.get(&format!("{application}/{version}"));
+            record.map(|record| record.text.clone().into_bytes())
+        }
+        (Method::Get, ["v1", "welcome"]) => {
+            let welcome = Welcome {
+                machine: carrier.settings.hostname.clone(),
+                cluster: carrier.settings.cluster.clone(),
+                accept: carrier.rules.text.clone(),
+            };
+            serde_json::to_vec(&welcome).ok()
+        }
+        _ => None,
+    };
+    let (told, key) = told.zip(carrier.keys.all().first()).ok_or_else(nothing)?;
+    Ok(pass::seal(key, &request.path, &told))
+}
+
+fn blocks(
+    carrier: &mut Carrier,
+    (id, is_far): (Id, bool),
+    image: &str,
+    wanted: &[u8],
+    now: Now,
+) -> Result<Option<Vec<u8>>, Refused> {
+    let server = &carrier.server;
+    carrier.sending.retain(|(id, _)| server.is_behind(*id));
+    let others = carrier.sending.iter().filter(|(_, far)| *far == is_far).count();
+    if others >= if is_far { AT_ONCE.1 } else { AT_ONCE.0 } || carrier.sent.pause(now.steady) > 0 {
+        return Err((503, "ask another machine".into()));
+    }
+    let (rate, chance) = (
+        carrier.rules.rate(),
+        random::bytes().map_or(0, usize::from_ne_bytes),
+    );
+    let body = carrier
+        .stock
+        .blocks(image, &String::from_utf8_lossy(wanted), Pace::piece(rate), chance);
+    if let Some(body) = &body {
+        carrier.sent.spend(body.len(), rate, now.steady);
+        carrier.sending.push((id, is_far));
+    }
+    Ok(body)
+}

@@ -1,0 +1,288 @@
+//! The process that moves images: one loop that waits for requests, answers, verwalter and the time.
+//!
+//! | file | what |
+//! |---|---|
+//! | `answers`, `entry` | what it answers to other machines, and to programs that deploy |
+//! | `questions` | what it asks of other machines, and what becomes of the answers |
+//! | `reports` | what it tells them, verwalter, and who follows a version |
+
+mod answers;
+mod entry;
+mod questions;
+mod reports;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::net::UnixStream;
+
+use super::accept::Rules;
+use super::exchange::{Ask, Exchange};
+use super::lines::{Known, Lines, Orders, Settings};
+use super::pace::Pace;
+use super::record::Record;
+use super::stock::configuration::Installer;
+use super::stock::keeping::Keeping;
+use super::stock::scheduled::Scheduled;
+use super::stock::Stock;
+use super::PIECE;
+use crate::cluster::{Clock, Keys, Now};
+use crate::http::{self, CallId, Client, Id, Limits, Server};
+use crate::sys::poller::{Events, Interest, Poller};
+use crate::sys::{descriptors, inheritance, memory, random};
+
+/// Name by which the executable of verwalter becomes this process.
+pub const NAME: &str = "verwalter-carrier";
+/// Number of the socket to verwalter.
+pub const SOCKET: i32 = 3;
+
+/// Token of that socket, and parts of the poller.
+const VERWALTER: u64 = 1;
+const SERVER: u8 = 1;
+const CLIENT: u8 = 2;
+/// When verwalter does not read, milliseconds.
+const AGAIN: u64 = 100;
+/// Bytes of a request. It is read before its key can be checked, on each connection at once.
+const REQUEST: usize = 2 * PIECE;
+
+/// Bytes of buffers that are kept for the next ones, until nothing has happened for so long, milliseconds.
+const FREED: i32 = 16 << 20;
+const REST: u64 = 3000;
+
+/// See the module.
+struct Carrier {
+    settings: Settings,
+    clock: Clock,
+    poller: Poller,
+    server: Server,
+    client: Client,
+    lines: Lines,
+    keys: Keys,
+    rules: Rules,
+    /// Why the rules cannot be read again.
+    rules_error: Option<String>,
+    orders: Orders,
+    stock: Stock,
+    installer: Installer,
+    keeping: Keeping,
+    scheduled: Scheduled,
+    exchange: Exchange,
+    questions: BTreeMap<CallId, Ask>,
+    uploads: entry::Uploads,
+    /// By application the newest record that was not taken, or was replaced, and why.
+    refusals: BTreeMap<String, (Record, String)>,
+    /// Machines that have not taken all of the blocks that they asked for, and whether they are in another zone.
+    sending: Vec<(Id, bool)>,
+    sent: Pace,
+    received: Pace,
+    /// Something has changed by which is decided what belongs here.
+    is_changed: bool,
+    said: Option<Known>,
+}
+
+/// Entry point of the process; ends with verwalter. Returns the exit code.
+pub fn main() -> i32 {
+    let settings = std::env::args().nth(1).unwrap_or_default();
+    let carrier = serde_json::from_str(&settings)
+        .map_err(|e| format!("this program is started by verwalter: {e}"))
+        .and_then(Carrier::start);
+    match carrier.and_then(|mut carrier| carrier.run()) {
+        Ok(()) => 0,
+        Err(why) => {
+            log::error!("{why}");
+            1
+        }
+    }
+}
+
+impl Carrier {
+    fn start(settings: Settings) -> Result<Carrier, String> {
+        let socket = descriptors::inherited(SOCKET).ok_or("this program is started by verwalter")?;
+        inheritance::schedule_behind_others();
+        memory::keep_freed(FREED);
+        let text = |e: io::Error| e.to_string();
+        let lines = Lines::new(UnixStream::from(socket)).map_err(text)?;
+        let poller = Poller::new().map_err(text)?;
+        poller.add(&lines, VERWALTER, Interest::Read).map_err(text)?;
+        let rules = Rules::read(&settings)?.ok_or("there is no accept.yaml")?;
+        let keys = Keys::find(settings.key.as_deref())?;
+        if keys.all().is_empty() {
+            return Err("images are taken only in a cluster with a key".into());
+        }
+        let limits = Limits {
+            connections: 64,
+            body: REQUEST,
+            body_time: 60_000,
+            ..Limits::default()
+        };
+        let mut server = Server::new(&poller, SERVER, limits);
+        let address = settings.address;
+        server.listen(address).map_err(|e| format!("{address}: {e}"))?;
+        server.carry_bulk().map_err(text)?;
+        let dir = settings.storage.join("carry");
+        Ok(Carrier {
+            stock: Stock::open(&dir)?,
+            installer: Installer::open(&dir.join("installed.json")),
+            keeping: Keeping::open(&dir.join("good.json")),
+            scheduled: Scheduled::new(&settings.schedule),
+            settings,
+            clock: Clock::default(),
+            client: Client::new(&poller, CLIENT),
+            poller,
+            server,
+            lines,
+            keys,
+            rules,
+            rules_error: None,
+            orders: Orders::default(),
+            exchange: Exchange::new(u64::from_ne_bytes(random::bytes().map_err(text)?)),
+            questions: BTreeMap::new(),
+            uploads: entry::Uploads::default(),
+            refusals: BTreeMap::new(),
+            sending: Vec::new(),
+            sent: Pace::default(),
+            received: Pace::default(),
+            is_changed: true,
+            said: None,
+        })
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        let mut events = Events::new();
+        // When there is something to think about though nothing happens.
+        let mut due = None;
+        let mut rest_at = None;
+        loop {
+            let behind = (!self.lines.flush()).then(|| self.clock.read().steady + AGAIN);
+            let deadlines = [
+                due,
+                rest_at,
+                behind,
+                self.server.deadline(),
+                self.client.deadline(),
+            ];
+            let waited = self
+                .poller
+                .wait(&mut events, deadlines.into_iter().flatten().min());
+            waited.map_err(|e| format!("epoll: {e}"))?;
+            if events.iter().any(|event| event.token == VERWALTER) {
+                match self.lines.last() {
+                    Ok(Some(orders)) => self.obey(orders),
+                    Ok(None) => {}
+                    // It has ended, and starts another one.
+                    Err(_) => return Ok(()),
+                }
+            }
+            // Nothing can be decided before it is known what is needed.
+            if self.orders == Orders::default() {
+                continue;
+            }
+            let now = self.clock.read();
+            // Most turns only move some bytes of a request or an answer.
+            if self.converse(&events, now) || self.is_changed || due.is_some_and(|at| at <= now.steady) {
+                (due, rest_at) = (self.think(now), Some(now.steady + REST));
+            } else if rest_at.take_if(|at| *at <= now.steady).is_some() {
+                self.stock.layouts.forget();
+                // Then it just keeps it.
+                let _ = memory::give_back();
+            }
+        }
+    }
+
+    fn obey(&mut self, orders: Orders) {
+        if orders.needed != self.orders.needed {
+            self.stock.versions.reconsider();
+        }
+        for machine in orders.silent.difference(&self.orders.silent) {
+            self.exchange.probe(machine);
+        }
+        self.orders = orders;
+        self.exchange.meet(&self.orders.machines);
+        self.renew();
+        self.is_changed = true;
+    }
+
+    /// Reads rules and keys again. What is wrong leaves the former ones in force.
+    fn renew(&mut self) {
+        self.rules_error = self.keys.renew().err();
+        match Rules::read(&self.settings) {
+            Ok(Some(rules)) if rules != self.rules => {
+                (self.rules, self.is_changed) = (rules, true);
+                self.refusals.clear();
+                self.stock.versions.reconsider();
+                self.exchange.meet(&self.orders.machines);
+            }
+            Ok(_) => {}
+            Err(why) => self.rules_error = Some(why),
+        }
+    }
+
+    /// Takes answers over and answers requests. True: there were some.
+    fn converse(&mut self, events: &Events, now: Now) -> bool {
+        let mut has_happened = false;
+        self.client.turn(events);
+        while let Some((id, answer)) = self.client.result() {
+            questions::answered(self, id, answer, now);
+            has_happened = true;
+        }
+        self.server.turn(events);
+        while let Some((id, event)) = self.server.event() {
+            if let http::Event::Request(request) = event {
+                answers::answer(self, id, &request, now);
+                has_happened = true;
+            }
+        }
+        has_happened
+    }
+
+    /// Decides what belongs here.
+    fn settle(&mut self, now: Now) {
+        self.is_changed = false;
+        self.stock.settle(&self.rules, &self.orders, now);
+    }
+
+    /// Does what follows from all that is known now. Returns when there is more to do.
+    fn think(&mut self, now: Now) -> Option<u64> {
+        let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now.steady);
+        let is_changed = self.is_changed || self.stock.is_due(now.steady) || is_due(self.keeping.deadline());
+        if is_changed {
+            self.settle(now);
+        }
+        let runs = reports::runs(self);
+        if is_changed {
+            self.keeping.watch(&self.stock, &runs, now.steady);
+            // Before an image gets its name: an operator may run lithos_clean at any moment.
+            self.is_changed |= self
+                .keeping
+                .turn(&self.stock, &self.rules, &self.scheduled, now.steady);
+        }
+        let (has_more, has_finished) = self.stock.work(now.steady);
+        self.is_changed |= has_finished;
+        if !self.exchange.awaits_versions() && self.installer.turn(&self.stock, &self.rules, now.steady) {
+            self.renew();
+            self.is_changed = true;
+        }
+        // That may have taken its time.
+        let now = self.clock.read();
+        let news = reports::news(self, runs, now);
+        self.exchange.set_ours(news);
+        self.exchange.pause(now.steady + self.received.pause(now.steady));
+        for ask in self.exchange.next(&self.stock, now.steady) {
+            questions::ask(self, ask, now);
+        }
+        let known = Some(reports::known(self));
+        // What the last carrier has said is better than what this one knows before it has heard the others.
+        let is_early = self.said.is_none() && self.exchange.unheard().next().is_some();
+        if known != self.said && !is_early {
+            self.lines.send(&known);
+            self.said = known;
+        }
+        let times = [
+            (has_more || self.is_changed).then_some(now.steady),
+            self.exchange.deadline(),
+            self.stock.deadline(),
+            self.keeping.deadline(),
+            self.installer.deadline().filter(|at| *at > now.steady),
+        ];
+        times.into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,215 @@
+//! What a carrier tells: to other machines, to verwalter, and to who follows a version.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Carrier;
+use crate::carrier::accept::Rules;
+use crate::carrier::lines::{Known, Note, Role};
+use crate::carrier::record::{Record, CONFIGURATION};
+use crate::carrier::told::{Course, Machine, News, Running};
+use crate::cluster::Now;
+
+/// The name of the key that has signed a record, or its fingerprint.
+pub(super) fn signer<'a>(rules: &'a Rules, record: &'a Record) -> &'a str {
+    rules
+        .who(&record.said.key)
+        .map_or(&record.said.key, |who| &who.name)
+}
+
+fn applications(role: &Role) -> impl Iterator<Item = &str> {
+    role.images
+        .iter()
+        .filter_map(|image| Some(image.rsplit_once('.')?.0))
+}
+
+/// By application the newest version that roles of this machine have, and how the worst of these fares.
+pub(super) fn runs(carrier: &Carrier) -> BTreeMap<String, Running> {
+    let roles = carrier.orders.roles.values();
+    let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
+    let running = |application: &str| {
+        let versions = roles.clone().filter_map(|role| {
+            Some((
+                carrier.stock.versions.of_role(application, role)?.age(),
+                &role.state,
+            ))
+        });
+        let ((_, version), state) = versions.max()?;
+        Some((
+            application.into(),
+            Running {
+                version: version.into(),
+                state: state.clone(),
+            },
+        ))
+    };
+    all.into_iter().filter_map(running).collect()
+}
+
+pub(super) fn news(carrier: &Carrier, mut runs: BTreeMap<String, Running>, now: Now) -> News {
+    let stock = &carrier.stock;
+    runs.extend(
+        carrier
+            .installer
+            .running(stock)
+            .map(|running| (CONFIGURATION.into(), running)),
+    );
+    let mut news = News {
+        machine: carrier.settings.hostname.clone(),
+        zone: carrier.settings.zone.clone(),
+        takes: stock.takes.clone(),
+        versions: stock.versions.marks().clone(),
+        images: stock.parts(),
+        troubles: stock.troubles(),
+        receives: stock.receives(now.steady),
+        runs,
+    };
+    for (application, (record, why)) in &carrier.refusals {
+        // Until the next deployment.
+        if stock
+            .versions
+            .of(application)
+            .first()
+            .is_none_or(|newest| newest.age() <= record.age())
+        {
+            news.troubles.insert(record.image().name.clone(), why.clone());
+        }
+    }
+    for image in stock.stalled(now.steady) {
+        news.troubles
+            .extend(stranded(carrier, &image, news.part(&image)).map(|why| (image, why)));
+    }
+    news
+}
+
+/// Why nothing comes of an image, if no machine that answers has it or is being sent it.
+fn stranded(carrier: &Carrier, image: &str, part: f64) -> Option<String> {
+    if carrier
+        .exchange
+        .all()
+        .any(|news| news.part(image) >= 1.0 || news.receives.contains(image))
+    {
+        return None;
+    }
+    let silent = carrier
+        .exchange
+        .silent()
+        .filter(|(_, news)| news.part(image) > part);
+    let silent: Vec<&str> = silent.map(|(name, _)| &**name).collect();
+    let back = if silent.is_empty() {
+        String::new()
+    } else {
+        format!(", or bring back {}", silent.join(" or "))
+    };
+    let percent = (part * 100.0) as u64;
+    Some(format!(
+        "{image} is {percent} % here, the rest is on no machine that answers: deploy it again{back}"
+    ))
+}
+
+pub(super) fn known(carrier: &Carrier) -> Known {
+    let (mut known, stock) = (Known::default(), &carrier.stock);
+    let all: Vec<&News> = carrier.exchange.all().collect();
+    for record in stock
+        .records_of_images()
+        .filter(|record| !record.is_configuration())
+    {
+        let image = &record.image().name;
+        let parts = all
+            .iter()
+            .filter_map(|news| Some((news.machine.clone(), *news.images.get(image)?)));
+        known.images.insert(image.clone(), parts.collect());
+        let note = Note {
+            version: record.said.version.clone(),
+            by: signer(&carrier.rules, record).into(),
+            kept: stock.path(image).map(|_| carrier.keeping.reason(image).into()),
+        };
+        known.notes.insert(image.clone(), note);
+    }
+    // A machine that is silent for a moment takes no version away from under the scheduler.
+    let ever: Vec<&News> = all
+        .into_iter()
+        .chain(carrier.exchange.silent().map(|(_, news)| news))
+        .collect();
+    for record in stock.versions.all().filter(|record| !record.is_configuration()) {
+        let image = &record.image().name;
+        if stock.is_needed(image) || ever.iter().any(|news| news.part(image) >= 1.0) {
+            let versions = known.versions.entry(record.said.application.clone()).or_default();
+            versions.insert(record.said.version.clone(), record.said.variables.clone().into());
+        }
+    }
+    known.zones = ever
+        .iter()
+        .filter(|news| !news.zone.is_empty())
+        .map(|news| (news.machine.clone(), news.zone.clone()))
+        .collect();
+    let errors = [
+        carrier.rules_error.as_ref(),
+        carrier.installer.error(),
+        carrier.keeping.error(),
+    ];
+    let errors = errors.into_iter().flatten().chain(&carrier.rules.problems);
+    known.errors = errors
+        .chain(carrier.exchange.ours().troubles.values())
+        .cloned()
+        .collect();
+    known.errors.extend(carrier.exchange.distrusted());
+    known
+}
+
+pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
+    let (application, image) = (&record.said.application, &record.image().name);
+    let versions = &carrier.stock.versions;
+    let mut machines: BTreeMap<String, Machine> = BTreeMap::new();
+    for (name, roles) in carrier.scheduled.roles() {
+        let newest = roles
+            .iter()
+            .filter_map(|role| versions.of_role(application, role))
+            .map(|record| record.age())
+            .max();
+        if let Some((_, version)) = newest {
+            let why = Some("it does not answer, or takes no images (accept.yaml)".into());
+            machines.insert(
+                name.clone(),
+                Machine {
+                    scheduled: Some(version.into()),
+                    why,
+                    ..Machine::default()
+                },
+            );
+        }
+    }
+    for name in carrier.exchange.unheard() {
+        machines.entry(name.clone()).or_default().why = None;
+    }
+    for news in carrier.exchange.all() {
+        let takes = news.takes.contains(application);
+        if takes || machines.contains_key(&news.machine) {
+            let machine = machines.entry(news.machine.clone()).or_default();
+            let refusal = (!takes)
+                .then(|| format!("it does not take {application}: see its accept.yaml and sandboxes"));
+            machine.part = news.part(image);
+            machine.why = refusal.or(news.troubles.get(image).cloned());
+            machine.runs = news.runs.get(application).cloned();
+        }
+    }
+    let mut roles = carrier
+        .orders
+        .roles
+        .iter()
+        .filter(|(_, role)| applications(role).any(|name| name == application));
+    let upgrades = &carrier.orders.upgrades;
+    let newer = versions
+        .of(application)
+        .into_iter()
+        .take_while(|other| other.age() > record.age());
+    Course {
+        machines,
+        silent: carrier.exchange.silent().map(|(name, _)| name.clone()).collect(),
+        lacks_leader: carrier.orders.lacks_leader.clone(),
+        upgrade: upgrades
+            .get(application)
+            .or_else(|| roles.find_map(|(name, _)| upgrades.get(name)))
+            .cloned(),
+        newer: newer.map(|other| other.said.version.clone()).collect(),
+    }
+}

@@ -1,0 +1,226 @@
+//! `verwalter_ctl deploy`: sends an image, or configuration, to one machine of a cluster, and looks on until it is in force on all.
+//!
+//! | file | what |
+//! |---|---|
+//! | `parcel` | what is sent: its description and its record, made for a machine |
+//! | `upload`, `progress` | the requests that bring it there, and their bar |
+//! | `outcome` | from what that machine says of the others to lines and an exit code |
+
+mod outcome;
+mod parcel;
+mod progress;
+mod upload;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value};
+
+use self::outcome::{Follower, UNFINISHED};
+use self::parcel::Parcel;
+use self::upload::{Entry, Failure};
+use super::listing;
+use super::record::{Record, CONFIGURATION};
+use super::told::{Course, Terms};
+use crate::cli::output::{complain, print};
+use crate::secrets::{file, PrivateKey};
+use crate::sys::monotonic;
+use crate::sys::poll::{self, Signals};
+
+/// Between two questions how far it has come.
+const PAUSE: Duration = Duration::from_millis(250);
+/// A machine that has answered once is tried again for so long after it did last, milliseconds.
+const PATIENCE: u64 = 60_000;
+
+/// What is to be deployed.
+#[derive(Debug)]
+pub struct Deployment {
+    /// The image, or the directory with those of configuration.
+    pub path: PathBuf,
+    /// Whose it is; [`CONFIGURATION`] for that.
+    pub application: String,
+    /// Carriers that can take it, the first one that answers does.
+    pub to: Vec<SocketAddr>,
+    /// File with the private key.
+    pub key: PathBuf,
+    /// Another one for the image.
+    pub sign_key: Option<PathBuf>,
+    /// Name of the version, if it has one.
+    pub version: Option<String>,
+    /// Variables for the scheduler.
+    pub variables: Map<String, Value>,
+    /// How long to follow it; zero: until a second machine has it.
+    pub wait: Duration,
+    /// Bytes a second, if there is a limit.
+    pub rate: Option<u64>,
+    /// Only tell what would be different.
+    pub is_dry: bool,
+}
+
+/// A deployment under way.
+struct Sender<'a> {
+    deployment: &'a Deployment,
+    key: &'a PrivateKey,
+    parcel: Parcel,
+    /// Machines that are still to be tried, and all that were.
+    next: VecDeque<SocketAddr>,
+    known: Vec<SocketAddr>,
+    /// When a machine has answered last.
+    heard: Option<u64>,
+    follower: Option<Follower>,
+}
+
+impl Deployment {
+    /// Does it; returns the exit code. Errors: it was refused, or could not be sent.
+    pub fn run(&self) -> Result<i32, String> {
+        let key = read_key(&self.key)?;
+        let mut sender = Sender {
+            deployment: self,
+            parcel: Parcel::new(self)?,
+            key: &key,
+            next: self.to.iter().copied().collect(),
+            known: self.to.clone(),
+            heard: None,
+            follower: None,
+        };
+        let mut refusal = None;
+        while let Some(address) = sender.next.pop_front() {
+            let why = match sender.through(address) {
+                Ok(code) => return Ok(code),
+                Err(Failure::Refused(why)) => return Err(why),
+                Err(Failure::NotHere(why)) => refusal.insert(why).clone(),
+                Err(Failure::Silent(why)) => {
+                    let may_return = sender.heard.is_some_and(|at| monotonic::millis() < at + PATIENCE);
+                    if may_return {
+                        sender.next.push_back(address);
+                        std::thread::sleep(PAUSE * 2);
+                    }
+                    why
+                }
+            };
+            match (sender.next.front(), &sender.follower) {
+                (Some(next), _) if *next == address => {}
+                (Some(next), _) => complain(&format!("{why}: going on with {next}\n")),
+                (None, Some(follower)) => {
+                    complain(&format!(
+                        "{why}: {} is deployed, but it is not known how it goes on\n",
+                        follower.name()
+                    ));
+                    return Ok(UNFINISHED);
+                }
+                (None, None) if sender.heard.is_none() || refusal.is_some() => {
+                    return Err(refusal.unwrap_or(why))
+                }
+                (None, None) => {
+                    return Err(format!(
+                        "{why} (the same command goes on where this one has ended)"
+                    ))
+                }
+            }
+        }
+        Err("no machine is named".into())
+    }
+}
+
+fn read_key(path: &std::path::Path) -> Result<PrivateKey, String> {
+    file::own(path).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+fn say(line: &str) {
+    // Who has stopped reading does not stop a deployment.
+    let _ = print(&format!("{line}\n"));
+}
+
+impl Sender<'_> {
+    /// All of it, by way of one machine. The next one gets what it lacks, and is followed in its place.
+    fn through(&mut self, address: SocketAddr) -> Result<i32, Failure> {
+        let application = &self.deployment.application;
+        let mut entry = Entry::new(address, self.key, self.deployment.rate).map_err(Failure::Refused)?;
+        let terms: Terms = entry.get(&format!("/v1/terms/{application}"))?;
+        let is_first = self.heard.replace(monotonic::millis()).is_none();
+        for other in terms.others.values() {
+            if !self.known.contains(other) {
+                self.known.push(*other);
+                self.next.push_back(*other);
+            }
+        }
+        let what = if application == CONFIGURATION {
+            "configuration"
+        } else {
+            application
+        };
+        if let Some(why) = &terms.refusal {
+            return Err(Failure::NotHere(format!(
+                "{} does not take {what}: {why}",
+                terms.machine
+            )));
+        }
+        let (record, layout) = self
+            .parcel
+            .address(self.deployment, self.key, &terms)
+            .map_err(Failure::Refused)?;
+        for (name, before) in terms
+            .directories
+            .iter()
+            .filter(|(name, _)| is_first && record.said.directories.contains(name))
+        {
+            say(&format!(
+                "{name}: {}",
+                listing::difference(before.as_ref(), &listing::below(&layout, name.as_ref()))
+            ));
+        }
+        if self.deployment.is_dry {
+            return Ok(0);
+        }
+        let is_told = self.follower.is_none() && !record.is_configuration();
+        let sent = entry.send(
+            &record,
+            &layout,
+            &self.deployment.path,
+            is_told.then_some(&terms.machine),
+        );
+        let was_known = terms
+            .newest
+            .is_some_and(|newest| newest.version == record.said.version);
+        let ended = sent.and_then(|has_sent| {
+            if is_told && was_known && !has_sent {
+                say(&format!("{application} {} is there already", record.said.version));
+            }
+            self.follow(&mut entry, &record)
+        });
+        self.heard = Some(entry.heard);
+        ended
+    }
+
+    fn follow(&mut self, entry: &mut Entry, record: &Record) -> Result<i32, Failure> {
+        let wait = self.deployment.wait.as_millis() as u64;
+        let follower = self
+            .follower
+            .get_or_insert_with(|| Follower::new(&record.said, wait, monotonic::millis()));
+        let fail = |e: std::io::Error| Failure::Refused(format!("signals: {e}"));
+        let signals = Signals::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
+        let ended = loop {
+            let course: Result<Course, Failure> = entry.get(&format!("/v1/follow/{}", record.name()));
+            if let Some(signal) = signals.drain().map_err(fail)?.first() {
+                complain(&format!(
+                    "\n{} is deployed and goes on: verwalter_ctl roles tells how far it is\n",
+                    follower.name()
+                ));
+                break Ok(128 + signal);
+            }
+            let (lines, code) = match course {
+                Ok(course) => follower.step(&course, monotonic::millis()),
+                Err(failure) => break Err(failure),
+            };
+            lines.iter().for_each(|line| say(line));
+            if let Some(code) = code {
+                break Ok(code);
+            }
+            poll::wait(&[signals.fd()], Some(Instant::now() + PAUSE)).map_err(fail)?;
+        };
+        signals.release().map_err(fail)?;
+        ended
+    }
+}

@@ -1,0 +1,346 @@
+//! From what a machine says of the cluster to lines for who has deployed, and to an exit code. Without clock and terminal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::carrier::lines::State;
+use crate::carrier::record::{Said, CONFIGURATION};
+use crate::carrier::told::{Course, Machine};
+
+/// Exit code: it was tried, and the former version is back.
+const WENT_BACK: i32 = 10;
+/// The time is up, or a newer version has taken its place.
+pub const UNFINISHED: i32 = 11;
+
+/// A version runs when all its instances have been ready for so long, milliseconds.
+const STEADY: u64 = 5000;
+/// When something is wrong and nothing has changed for so long, there is no use in waiting.
+const PATIENCE: u64 = 60_000;
+/// How much machines have of the image is told this often at most.
+const TELL: u64 = 2000;
+/// More machines are counted, not named.
+const NAMED: usize = 5;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Follower {
+    application: String,
+    version: String,
+    begun: u64,
+    wait: u64,
+    /// Lines that are said once.
+    said: BTreeSet<String>,
+    /// The last line about the image, and when it was said.
+    spread: (String, u64),
+    /// By machine why it has failed there last.
+    reasons: BTreeMap<String, Vec<String>>,
+    /// Some machine was to run it.
+    was_scheduled: bool,
+    /// Since when it runs everywhere.
+    steady: Option<u64>,
+    /// What was seen last, and since when.
+    seen: (String, u64),
+}
+
+impl Follower {
+    /// For a version that has arrived now. `wait`: milliseconds; 0: until a second machine has it.
+    pub fn new(said: &Said, wait: u64, now: u64) -> Follower {
+        Follower {
+            application: said.application.clone(),
+            version: said.version.clone(),
+            begun: now,
+            wait,
+            ..Follower::default()
+        }
+    }
+
+    /// `shop v7`
+    pub fn name(&self) -> String {
+        match &*self.application {
+            CONFIGURATION => "the configuration".into(),
+            application => format!("{application} {}", self.version),
+        }
+    }
+
+    /// What is new, and the exit code if it is over.
+    pub fn step(&mut self, course: &Course, now: u64) -> (Vec<String>, Option<i32>) {
+        let mut lines = self.changes(course, now);
+        let seen = |machine: &Machine| {
+            let runs = machine.runs.as_ref().map(|runs| runs.version.clone());
+            format!("{} {:?} {runs:?};", machine.part, machine.scheduled)
+        };
+        let seen: String = course.machines.values().map(seen).collect();
+        if seen != self.seen.0 {
+            self.seen = (seen, now);
+        }
+        let is_stuck = now >= self.seen.1 + PATIENCE;
+        let is_late = self.wait > 0 && now >= self.begun + self.wait;
+        let end = match &*self.application {
+            CONFIGURATION => self.in_force(course),
+            _ if self.wait == 0 => self.arrived(course),
+            _ => self
+                .runs(course, now)
+                .or_else(|| self.gone(course, is_stuck || is_late)),
+        };
+        let end = end.or_else(|| {
+            let (awaited, is_wrong) = self.awaited(course);
+            (is_late || is_stuck && (is_wrong || self.wait == 0)).then_some((UNFINISHED, awaited))
+        });
+        let code = end.map(|(code, last)| {
+            lines.extend(last);
+            code
+        });
+        (lines, code)
+    }
+
+    fn changes(&mut self, course: &Course, now: u64) -> Vec<String> {
+        let (mut lines, version) = (Vec::new(), &self.version);
+        if self.application == CONFIGURATION {
+            return lines;
+        }
+        let spread = format!("{}: {}", self.name(), spread(course));
+        let is_everywhere = course.machines.values().all(|machine| machine.part >= 1.0);
+        if spread != self.spread.0 && (is_everywhere || now >= self.spread.1 + TELL) {
+            lines.push(spread.clone());
+            self.spread = (spread, now);
+        }
+        let mut once: Vec<String> = course
+            .lacks_leader
+            .iter()
+            .map(|why| format!("{why}: {version} waits"))
+            .collect();
+        for (name, machine) in &course.machines {
+            self.was_scheduled |= machine.scheduled.as_ref() == Some(version);
+            once.extend(
+                machine
+                    .why
+                    .as_ref()
+                    .map(|why| format!("{name}: {}", why.split(':').next().unwrap_or(why))),
+            );
+            match machine
+                .runs
+                .as_ref()
+                .filter(|runs| runs.version == *version)
+                .map(|runs| &runs.state)
+            {
+                Some(State::Runs) => once.push(format!("{version} on {name}")),
+                Some(State::Fails(why)) => {
+                    self.reasons.insert(name.clone(), why.clone());
+                    once.push(format!("{version} fails on {name}"));
+                }
+                _ => {}
+            }
+        }
+        lines.extend(once.into_iter().filter(|line| self.said.insert(line.clone())));
+        lines
+    }
+
+    /// Configuration.
+    fn in_force(&self, course: &Course) -> Option<(i32, Vec<String>)> {
+        let has_it = |machine: &&Machine| {
+            let runs = machine.runs.as_ref().filter(|runs| runs.state == State::Runs);
+            runs.is_some_and(|runs| runs.version == self.version || course.newer.contains(&runs.version))
+        };
+        let (done, all) = (
+            course.machines.values().filter(has_it).count(),
+            course.machines.len(),
+        );
+        let silent = course
+            .silent
+            .iter()
+            .map(|name| format!("{name} does not answer, or has no accept.yaml: it is left out for now"));
+        let last = format!("in force on {done} of {} machines", all + course.silent.len());
+        (done == all).then(|| (0, silent.chain([last]).collect()))
+    }
+
+    /// It no longer depends on the machine that it was sent to.
+    fn arrived(&self, course: &Course) -> Option<(i32, Vec<String>)> {
+        let (done, all) = (
+            course
+                .machines
+                .values()
+                .filter(|machine| machine.part >= 1.0)
+                .count(),
+            course.machines.len(),
+        );
+        (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} machines", self.name())]))
+    }
+
+    fn runs(&mut self, course: &Course, now: u64) -> Option<(i32, Vec<String>)> {
+        let (well, all) = running(course, &self.version);
+        self.steady = (all > 0 && well == all).then(|| self.steady.unwrap_or(now));
+        let is_over = course
+            .upgrade
+            .as_ref()
+            .is_none_or(|upgrade| upgrade.from == upgrade.to);
+        let line = format!(
+            "{} runs on {well} of {all} machines, after {} s",
+            self.name(),
+            (now - self.begun) / 1000
+        );
+        (is_over && now >= self.steady? + STEADY).then_some((0, vec![line]))
+    }
+
+    /// It went back, or a newer one has taken its place.
+    fn gone(&self, course: &Course, is_late: bool) -> Option<(i32, Vec<String>)> {
+        let scheduled: BTreeSet<&String> = course
+            .machines
+            .values()
+            .filter_map(|machine| machine.scheduled.as_ref())
+            .collect();
+        let upgrade = course.upgrade.as_ref();
+        if scheduled.contains(&self.version) || upgrade.is_some_and(|upgrade| upgrade.to == self.version) {
+            return None;
+        }
+        let given_up = upgrade.filter(|upgrade| upgrade.failed.as_ref() == Some(&self.version));
+        if let Some(newer) = scheduled
+            .iter()
+            .find(|version| given_up.is_none() && course.newer.contains(**version))
+        {
+            return Some((
+                UNFINISHED,
+                vec![format!(
+                    "{} is no longer wanted: {newer} has taken its place",
+                    self.name()
+                )],
+            ));
+        }
+        let former = match given_up {
+            Some(upgrade) => &upgrade.to,
+            None => scheduled.first().filter(|_| self.was_scheduled)?,
+        };
+        let (well, all) = running(course, former);
+        if well < all && !is_late {
+            return None;
+        }
+        let mut lines: Vec<String> = self
+            .reasons
+            .iter()
+            .flat_map(|(name, why)| failure(name, why))
+            .collect();
+        if let Some(why) = given_up
+            .filter(|_| lines.is_empty())
+            .and_then(|upgrade| upgrade.why.as_ref())
+        {
+            lines.push(format!(
+                "{} was given up: {why}; to try it again: verwalter_ctl retry {}",
+                self.version, self.application
+            ));
+        }
+        // Nothing is known of a version that was copied by hand.
+        let runs = if all == 0 {
+            format!("to {former}")
+        } else {
+            format!("to {former}, which runs on {well} of {all} machines")
+        };
+        lines.push(format!("{} went back {runs}", self.name()));
+        Some((WENT_BACK, lines))
+    }
+
+    /// What is missing where, and whether something is wrong: an upgrade may also just take its time.
+    fn awaited(&self, course: &Course) -> (Vec<String>, bool) {
+        let (name, mut lines) = (self.name(), Vec::new());
+        let mut is_wrong = course.lacks_leader.is_some();
+        for (host, machine) in &course.machines {
+            let state = machine
+                .runs
+                .as_ref()
+                .filter(|runs| runs.version == self.version)
+                .map(|runs| &runs.state);
+            if let Some(State::Fails(why)) = state {
+                lines.extend(failure(host, why));
+                is_wrong = true;
+            } else if machine.part < 1.0 {
+                let why = machine.why.as_deref().unwrap_or("the rest is on its way");
+                lines.push(format!("{host} has {}: {why}", percent(machine)));
+                is_wrong |= machine.why.is_some();
+            }
+        }
+        let (well, all) = running(course, &self.version);
+        let is_unused = all == 0 && course.upgrade.is_none();
+        lines.push(match &course.lacks_leader {
+            _ if self.application == CONFIGURATION => format!("{name} is not in force on all machines"),
+            Some(why) => format!("{name} waits: {why}"),
+            None if is_unused => format!(
+                "{name} runs nowhere: the scheduler gives no role the image of state.runtime.{}",
+                self.application
+            ),
+            None => format!(
+                "{name} runs on {well} of {all} machines and is still on its way: see verwalter_ctl roles"
+            ),
+        });
+        (lines, is_wrong || is_unused)
+    }
+}
+
+/// Machines on which a version runs as the schedule wants it, and all that are to run the application.
+fn running(course: &Course, version: &str) -> (usize, usize) {
+    let mut all: Vec<&Machine> = course
+        .machines
+        .values()
+        .filter(|machine| machine.scheduled.is_some())
+        .collect();
+    if all.is_empty() {
+        // A query module finds roles in a schedule of another form.
+        all = course
+            .machines
+            .values()
+            .filter(|machine| machine.runs.is_some())
+            .collect();
+    }
+    let is_well = |machine: &&&Machine| {
+        let runs = machine
+            .runs
+            .as_ref()
+            .is_some_and(|runs| runs.version == version && runs.state == State::Runs);
+        runs && machine
+            .scheduled
+            .as_ref()
+            .is_none_or(|scheduled| scheduled == version)
+    };
+    (all.iter().filter(is_well).count(), all.len())
+}
+
+fn failure<'a>(machine: &'a str, why: &'a [String]) -> impl Iterator<Item = String> + 'a {
+    let lines = why.iter().enumerate();
+    lines.map(move |(number, line)| {
+        if number == 0 {
+            format!("{machine}: {line}")
+        } else {
+            format!("  | {line}")
+        }
+    })
+}
+
+fn percent(machine: &Machine) -> String {
+    format!("{} %", (machine.part * 100.0) as u64)
+}
+
+fn spread(course: &Course) -> String {
+    let (done, rest): (Vec<_>, Vec<_>) = course
+        .machines
+        .iter()
+        .partition(|(_, machine)| machine.part >= 1.0);
+    let slowest = rest.iter().min_by(|a, b| a.1.part.total_cmp(&b.1.part));
+    match slowest {
+        None => format!("the image is on {} of {0} machines", done.len()),
+        Some((_, slowest)) if course.machines.len() > NAMED => {
+            format!(
+                "the image is on {} of {} machines, the slowest has {}",
+                done.len(),
+                course.machines.len(),
+                percent(slowest)
+            )
+        }
+        Some(_) => {
+            let parts: Vec<String> = course
+                .machines
+                .iter()
+                .map(|(name, machine)| format!("{name} {}", percent(machine)))
+                .collect();
+            parts.join(", ")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,210 @@
+//! What is sent. Its files are read once; owners, name and signatures are made for the machine that takes it.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use super::{read_key, Deployment};
+use crate::carrier::record::{image_name, Image, Record, Said, CONFIGURATION};
+use crate::carrier::told::Terms;
+use crate::cli::output::complain;
+use crate::image::description::{Attributes, Description};
+use crate::image::layout::Layout;
+use crate::image::scan::{describe, describe_file, describe_part};
+use crate::image::signature::{self, Signature};
+use crate::secrets::{openssh, PrivateKey};
+use crate::sys::calendar::{self, Date};
+use crate::sys::fs::{survey, Kind};
+use crate::sys::path::Root;
+
+/// Bytes of all configuration.
+const LARGEST_CONFIGURATION: u64 = 32 << 20;
+
+/// See the module.
+pub struct Parcel {
+    /// With the owners that the files have here.
+    layout: Layout,
+    /// Of configuration.
+    directories: Vec<String>,
+    /// The line of a `.sig` beside the image, which is about these owners.
+    signature: Option<String>,
+    sign_key: Option<PrivateKey>,
+    /// Once it has a name it keeps it, whichever machine takes it.
+    version: Option<String>,
+}
+
+impl Parcel {
+    /// Reads everything. Errors name the file.
+    pub fn new(of: &Deployment) -> Result<Parcel, String> {
+        let sign_key = of.sign_key.as_deref().map(read_key).transpose()?;
+        let fail = |why: &dyn std::fmt::Display| format!("{}: {why}", of.path.display());
+        let mut directories = Vec::new();
+        let is_configuration = of.application == CONFIGURATION;
+        let described = match is_configuration {
+            true => configuration(&of.path, &mut directories),
+            false => image(&of.path),
+        };
+        let described = described.map_err(|e| fail(&e))?;
+        if let Some(why) = described.excess {
+            return Err(fail(&why));
+        }
+        let mut layout = Layout::read(&(described.index + &described.attributes)).map_err(|e| fail(&e))?;
+        if is_configuration && layout.size() > LARGEST_CONFIGURATION {
+            return Err(fail(&"configuration has at most 32 MiB"));
+        } else if is_configuration {
+            // It is root's, whoever has checked it out, when, and with which umask.
+            layout = layout.with_attributes(|file| {
+                *file = Attributes {
+                    mode: file.mode & 0o755,
+                    ..Attributes::default()
+                }
+            });
+        }
+        Ok(Parcel {
+            layout,
+            directories,
+            signature: if is_configuration || sign_key.is_some() {
+                None
+            } else {
+                signature_of(&of.path)?
+            },
+            sign_key,
+            version: of.version.clone(),
+        })
+    }
+
+    /// Record and description for a machine. Errors: it would not take them.
+    pub fn address(
+        &mut self,
+        of: &Deployment,
+        key: &PrivateKey,
+        terms: &Terms,
+    ) -> Result<(Record, Layout), String> {
+        if let Some(other) = self
+            .directories
+            .iter()
+            .find(|name| !terms.directories.contains_key(*name))
+        {
+            let names: Vec<&str> = terms.directories.keys().map(String::as_str).collect();
+            let dir = of.path.join(other);
+            return Err(format!(
+                "{}: {} takes only {} (accept.yaml)",
+                dir.display(),
+                terms.machine,
+                names.join(", ")
+            ));
+        }
+        let is_image = of.application != CONFIGURATION;
+        let ids = (is_image && self.signature.is_none() && !self.layout.is_file()).then(|| terms.ids.clone());
+        let layout = match &ids {
+            Some(ids) => self.layout.clone().with_attributes(|file| ids.apply(file)),
+            None => self.layout.clone(),
+        };
+        let sign = || Signature::make(self.sign_key.as_ref().unwrap_or(key), &layout.seal());
+        let image = Image {
+            name: image_name(&of.application, &layout.id),
+            id: layout.id.clone(),
+            signature: self
+                .signature
+                .clone()
+                .or_else(|| Some(sign().filter(|_| is_image)?.to_string().trim_end().into())),
+        };
+        let mut variables = of.variables.clone();
+        variables.extend(is_image.then(|| ("image".into(), image.name.clone().into())));
+        let images = vec![image];
+        let newest = terms.newest.as_ref();
+        // Two in one second have an order, too.
+        let signed = calendar::now()
+            .unsigned_abs()
+            .max(newest.map_or(0, |newest| newest.signed + 1));
+        // Configuration may have been changed by hand since.
+        let same =
+            newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
+        let version = self
+            .version
+            .get_or_insert_with(|| same.map_or_else(|| version(signed), |same| same.version.clone()));
+        let said = Said {
+            format: 1,
+            application: of.application.clone(),
+            version: version.clone(),
+            images,
+            variables,
+            directories: self.directories.clone(),
+            ids,
+            key: openssh::fingerprint(key.public()),
+            signed,
+        };
+        let record =
+            Record::new(said, key).ok_or_else(|| format!("{}: the key cannot sign", of.key.display()))?;
+        Ok((Record::read(&record.text)?, layout))
+    }
+}
+
+fn image(path: &Path) -> io::Result<Description> {
+    if path.is_file() {
+        return describe_file(&File::open(path)?);
+    }
+    let root = Root::open(path)?;
+    survey(&root, &mut |path, stat| {
+        let what = match stat.kind() {
+            Kind::Dir | Kind::File | Kind::Symlink => return Ok(()),
+            Kind::CharDevice | Kind::BlockDevice => "a device",
+            Kind::Fifo => "a pipe",
+            _ => "a socket",
+        };
+        complain(&format!("{}: is {what} and is left out\n", path.display()));
+        Ok(())
+    })?;
+    describe(&root, &|uid, gid| (uid, gid))
+}
+
+/// The directories in a directory; a README or `.git` beside them is none of the machines' business.
+fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description> {
+    let root = Root::open(path)?;
+    for entry in root.read_dir(".")? {
+        let name = entry.name.to_string_lossy();
+        match entry.kind {
+            _ if name.starts_with('.') => {}
+            Kind::Dir => names.push(name.into()),
+            Kind::Symlink => {
+                return Err(io::Error::other(format!(
+                    "{name} is a link: a directory is expected"
+                )))
+            }
+            _ => {}
+        }
+    }
+    if names.is_empty() {
+        return Err(io::Error::other(
+            "directories are expected in it, such as sandboxes, templates and scheduler",
+        ));
+    }
+    names.sort();
+    let is_chosen = |path: &Path| {
+        path.iter()
+            .next()
+            .is_none_or(|top| names.iter().any(|name| **name == *top))
+    };
+    describe_part(&root, &|_, _| (0, 0), &is_chosen)
+}
+
+/// `v20261224.103105`, so that newer ones are greater.
+fn version(now: u64) -> String {
+    let date = Date::from_seconds(now as i64).to_string();
+    let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
+    let (day, time) = digits.split_at(digits.len().min(8));
+    format!("v{day}.{time}")
+}
+
+/// The line beside an image that `lithos_crypt sign` has written, if there is one.
+fn signature_of(image: &Path) -> Result<Option<String>, String> {
+    let path = std::path::absolute(image).unwrap_or(image.into());
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let path = path.with_file_name(format!("{name}.sig"));
+    let mut text = String::new();
+    match File::open(&path).and_then(|file| file.take(signature::LONGEST).read_to_string(&mut text)) {
+        Ok(_) => Ok(Some(text.trim_end().into())),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(e) => Err(format!("{}: {e}", path.display())),
+    }
+}

@@ -1,0 +1,68 @@
+//! Whether a disk has room for an image, above what is to stay free.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use nix::sys::statvfs::statvfs;
+
+use super::{Other, UNFINISHED};
+use crate::carrier::accept::Reserve;
+use crate::cli::output::size;
+use crate::image::description::Attributes;
+use crate::image::layout::{Entry, Layout, What};
+
+/// Whether an image fits into a directory: those of its files that no other image has, unless it is begun. Errors: it does not.
+pub fn room_for(
+    images: &Path,
+    name: &str,
+    layout: &Layout,
+    others: &[Other],
+    free: Reserve,
+) -> Result<(), String> {
+    if images.join(format!("{UNFINISHED}{name}")).exists() {
+        return Ok(());
+    }
+    let all = others.iter().flat_map(|other| &other.layout.entries);
+    let shared: HashSet<Likeness> = all.filter_map(likeness).collect();
+    let own = layout
+        .entries
+        .iter()
+        .filter_map(likeness)
+        .filter(|file| !shared.contains(file));
+    room(
+        images,
+        name,
+        own.map(|(size, ..)| size).fold(0, u64::saturating_add),
+        free,
+    )
+}
+
+/// Whether so many bytes of an image fit. Errors: how much is missing.
+pub fn room(images: &Path, name: &str, needed: u64, free: Reserve) -> Result<(), String> {
+    let there = images.ancestors().find(|dir| dir.exists()).unwrap_or(images);
+    let disk = statvfs(there).map_err(|e| format!("{}: {e}", there.display()))?;
+    #[allow(clippy::useless_conversion)] // Their types depend on the architecture.
+    let bytes = |blocks| u64::from(blocks).saturating_mul(disk.fragment_size());
+    let kept = free.of(bytes(disk.blocks()));
+    let usable = bytes(disk.blocks_available()).saturating_sub(kept);
+    match needed <= usable {
+        true => Ok(()),
+        false => Err(format!(
+            "no room for {name}: {} are needed, {} are free above the reserve of {}",
+            size(needed),
+            size(usable),
+            size(kept)
+        )),
+    }
+}
+
+/// All that is said of a file: two that are alike in it can be one.
+pub type Likeness = (u64, [u8; 32], Attributes);
+
+/// None: it is no file.
+pub fn likeness(entry: &Entry) -> Option<Likeness> {
+    match entry.what {
+        What::File { size, content, .. } => Some((size, content, entry.attributes.clone())),
+        _ => None,
+    }
+}

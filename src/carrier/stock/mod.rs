@@ -1,0 +1,485 @@
+//! What is here: records of versions, descriptions of images, and images, complete or not.
+//!
+//! ```text
+//! STORAGE/carry/versions/APPLICATION/VERSION     the record
+//! STORAGE/carry/index/IMAGE                      both texts of an image
+//! STORAGE/carry/configuration/IMAGE/             configuration as it has arrived
+//! STORAGE/carry/installed.json, good.json        which of it is in place; the images that ran well last
+//! IMAGE-DIR/.carry.IMAGE/                        an image that is not complete
+//! ```
+//!
+//! All but `good.json` can be lost: it comes again from other machines.
+
+mod building;
+pub mod configuration;
+mod given;
+mod image;
+pub mod keeping;
+mod layouts;
+pub mod scheduled;
+mod versions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use serde::de::DeserializeOwned;
+use serde::Serialize;
+
+use self::building::{Building, Other};
+use self::image::{Image, State};
+use self::layouts::Layouts;
+use self::versions::Versions;
+use super::accept::Rules;
+use super::exchange::Here;
+use super::lines::Orders;
+use super::reader::{self, Reader};
+use super::record::{Record, CONFIGURATION};
+use super::sandbox::Sandbox;
+use crate::cluster::Now;
+use crate::image::layout::Layout;
+use crate::sys::fs::{remove_tree, replace};
+
+/// After so long what could not be done is tried again, milliseconds.
+const AGAIN: u64 = 10_000;
+/// An image of which nothing has come for so long is no longer on its way.
+const STALLED: u64 = 8000;
+/// What has come of an upload stays for so long.
+const DAY: u64 = 24 * 3_600_000;
+/// Images in which blocks of a new one are looked for.
+const COMPARED: usize = 3;
+
+/// See the module.
+#[derive(Debug)]
+pub struct Stock {
+    /// The records.
+    pub versions: Versions,
+    /// The descriptions.
+    pub layouts: Layouts,
+    /// Applications whose images belong here.
+    pub takes: BTreeSet<String>,
+    /// Where configuration arrives.
+    arrivals: PathBuf,
+    /// By name.
+    images: BTreeMap<String, Image>,
+    /// Images that roles of this machine need, or that upgrades go from or to.
+    needed: BTreeSet<String>,
+    /// By the name of a directory of configuration the record that counts.
+    counting: BTreeMap<String, Rc<Record>>,
+    /// When that was decided last.
+    settled: u64,
+}
+
+impl Here for Stock {
+    fn wants_version(&self, name: &str, mark: &str) -> bool {
+        // Those of other applications, too: this machine may come to lead.
+        let is_configuration = name.split('/').next() == Some(CONFIGURATION);
+        self.versions.wants(name, mark) && (!is_configuration || self.takes.contains(CONFIGURATION))
+    }
+
+    fn wants_index(&self) -> Vec<String> {
+        self.wanted(|image| !image.is_described)
+    }
+
+    fn wants_blocks(&self) -> Vec<String> {
+        self.wanted(|image| matches!(&image.state, State::Building(building) if building.is_searched()))
+    }
+}
+
+impl Stock {
+    /// What the last process has left in a directory. Errors: that cannot be made.
+    pub fn open(dir: &Path) -> Result<Stock, String> {
+        let [versions, index, arrivals] = ["versions", "index", "configuration"].map(|name| dir.join(name));
+        for path in [&versions, &index] {
+            fs::create_dir_all(path).map_err(|e| format!("{}: {e}", path.display()))?;
+        }
+        Ok(Stock {
+            versions: Versions::open(&versions),
+            layouts: Layouts::new(&index),
+            takes: BTreeSet::new(),
+            arrivals,
+            images: BTreeMap::new(),
+            needed: BTreeSet::new(),
+            counting: BTreeMap::new(),
+            settled: 0,
+        })
+    }
+
+    /// Where the images of an application belong. Errors: not on this machine, and why.
+    pub fn sandbox(&self, rules: &Rules, application: &str) -> Result<Sandbox, String> {
+        match (rules.takes(application), application) {
+            (false, CONFIGURATION) => Err("its accept.yaml has no configuration".into()),
+            (false, _) => Err("its accept.yaml does not name it".into()),
+            (true, CONFIGURATION) => Ok(Sandbox::plain(self.arrivals.clone())),
+            (true, _) => Sandbox::read(application),
+        }
+    }
+
+    /// The newest record that names an image.
+    pub fn record_of(&self, image: &str) -> Option<&Rc<Record>> {
+        self.images.get(image).map(|image| &image.record)
+    }
+
+    /// Those of all images.
+    pub fn records_of_images(&self) -> impl Iterator<Item = &Rc<Record>> {
+        self.images.values().map(|image| &image.record)
+    }
+
+    /// Whether a role of this machine is to run an image, or an upgrade goes from or to it.
+    pub fn is_needed(&self, name: &str) -> bool {
+        self.needed.contains(name)
+    }
+
+    /// Where an image is, if all of it is here.
+    pub fn path(&self, name: &str) -> Option<PathBuf> {
+        let image = self.images.get(name).filter(|image| image.is_there())?;
+        Some(image.dir.as_ref()?.join(name))
+    }
+
+    /// Decides which images belong here, and begins with those whose description is there: what roles need, what is being sent to this
+    /// machine, the newest version of every application that is taken, and the configuration that counts.
+    pub fn settle(&mut self, rules: &Rules, orders: &Orders, now: Now) {
+        self.settled = now.steady;
+        self.counting = configuration::counting(&self.versions, rules);
+        self.needed = self.needed_by(orders);
+        self.follow_records(now.steady);
+        let names = Sandbox::names().into_iter().chain([CONFIGURATION.into()]);
+        let sandbox = |name: String| self.sandbox(rules, &name).ok().map(|sandbox| (name, sandbox));
+        let sandboxes: BTreeMap<String, Sandbox> = names.filter_map(sandbox).collect();
+        self.takes = sandboxes.keys().cloned().collect();
+        let newest = self.takes.iter().filter(|name| *name != CONFIGURATION);
+        let newest = newest.filter_map(|application| self.versions.of(application).first().copied());
+        let newest: BTreeSet<String> = newest
+            .chain(self.counting.values())
+            .map(|record| record.image().name.clone())
+            .collect();
+        for (name, image) in &mut self.images {
+            let sandbox = sandboxes.get(&image.record.said.application);
+            let is_offered = image.offered.is_some_and(|at| now.steady < at + DAY) && !image.is_there();
+            image.is_wanted =
+                sandbox.is_some() && (newest.contains(name) || self.needed.contains(name) || is_offered);
+            image.look(name, sandbox, &self.layouts, now.steady);
+        }
+        for name in self.wanted(|image| image.is_described && !image.is_begun()) {
+            self.begin(&name, &sandboxes, rules, now.steady);
+        }
+        self.sweep(sandboxes.values().map(|sandbox| &sandbox.images).collect());
+    }
+
+    fn needed_by(&self, orders: &Orders) -> BTreeSet<String> {
+        let mut needed = orders.needed.clone();
+        for (role, upgrade) in &orders.upgrades {
+            let images = orders.roles.get(role).into_iter().flat_map(|role| &role.images);
+            let applications = images
+                .filter_map(|image| Some(image.rsplit_once('.')?.0))
+                .chain([&**role]);
+            let names = applications
+                .flat_map(|name| [&upgrade.from, &upgrade.to].map(|version| format!("{name}/{version}")));
+            needed.extend(names.filter_map(|name| Some(self.versions.get(&name)?.image().name.clone())));
+        }
+        needed
+    }
+
+    /// Forgets old records, and knows the images of the others.
+    fn follow_records(&mut self, now: u64) {
+        let (images, needed, counting) = (&self.images, &self.needed, &self.counting);
+        self.versions.prune(|record| {
+            let name = &record.image().name;
+            // What may be on the disk has to be known until it is removed.
+            let may_be_here = images
+                .get(name)
+                .is_none_or(|image| *image.record == *record && image.is_begun());
+            may_be_here || needed.contains(name) || counting.values().any(|counts| **counts == *record)
+        });
+        let mut records: Vec<&Rc<Record>> = self.versions.all().collect();
+        records.sort_by(|a, b| a.age().cmp(&b.age()));
+        let newest: BTreeMap<&String, &Rc<Record>> = records
+            .into_iter()
+            .map(|record| (&record.image().name, record))
+            .collect();
+        self.images.retain(|name, _| {
+            let stays = newest.contains_key(name);
+            if !stays {
+                self.layouts.remove(name);
+            }
+            stays
+        });
+        for (name, record) in newest {
+            let image = self
+                .images
+                .entry(name.clone())
+                .or_insert_with(|| Image::new(record, now));
+            if image.record.image() != record.image() {
+                *image = Image::new(record, now);
+            }
+            image.record = Rc::clone(record);
+        }
+    }
+
+    fn begin(&mut self, name: &str, sandboxes: &BTreeMap<String, Sandbox>, rules: &Rules, now: u64) {
+        let Some(record) = self.record_of(name).cloned() else {
+            return;
+        };
+        let found = sandboxes
+            .get(&record.said.application)
+            .zip(self.layouts.get(record.image()));
+        let begun = found.map(|(sandbox, layout)| {
+            sandbox.permit(&layout, &record)?;
+            Building::begin(
+                &sandbox.images,
+                record.image(),
+                &layout,
+                &self.others(&sandbox.images),
+                rules.free,
+            )
+        });
+        let Some(image) = self.images.get_mut(name) else {
+            return;
+        };
+        match begun {
+            None => image.is_described = false,
+            Some(Ok(building)) => (image.state, image.moved) = (State::Building(Box::new(building)), now),
+            Some(Err(why)) => image.fail(why, now),
+        }
+    }
+
+    /// The newest images in a directory.
+    fn others(&self, dir: &Path) -> Vec<Other> {
+        let there = self
+            .images
+            .values()
+            .filter(|image| image.is_there() && image.dir.as_deref() == Some(dir));
+        let mut records: Vec<&Record> = there.map(|image| &*image.record).collect();
+        records.sort_by(|a, b| b.age().cmp(&a.age()));
+        let other = |record: &Record| {
+            let layout = self.layouts.get(record.image())?;
+            Some(Other {
+                name: record.image().name.clone(),
+                layout,
+            })
+        };
+        records.into_iter().filter_map(other).take(COMPARED).collect()
+    }
+
+    /// Removes half images that will never be complete, and configuration that counts no longer.
+    fn sweep(&mut self, dirs: BTreeSet<&PathBuf>) {
+        let is_wanted = |name: &str| {
+            self.images
+                .get(name)
+                .is_some_and(|image| image.is_wanted && !image.is_there())
+        };
+        let halves = dirs.into_iter().flat_map(|dir| building::unfinished(dir));
+        let mut old: Vec<PathBuf> = halves
+            .filter(|(name, _)| !is_wanted(name))
+            .map(|(_, path)| path)
+            .collect();
+        for (name, image) in &mut self.images {
+            if image.record.is_configuration() && image.is_there() && !image.is_wanted {
+                image.state = State::Known;
+                old.push(self.arrivals.join(name));
+            }
+        }
+        for path in old {
+            remove_tree(&path).unwrap_or_else(|e| log::warn!("{}: {e}", path.display()));
+        }
+    }
+
+    /// Whether there is room for an image that is not known here yet. Errors: how much is missing.
+    pub fn has_room(
+        &self,
+        name: &str,
+        layout: &Layout,
+        sandbox: &Sandbox,
+        rules: &Rules,
+    ) -> Result<(), String> {
+        building::room_for(
+            &sandbox.images,
+            name,
+            layout,
+            &self.others(&sandbox.images),
+            rules.free,
+        )
+    }
+
+    /// An image is being sent to this machine, whether it is of the newest version or not.
+    pub fn offer(&mut self, name: &str, now: u64) {
+        if !self.images.contains_key(name) {
+            self.follow_records(now);
+        }
+        if let Some(image) = self.images.get_mut(name).filter(|image| !image.is_there()) {
+            image.offered = Some(now);
+        }
+    }
+
+    /// Looks a while for blocks that are here already, and finishes what is complete. Returns whether there is more to look at, and
+    /// whether an image has come to be in another state.
+    pub fn work(&mut self, now: u64) -> (bool, bool) {
+        let (mut has_more, mut has_changed) = (false, false);
+        for image in self.images.values_mut() {
+            let State::Building(building) = &mut image.state else {
+                continue;
+            };
+            if building.is_searched() && building.left() > 0 {
+                continue;
+            }
+            image.moved = now;
+            match building.search() {
+                Ok(true) if building.left() == 0 => match building.finish() {
+                    Ok(()) => (image.state, image.offered) = (State::There, None),
+                    Err(why) => image.fail(why, now),
+                },
+                Ok(is_done) => has_more |= !is_done,
+                Err(why) => image.fail(why, now),
+            }
+            has_changed |= !matches!(image.state, State::Building(_));
+        }
+        (has_more, has_changed)
+    }
+
+    /// Numbers of the blocks of an image that are missing; none as long as that is not known.
+    ///
+    /// Errors: why it cannot be had here.
+    pub fn missing(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
+        let image = self.images.get(name).ok_or("no version names this image")?;
+        match (&image.state, &image.trouble) {
+            (State::There, _) => Ok(Some(Vec::new())),
+            (State::Building(building), _) => {
+                Ok(building.is_searched().then(|| building.missing().collect()))
+            }
+            (State::Known, Some((why, _))) => Err(why.clone()),
+            (State::Known, None) => Ok(None),
+        }
+    }
+
+    /// Writes blocks with the line of their numbers before them. False: some are wrong, and none of them counts.
+    ///
+    /// Errors: the disk does not take them, or they are not wanted.
+    pub fn write(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
+        let image = self.images.get_mut(name).ok_or("no version names this image")?;
+        let building = match (&mut image.state, &image.trouble) {
+            (State::Building(building), _) if building.is_searched() => building,
+            (State::Known, Some((why, _))) => return Err(why.clone()),
+            // Who sends them asks afterwards what is missing.
+            _ => return Ok(true),
+        };
+        image.moved = now;
+        building
+            .take(body)
+            .inspect_err(|why| image.fail(why.clone(), now))
+    }
+
+    /// Of the wanted blocks some that are here, `most` bytes of them, with the line of their numbers before them. `chance` chooses
+    /// among equals.
+    pub fn blocks(&mut self, name: &str, wanted: &str, most: usize, chance: usize) -> Option<Vec<u8>> {
+        let image = self.images.get(name).filter(|image| image.is_begun())?;
+        let (layout, path, building) = match &image.state {
+            State::Building(building) => (building.layout(), building.path(), Some(building)),
+            _ => (self.layouts.get(image.record.image())?, self.path(name)?, None),
+        };
+        let wanted = super::numbers::read(wanted, layout.blocks())?
+            .into_iter()
+            .flatten();
+        let mut here: Vec<usize> = wanted
+            .filter(|number| building.is_none_or(|building| building.has(*number)))
+            .collect();
+        let given = &mut self.images.get_mut(name)?.given;
+        let from = given.least(&here, chance)?;
+        here.rotate_left(from);
+        here.truncate(reader::piece(&layout, &here, most));
+        here.sort_unstable();
+        given.count(&here);
+        let mut body = super::numbers::write(here.iter().copied()).into_bytes();
+        body.push(b'\n');
+        let read = Reader::new(&path, &layout).and_then(|mut reader| {
+            here.into_iter()
+                .try_for_each(|number| reader.read(number, &mut body))
+        });
+        read.inspect_err(|e| log::warn!("{}: {e}", path.display())).ok()?;
+        Some(body)
+    }
+
+    /// How much there is of images, by name; without those of which there is nothing.
+    pub fn parts(&self) -> BTreeMap<String, f64> {
+        let parts = self
+            .images
+            .iter()
+            .map(|(name, image)| (name.clone(), image.part()));
+        parts.filter(|(_, part)| *part > 0.0).collect()
+    }
+
+    /// Why images cannot be had here, by name.
+    pub fn troubles(&self) -> BTreeMap<String, String> {
+        let troubles = self.images.iter().filter(|(_, image)| image.is_wanted);
+        troubles
+            .filter_map(|(name, image)| Some((name.clone(), image.trouble.as_ref()?.0.clone())))
+            .collect()
+    }
+
+    /// Images that are being sent to this machine.
+    pub fn receives(&self, now: u64) -> BTreeSet<String> {
+        let sent = self
+            .images
+            .iter()
+            .filter(|(_, image)| image.offered.is_some_and(|at| now < at + STALLED));
+        sent.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Images that are wanted, and of which nothing comes.
+    pub fn stalled(&self, now: u64) -> Vec<String> {
+        self.wanted(|image| !image.is_there() && now >= image.moved + STALLED)
+    }
+
+    /// Whether that time has come.
+    pub fn is_due(&self, now: u64) -> bool {
+        self.deadline().is_some_and(|at| at <= now)
+    }
+
+    /// When to call [`Stock::settle`] though nothing has happened.
+    pub fn deadline(&self) -> Option<u64> {
+        let times = self.images.values().flat_map(|image| {
+            let offered = [STALLED, DAY].map(|time| image.offered.map(|at| at + time));
+            let stalled = image.is_awaited().then_some(image.moved + STALLED);
+            offered
+                .into_iter()
+                .chain([stalled, image.trouble.as_ref().map(|(_, again)| *again)])
+        });
+        times.flatten().filter(|at| *at > self.settled).min()
+    }
+
+    /// Configuration first, then what roles need.
+    fn wanted(&self, is_so: impl Fn(&Image) -> bool) -> Vec<String> {
+        let wanted = self
+            .images
+            .iter()
+            .filter(|(_, image)| image.is_wanted && image.trouble.is_none() && is_so(image));
+        let mut wanted: Vec<_> = wanted.collect();
+        wanted.sort_by_key(|(name, image)| (!image.record.is_configuration(), !self.needed.contains(*name)));
+        wanted.into_iter().map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// What is in a directory, without hidden names, sorted.
+fn list(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+        .map(|entry| entry.path())
+        .collect();
+    paths.sort();
+    paths
+}
+
+/// The JSON of a file of ours; nothing if there is none.
+fn load<T: DeserializeOwned + Default>(file: &Path) -> T {
+    let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
+    let value = value
+        .transpose()
+        .inspect_err(|e| log::warn!("{}: {e}", file.display()));
+    value.ok().flatten().unwrap_or_default()
+}
+
+fn store(file: &Path, value: &impl Serialize) -> Result<(), String> {
+    let text = serde_json::to_vec(value).map_err(|e| e.to_string())?;
+    replace(file, &text, 0o600).map_err(|e| format!("{}: {e}", file.display()))
+}

@@ -1,0 +1,139 @@
+use super::super::index::Index;
+use super::super::{scan, seal};
+use super::*;
+use crate::sys::fs::tests::Temp;
+use crate::sys::path::Root;
+use std::fs;
+use std::os::unix::fs::{symlink, PermissionsExt};
+
+fn sample() -> (Temp, Root) {
+    let t = Temp::new();
+    for dir in ["a", "a b", "a/z"] {
+        fs::create_dir(t.0.join(dir)).unwrap();
+    }
+    fs::write(t.0.join("a/big"), vec![7; 70_000]).unwrap();
+    fs::write(t.0.join("a/z/empty"), "").unwrap();
+    fs::write(t.0.join("a-"), "x").unwrap();
+    fs::write(t.0.join("z"), "last of the files, before the directories").unwrap();
+    fs::set_permissions(t.0.join("z"), fs::Permissions::from_mode(0o4755)).unwrap();
+    symlink("../../etc", t.0.join("a/link")).unwrap();
+    let root = Root::open(&t.0).unwrap();
+    (t, root)
+}
+
+fn texts(root: &Root) -> String {
+    let all = scan::describe(root, &|uid, gid| (uid, gid)).unwrap();
+    all.index + &all.attributes
+}
+
+#[test]
+fn what_is_written_is_read_back() {
+    let (_t, root) = sample();
+    let texts = texts(&root);
+    let layout = Layout::read(&texts).unwrap();
+    let all = layout.description();
+    assert_eq!(
+        (all.index.clone() + &all.attributes, all.id()),
+        (texts, layout.id.clone())
+    );
+    assert_eq!((layout.blocks(), layout.files(), layout.entries.len()), (5, 4, 9));
+    assert_eq!(layout.seal(), seal::of_tree(&root).unwrap());
+    let last = layout.place(4).unwrap();
+    assert_eq!(
+        (last.path, last.offset, last.length),
+        (Path::new("a/big"), 65536, 4464)
+    );
+    assert_eq!(last.digest, digest(&[7; 4464]));
+    assert!(layout.place(5).is_none());
+    let big = layout.entries.iter().find(|e| e.path.ends_with("big")).unwrap();
+    assert_eq!(layout.blocks_of(big), 2..5);
+}
+
+/// The texts after a change of the first one, with a last line that fits.
+fn changed(texts: &str, from: &str, to: &str) -> String {
+    let (index, attributes) = texts.split_at(texts.find(MAGIC).unwrap());
+    let without = index.trim_end().rsplit_once('\n').unwrap().0;
+    assert!(without.contains(from) || attributes.contains(from), "{from}");
+    Index::sealed(&(without.replacen(from, to, 1) + "\n")) + &attributes.replacen(from, to, 1)
+}
+
+#[test]
+fn what_leads_out_or_is_there_twice_is_refused_with_its_line() {
+    let (_t, root) = sample();
+    let texts = texts(&root);
+    assert!(Layout::read(&changed(&texts, "/a", "/a")).is_ok());
+    for (from, to, part) in [
+        ("  a- f", "  ../a f", "line 3: not the name"),
+        ("  a- f", "  a\\x2fb f", "line 3: not the name"),
+        ("  a- f", "  z f", "line 4: the path is there twice"),
+        ("  a- f", "  a f", "line 5: the path is there twice"),
+        ("\n/a\n", "\n/a/..\n", "line 5: not a plain"),
+        (
+            "\n/a/z\n",
+            "\n/b/z\n",
+            "line 8: its directory does not come before",
+        ),
+        (
+            "\n/a/z\n",
+            "\n/a/link/z\n",
+            "line 8: its directory does not come before",
+        ),
+        ("  z x 41", "  z x 99999", "line 4: the number of digests"),
+        ("  z x 41", "  z f 41", "line 4: it is written in another way"),
+        ("  z x 41", "  z x 041", "line 4: it is written in another way"),
+        (
+            "block_size=32768",
+            "block_size=65536",
+            "line 6: the number of digests",
+        ),
+        (
+            "block_size=32768",
+            "block_size=32768 more=1",
+            "line 1: it is written",
+        ),
+        (" -\n", " 00\n", "attributes: line 2: no digest"),
+        (
+            " -\n",
+            " - 757365722e78=00 757365722e78=00\n",
+            "line 2: attributes twice",
+        ),
+        (" -\n", " - 74727573746564=00\n", "line 2: only attributes"),
+        (MAGIC, "ATTRIBUTES.v2\n", "the attributes are missing"),
+    ] {
+        let error = Layout::read(&changed(&texts, from, to)).unwrap_err();
+        assert!(error.contains(part), "{from:?} {to:?}: {error}");
+    }
+    let short = texts.trim_end().rsplit_once('\n').unwrap().0;
+    assert!(Layout::read(short).unwrap_err().contains("no line among"));
+    assert!(Layout::read(&(texts.clone() + "755 0 0 0 -\n"))
+        .unwrap_err()
+        .contains("line 11"));
+    assert!(Layout::read("").is_err() && Layout::read(MAGIC).is_err());
+}
+
+#[test]
+fn an_image_that_is_a_file_has_small_blocks_and_its_seal() {
+    let (t, root) = sample();
+    let file = fs::File::open(t.0.join("a/big")).unwrap();
+    let all = scan::describe_file(&file).unwrap();
+    let layout = Layout::read(&(all.index + &all.attributes)).unwrap();
+    assert!(layout.is_file());
+    assert_eq!((layout.blocks(), layout.place(17).unwrap().length), (18, 368));
+    let file = fs::File::open(t.0.join("a/big")).unwrap();
+    assert_eq!(layout.seal(), seal::of_file(&file).unwrap());
+    fs::remove_file(t.0.join("a/big")).unwrap();
+    let error = Layout::read(&changed(&texts(&root), "=32768", "=4096")).unwrap_err();
+    assert!(error.contains("no blocks of 4096 bytes"), "{error}");
+}
+
+static TEXTS: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| texts(&sample().1));
+
+proptest::proptest! {
+    #[test]
+    fn any_lines_are_read_or_refused(from in 0usize..900, text in "[/a.\\\\x20fs -1\n]{0,9}") {
+        let mut texts = TEXTS.clone();
+        let at = from.min(texts.len());
+        texts.replace_range(at..(at + text.len()).min(texts.len()), &text);
+        let _ = Layout::read(&texts);
+    }
+}

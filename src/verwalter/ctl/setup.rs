@@ -1,0 +1,283 @@
+//! `init` and `join`: the files that make a machine one of a cluster. Nothing is overwritten, so both can be typed twice.
+
+use std::fs;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use rustc_serialize::hex::ToHex;
+use serde_json::Value;
+
+use super::deploy::addresses;
+use super::flags::{Opt, TOOL};
+use crate::carrier::told::Welcome;
+use crate::carrier::{accept, pass, PORT_AFTER};
+use crate::cli::output::print;
+use crate::cli::Parsed;
+use crate::cluster::remote::{refusal, Remote};
+use crate::cluster::{Key, KEY_FILE};
+use crate::sys::fs::replace;
+use crate::sys::{interfaces, random};
+use crate::verwalter::facts::LONGEST_ZONE;
+use crate::verwalter::remote::{PATIENCE, PORT};
+
+const ACCEPT: &str = "/etc/verwalter/accept.yaml";
+/// Where cantal answers.
+const CANTAL: u16 = 22682;
+/// The key tells clusters apart; cantal wants a name, too.
+const CLUSTER: &str = "cluster";
+/// The daemons have found one another within so long.
+const START: Duration = Duration::from_secs(60);
+
+/// What a first machine takes.
+const TAKES: &str = "applications: {\"*\": {keep: 3}}
+configuration:
+  keys: /etc/verwalter/keys
+  sandboxes: /etc/lithos/sandboxes
+  templates: /etc/verwalter/templates
+  scheduler: /etc/verwalter/scheduler
+";
+
+/// Path, text and mode.
+type File = (&'static str, String, u32);
+
+/// The first machine.
+pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
+    if !parsed.has(Opt::Owner) {
+        return Ok(TOOL.wrong("--owner FILE is needed: a .pub file, made with ssh-keygen -t ed25519"));
+    }
+    let mut rules = String::from("# What this machine takes, and from whom.\nowners:\n");
+    for path in parsed.values(Opt::Owner) {
+        let line = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
+        accept::owner(line.trim()).map_err(|why| format!("{path}: {why}"))?;
+        rules += &format!("- {}\n", Value::from(line.trim()));
+    }
+    let all = interfaces::addresses().map_err(|e| format!("addresses of this machine: {e}"))?;
+    let is_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let own = all
+        .into_iter()
+        .filter(|ip| !ip.is_loopback() && !is_local(ip))
+        .min_by_key(IpAddr::is_ipv6);
+    let mut files = options(
+        parsed,
+        own.is_some_and(|ip| ip.is_ipv6()),
+        &format!("--cluster-name {CLUSTER}"),
+        "",
+    )?;
+    files.push((ACCEPT, rules + TAKES, 0o644));
+    if !Path::new(KEY_FILE).exists() {
+        let secret = random::bytes::<32>().map_err(|e| format!("random numbers: {e}"))?;
+        files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
+    }
+    if start(write(&files)?)? {
+        let mut remote = Remote::new(None, PATIENCE)?;
+        wait("verwalter does not answer", || {
+            remote.get(local(), "/v1/status").ok()
+        })?;
+    }
+    let own = own.map_or("ADDRESS".into(), |ip| ip.to_string());
+    say(&format!("For another machine: install the package, copy {KEY_FILE} there, and say there: verwalter_ctl join {own}"))?;
+    Ok(0)
+}
+
+/// Every other one.
+pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
+    if !Path::new(KEY_FILE).exists() {
+        return Err(format!(
+            "{KEY_FILE} is missing: copy it from {other}, with its mode 0600"
+        ));
+    }
+    let key = Key::read(KEY_FILE.as_ref())?;
+    let mut remote = Remote::new(Some(key.clone()), PATIENCE)?;
+    let mut found = Err(format!("{other} has no address"));
+    for carrier in addresses(other)? {
+        found = found.or_else(|_| welcome(&mut remote, &key, carrier).map(|welcome| (carrier, welcome)));
+    }
+    let (carrier, welcome) = found?;
+    let agent = SocketAddr::new(carrier.ip(), CANTAL);
+    let status = remote
+        .get(agent, "/status.json")
+        .map_err(|why| format!("cantal of {other}: {why}"))?;
+    let cluster = word(
+        "the name of the cluster",
+        status["cluster_name"].as_str().unwrap_or_default(),
+    )?;
+    let named = match &*welcome.cluster {
+        "" => String::new(),
+        name => format!(" --cluster-name {}", word("the name of the cluster", name)?),
+    };
+    let mut files = options(
+        parsed,
+        carrier.is_ipv6(),
+        &format!("--cluster-name {cluster} --join {agent}"),
+        &named,
+    )?;
+    say(&format!("{} has the same key", welcome.machine))?;
+    if !parsed.has(Opt::NoAccept) {
+        let lines = welcome.accept.lines().filter(|line| !line.starts_with('#'));
+        say(
+            &lines.fold("As it does, this machine will take:".to_string(), |all, line| {
+                all + "\n  " + line
+            }),
+        )?;
+        files.push((ACCEPT, welcome.accept, 0o644));
+    }
+    if start(write(&files)?)? {
+        let there = SocketAddr::new(carrier.ip(), carrier.port().saturating_sub(PORT_AFTER));
+        let names = wait(
+            "the machines do not find each other (are 22682 and 8379 open, TCP and UDP?)",
+            || {
+                let own = remote
+                    .get(local(), "/v1/status")
+                    .ok()
+                    .filter(|own| own["peers"] != 0)?;
+                let peers = remote.get(there, "/v1/peers").ok()?;
+                let peers = peers
+                    .as_array()
+                    .filter(|peers| peers.iter().any(|peer| peer["id"] == own["id"]))?;
+                let names = peers
+                    .iter()
+                    .filter_map(|peer| peer["hostname"].as_str())
+                    .chain([&*welcome.machine]);
+                Some(names.map(String::from).collect::<std::collections::BTreeSet<_>>())
+            },
+        )?;
+        say(&format!(
+            "{} machines: {}",
+            names.len(),
+            Vec::from_iter(names).join(", ")
+        ))?;
+    }
+    Ok(0)
+}
+
+/// What the other machine says, with the proof that it has the key: it names who may deploy to this one.
+fn welcome(remote: &mut Remote, key: &Key, carrier: SocketAddr) -> Result<Welcome, String> {
+    let path = "/v1/welcome";
+    let answer = remote
+        .ask(vec![remote.question(carrier, path)])
+        .pop()
+        .ok_or("no answer")?;
+    let answer = answer.map_err(|why| {
+        format!(
+            "{why}: a machine with verwalter and an accept.yaml is expected, as verwalter_ctl init leaves it"
+        )
+    })?;
+    if answer.status != 200 {
+        return Err(format!("{carrier}: {}", refusal(&answer)));
+    }
+    let body = pass::open(std::slice::from_ref(key), path, &answer.body);
+    let body = body.ok_or_else(|| format!("{carrier}: its answer is not made with the key in {KEY_FILE}"))?;
+    serde_json::from_slice(body).map_err(|e| format!("{carrier}: {e}"))
+}
+
+/// Init scripts read these files with a shell.
+fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
+    match !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    {
+        true => Ok(text),
+        false => Err(format!(
+            "{what}, {text:?}, can have only letters, digits and ._- here"
+        )),
+    }
+}
+
+/// The options of both daemons, with those that are given for each.
+fn options(parsed: &Parsed<Opt>, is_v6: bool, cantal: &str, verwalter: &str) -> Result<Vec<File>, String> {
+    let zone = match parsed.last(Opt::Zone) {
+        Some(zone) if zone.len() > LONGEST_ZONE => {
+            return Err(format!("--zone has more than {LONGEST_ZONE} bytes"))
+        }
+        Some(zone) => format!(" --zone {}", word("--zone", zone)?),
+        None => String::new(),
+    };
+    let host = if is_v6 { "::" } else { "0.0.0.0" };
+    Ok(vec![
+        (
+            "/etc/default/cantal",
+            format!("CANTAL_OPTIONS=\"--host {host} {cantal}\"\n"),
+            0o644,
+        ),
+        (
+            "/etc/default/verwalter",
+            format!("VERWALTER_OPTIONS=\"--host {host}{verwalter}{zone}\"\n"),
+            0o644,
+        ),
+    ])
+}
+
+/// Writes those that are missing, if no other differs. True: there were some.
+fn write(files: &[File]) -> Result<bool, String> {
+    let mut missing = Vec::new();
+    for file @ (path, text, _) in files {
+        match fs::read(path) {
+            Ok(there) if there == text.as_bytes() => {}
+            Ok(_) => {
+                return Err(format!(
+                "{path} is there and says something else: remove it, if it is of no use. Nothing was changed"
+            ))
+            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => missing.push(file),
+            Err(e) => return Err(format!("{path}: {e}")),
+        }
+    }
+    for (path, text, mode) in &missing {
+        let made = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
+        let written = made.and_then(|()| replace(path.as_ref(), text.as_bytes(), *mode));
+        written.map_err(|e| format!("{path}: {e}: root has to do this"))?;
+        say(&format!("wrote {path}"))?;
+    }
+    Ok(!missing.is_empty())
+}
+
+/// False: systemd is not what starts programs here.
+fn start(has_written: bool) -> Result<bool, String> {
+    let again = has_written.then_some(&["try-restart", "cantal", "verwalter"][..]);
+    for words in again
+        .into_iter()
+        .chain([&["enable", "--now", "cantal", "lithos", "verwalter"][..]])
+    {
+        match Command::new("systemctl").args(words).status() {
+            Ok(status) if status.success() => {}
+            Ok(status) => {
+                return Err(format!(
+                    "systemctl {} has failed ({status}): the files stay",
+                    words.join(" ")
+                ))
+            }
+            Err(_) => {
+                return say(
+                    "There is no systemctl: start cantal, lithos and verwalter as this system does it",
+                )
+                .map(|()| false)
+            }
+        }
+    }
+    say("started cantal, lithos, verwalter").map(|()| true)
+}
+
+fn wait<T>(otherwise: &str, mut ask: impl FnMut() -> Option<T>) -> Result<T, String> {
+    let end = Instant::now() + START;
+    while Instant::now() < end {
+        if let Some(found) = ask() {
+            return Ok(found);
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    Err(format!(
+        "after a minute {otherwise}: see journalctl -u cantal -u verwalter"
+    ))
+}
+
+fn local() -> SocketAddr {
+    ([127, 0, 0, 1], PORT).into()
+}
+
+fn say(line: &str) -> Result<(), String> {
+    print(&format!("{line}\n")).map_err(|e| e.to_string())
+}
