@@ -87,6 +87,10 @@ keys! {
         hard_link_between_projects: bool,
         /// Script of `_push_image`.
         push_image_script: Option<String>,
+        /// Machines that `_deploy` sends to, the first one that answers.
+        deploy_to: Vec<String>,
+        /// Private key with which `_deploy` signs.
+        deploy_key: Option<PathBuf>,
         /// Keys that must have signed the manifests of ready images.
         image_cache_keyring: Option<PathBuf>,
         /// Where ready images may come from that have neither signature nor digest.

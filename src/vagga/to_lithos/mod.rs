@@ -56,8 +56,20 @@ const PASSED_BY: [(&str, &str); 3] = [
     ("conftest.py", "collect_ignore_glob = [\"*\"]\n"),
 ];
 
+/// What an export has made.
+pub struct Exported {
+    /// The directory of the image.
+    pub image: PathBuf,
+    /// With these maps all of it can be read, and has the owners that its containers see.
+    pub ids: IdMaps,
+    /// By name the container files of what runs all the time.
+    pub daemons: BTreeMap<String, String>,
+    /// What is not the same in production, one line each.
+    pub notes: Vec<String>,
+}
+
 /// Builds the container if need be and writes the export into the new directory `dir`. `chosen`: names of
-/// processes, none for all. Returns what is not the same in production, one line each.
+/// processes, none for all.
 ///
 /// Errors: exit 121, with the file or the process.
 pub fn export(
@@ -67,7 +79,7 @@ pub fn export(
     chosen: &[String],
     dir: &Path,
     mode: BuildMode,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Exported, Failure> {
     let container = project
         .config
         .containers
@@ -85,12 +97,47 @@ pub fn export(
         Ok(info)
     });
     let said: Vec<CommandInfo> = said.collect::<Result<_, Failure>>()?;
+    let line = |name: &str, info: &CommandInfo| argv(name, container, info, &environ, &root);
+    let processes = with_fillings((project, container, &root), &found, &said, &line, &mut notes)?;
+    let output = translate(&Input {
+        name,
+        container,
+        environ,
+        ids: &ids,
+        processes,
+    });
+    let epoch = project.settings.source_date_epoch;
+    let export = Export {
+        name,
+        image: &image,
+        output: &output,
+        ids: &ids,
+        epoch,
+    };
+    let image = dir.join("images").join(export.write(dir)?);
+    notes.extend_from_slice(&output.notes);
+    Ok(Exported {
+        image,
+        ids,
+        daemons: daemons(&output),
+        notes: joined(notes),
+    })
+}
+
+/// Each process with its command line, which `line` makes, and before that what fills its volumes.
+fn with_fillings<'a>(
+    (project, container, root): (&Project, &Container, &Root),
+    found: &[processes::Found],
+    said: &'a [CommandInfo],
+    line: &impl Fn(&str, &CommandInfo) -> Result<Vec<String>, Failure>,
+    notes: &mut Vec<String>,
+) -> Result<Vec<Process<'a>>, Failure> {
     let has_daemon = found.iter().any(|one| one.kind == Kind::Daemon);
     let mut processes = Vec::new();
-    for (one, info) in found.iter().zip(&said) {
-        let line = |info: &CommandInfo| argv(&one.name, container, info, &environ, &root);
+    for (one, info) in found.iter().zip(said) {
+        let line = |info: &CommandInfo| line(&one.name, info);
         let mut fillings = Vec::new();
-        for filler in filling::fillers(&project.config, container, info, &root) {
+        for filler in filling::fillers(&project.config, container, info, root) {
             match (one.kind, filler.info) {
                 (Kind::Daemon, Some(what)) => fillings.push((filler.point, line(what)?)),
                 (Kind::Command, _) if has_daemon || filler.command == one.name => {}
@@ -109,24 +156,14 @@ pub fn export(
             argv: filling::after(&fillings, line(info)?),
         });
     }
-    let output = translate(&Input {
-        name,
-        container,
-        environ,
-        ids: &ids,
-        processes,
-    });
-    let epoch = project.settings.source_date_epoch;
-    let export = Export {
-        name,
-        image: &image,
-        output: &output,
-        ids: &ids,
-        epoch,
-    };
-    export.write(dir)?;
-    notes.extend(output.notes);
-    Ok(joined(notes))
+    Ok(processes)
+}
+
+fn daemons(output: &Output) -> BTreeMap<String, String> {
+    let daemons = output.entries.iter().filter(|(_, kind)| *kind == Kind::Daemon);
+    daemons
+        .map(|(name, _)| (name.clone(), format!("{CONFIG_DIR}/{name}.yaml")))
+        .collect()
 }
 
 fn must_be_new(dir: &Path) -> Result<(), Failure> {
@@ -237,11 +274,14 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    fn write(&self, dir: &Path) -> Result<(), Failure> {
+    /// Returns the name of the image.
+    fn write(&self, dir: &Path) -> Result<String, Failure> {
         let unfinished = unfinished(dir);
-        let result = self
-            .write_into(&unfinished)
-            .and_then(|()| fs::rename(&unfinished, dir).map_err(|e| about(dir, &e)));
+        let result = self.write_into(&unfinished).and_then(|name| {
+            fs::rename(&unfinished, dir)
+                .map(|()| name)
+                .map_err(|e| about(dir, &e))
+        });
         if result.is_err() {
             let _ = super::clean::remove_trees(std::slice::from_ref(&unfinished));
             let _ = remove_tree(&unfinished);
@@ -249,7 +289,7 @@ impl Export<'_> {
         result
     }
 
-    fn write_into(&self, dir: &Path) -> Result<(), Failure> {
+    fn write_into(&self, dir: &Path) -> Result<String, Failure> {
         let images = dir.join("images");
         let unnamed = images.join(self.name);
         for sub in [&unnamed, &dir.join("sandboxes"), &dir.join("processes")] {
@@ -267,7 +307,7 @@ impl Export<'_> {
             let path = dir.join(sub).join(format!("{}.yaml", self.name));
             fs::write(&path, text).map_err(|e| about(&path, &e))?;
         }
-        Ok(())
+        Ok(name)
     }
 
     /// Fills the directory of the image; returns the digits of its id that its name ends with.

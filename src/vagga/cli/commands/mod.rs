@@ -26,6 +26,7 @@ mod clean;
 mod compgen;
 mod completion;
 mod create_netns;
+mod deploy;
 mod destroy_netns;
 mod doctor;
 mod dump_config;
@@ -83,6 +84,7 @@ pub const ALL: &[BuiltIn] = &[
     dump_config::COMMAND,
     export_oci::COMMAND,
     to_lithos::COMMAND,
+    deploy::COMMAND,
     layers::COMMAND,
     check::COMMAND,
     import::COMMAND,

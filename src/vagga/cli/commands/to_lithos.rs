@@ -13,21 +13,20 @@ const OUTPUT: Flag = flag(
 .takes("DIR")
 .once();
 
+pub(super) const PROCESSES: Positional = Positional {
+    name: "process",
+    arity: Arity::Rest,
+    help: "Commands, and children as GROUP-CHILD; none for all that run in the container",
+    offer: Offer::Nothing,
+};
+
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_to_lithos",
     "Write an image directory and the configuration to run it in production by lithos",
     Work::Project(run),
 )
 .flags(&[OUTPUT])
-.positionals(&[
-    CONTAINER,
-    Positional {
-        name: "process",
-        arity: Arity::Rest,
-        help: "Commands, and children as GROUP-CHILD; none for all that run in the container",
-        offer: Offer::Nothing,
-    },
-])
+.positionals(&[CONTAINER, PROCESSES])
 .rare();
 
 fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
@@ -38,7 +37,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let storage = Storage::open(project)?;
     let processes = parsed.after(1);
     let mode = globals.build_mode;
-    for note in to_lithos::export(project, &storage, name, processes, dir.as_ref(), mode)? {
+    for note in to_lithos::export(project, &storage, name, processes, dir.as_ref(), mode)?.notes {
         log::warn!("{note}");
     }
     output::out(&format!(

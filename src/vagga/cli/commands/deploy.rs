@@ -1,0 +1,167 @@
+//! `vagga _deploy`: exports a container as `_to_lithos` does, and has `verwalter_ctl deploy` bring it to a cluster. That runs with the
+//! ids of the container, so it can read every file and sees the owners that the container sees.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::{
+    flag, names, to_lithos::PROCESSES, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work,
+    CONTAINER,
+};
+use crate::daemon::program;
+use crate::sys::process::Status;
+use crate::vagga::clean::remove_trees;
+use crate::vagga::sandbox;
+use crate::vagga::storage::lock::lock_path;
+use crate::vagga::to_lithos::{self, Exported};
+
+const TO: Flag = flag(&["--to"], "Any machine of the cluster; repeated: the next one if that does not answer. By default the setting deploy-to").takes("ADDRESS");
+const KEY: Flag = flag(
+    &["--key"],
+    "Private ed25519 key that the machines know; by default the setting deploy-key",
+)
+.takes("FILE")
+.once();
+const APPLICATION: Flag = flag(
+    &["--application"],
+    "Name of its sandbox; by default that of the container",
+)
+.takes("NAME")
+.once();
+const VERSION: Flag = flag(
+    &["--version"],
+    "Name of the version, v and a digit first; by default v and the time",
+)
+.takes("NAME")
+.once();
+const SET: Flag = flag(
+    &["--set"],
+    "One more variable for the scheduler, besides image, daemons and commit",
+)
+.takes("NAME=VALUE");
+const SIGN_KEY: Flag = flag(
+    &["--sign-key"],
+    "Another key for the image, where the sandbox has image-keys",
+)
+.takes("FILE")
+.once();
+const WAIT: Flag = flag(
+    &["--wait"],
+    "How long to follow it, by default 15m; 0: until a second machine has it",
+)
+.takes("DURATION")
+.once();
+const RATE: Flag = flag(
+    &["--rate"],
+    "Send no more than so many bytes a second, such as 2M",
+)
+.takes("SIZE")
+.once();
+const FLAGS: &[Flag] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
+
+/// Of `verwalter_ctl`, for a wrong command line.
+const WRONG: u8 = 2;
+
+pub const COMMAND: BuiltIn = BuiltIn::new(
+    "_deploy",
+    "Bring a container to a cluster, and wait until it runs there or has gone back",
+    Work::Project(run),
+)
+.flags(FLAGS)
+.positionals(&[CONTAINER, PROCESSES])
+.rare();
+
+fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
+    let name = parsed.word(0);
+    names::check_container(&project.config, name)?;
+    let mut command = Command::new(program::sibling("verwalter_ctl").map_err(Failure::new)?);
+    command.arg("deploy").args(defaults(project, parsed)?);
+    // Later ones count.
+    command.args(commit(&project.root).map(|commit| format!("--set=commit={commit}")));
+    for flag in FLAGS {
+        command.args(
+            parsed
+                .values(flag.key)
+                .iter()
+                .map(|value| format!("{}={value}", flag.names.concat())),
+        );
+    }
+    let storage = Storage::open(project)?;
+    storage.create_dir(&storage.roots())?;
+    // `_clean --temporary` finds it, should this program be killed.
+    let dir = storage
+        .roots()
+        .join(format!(".tmp.{name}.deploy-{}", std::process::id()));
+    let lock = storage.lock_build(&dir, true)?;
+    let exported = to_lithos::export(project, &storage, name, parsed.after(1), &dir, globals.build_mode);
+    let status = exported.and_then(|exported| send(command, &exported));
+    let removed = remove_trees(&[lock_path(&dir), dir]);
+    drop(lock);
+    match (status?, removed?) {
+        (Status::Exited(WRONG), ()) => Ok(COMMAND.wrong("").exit),
+        (Status::Exited(code), ()) => Ok(code),
+        (status, ()) => Err(Failure::new(format!(
+            "_deploy: verwalter_ctl has ended: {status:?}"
+        ))),
+    }
+}
+
+/// Options for what the command line does not say. Errors: the settings do not say it either; known before the build.
+fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure> {
+    let settings = &project.settings;
+    let mut words = vec![format!("--application={}", parsed.word(0)).into()];
+    if !parsed.has(TO.key) {
+        if settings.deploy_to.is_empty() {
+            return Err(COMMAND.wrong("--to ADDRESS is needed, or the setting deploy-to"));
+        }
+        words.extend(settings.deploy_to.iter().map(|to| format!("--to={to}").into()));
+    }
+    let key = parsed
+        .last(KEY.key)
+        .map(Path::new)
+        .or(settings.deploy_key.as_deref());
+    let key = key.ok_or_else(|| COMMAND.wrong("--key FILE is needed, or the setting deploy-key"))?;
+    std::fs::File::open(key).map_err(|e| Failure::io("read", key, &e))?;
+    words.extend(["--key".into(), key.into()]);
+    Ok(words)
+}
+
+fn commit(project: &Path) -> Option<String> {
+    let mut git = Command::new("git");
+    let said = git
+        .args(["rev-parse", "--verify", "--quiet", "HEAD"])
+        .current_dir(project)
+        .stderr(Stdio::null())
+        .output()
+        .ok()?;
+    said.status
+        .success()
+        .then(|| String::from_utf8_lossy(&said.stdout).trim().into())
+}
+
+fn send(mut command: Command, exported: &Exported) -> Result<Status, Failure> {
+    for note in &exported.notes {
+        log::warn!("{note}");
+    }
+    command.args(
+        exported
+            .daemons
+            .iter()
+            .map(|(name, file)| format!("--set=daemons/{name}/config={file}")),
+    );
+    // In there it would be that of errors.
+    let out = io::stdout().as_fd().try_clone_to_owned();
+    command
+        .arg(&exported.image)
+        .stdout(out.map_err(|e| Failure::new(format!("standard output: {e}")))?);
+    sandbox::run(&exported.ids, || match command.status() {
+        Ok(status) => status.code().map_or(1, |code| code as u8),
+        Err(e) => {
+            crate::tell!("verwalter_ctl: {e}");
+            1
+        }
+    })
+}
