@@ -2,28 +2,12 @@
 # bats file_tags=root,young
 bats_require_minimum_version 1.5.0
 load machines.bash
+load servers.bash
 
 setup() { cluster_begin "$BATS_TEST_TMPDIR/c" "$(dirname "$(command -v lithos_tree)")"; }
 teardown() {
     [ -n "${BATS_TEST_COMPLETED:-}" ] || tail -n 9 "$CLUSTER"/*/log/{*.log,lithos/*.log,verwalter/shop/*}
     cluster_end
-}
-
-# What the package and whoever has set up the machines have done before the page begins.
-empty_machines() {
-    local name unit
-    cp "$MACHINES/systemctl" "$CLUSTER/bin/"
-    machine_new "$@"
-    for name; do
-        for unit in "$VAGGA_SOURCE"/packaging/*.service; do
-            sed 's|@BINDIR@|/usr/local/bin|' "$unit" > "$CLUSTER/$name/etc/systemd/system/${unit##*/}"
-        done
-        # Control groups are those of the real machine.
-        mkdir -p "$CLUSTER/$name"/etc/lithos/{sandboxes,processes} "$CLUSTER/$name/lib/lithos" "$CLUSTER/$name/log/lithos"
-        echo 'cgroup-name: null' > "$CLUSTER/$name/etc/lithos/master.yaml"
-    done
-    machine_start "$@"
-    for name; do on "$name" lithos_mkdev /var/lib/lithos/dev > /dev/null; done
 }
 
 # The computer of the reader is in the same network, knows the machines by name, and has a mirror of Alpine.
@@ -32,6 +16,7 @@ at_the_desk() {
     mkdir -p "$desk"/{srv,bin,home}
     ln -s "$MACHINES/ssh" "$desk/bin/ssh"
     "$VAGGA_BATS/fixtures/alpine-repository" "$desk/mirror" --branch v3.22 --set web
+    printf '%s\n' '[user]' 'name = test' 'email = test@example.org' > "$desk/home/.gitconfig"
     printf '%s\n' "alpine-mirror: 'file:$desk/mirror'" "alpine-keys: $desk/mirror/fixture-5f3c.rsa.pub" > "$desk/home/.vagga.yaml"
     export CLUSTER HOME=$desk/home PATH=$desk/bin:$CLUSTER/bin:$PATH
     # shellcheck disable=SC2016 # The inner shell expands it.
@@ -41,9 +26,9 @@ at_the_desk() {
         shift; "$@"' - "$desk" "$@"
 }
 
-@test "the page about a cluster does what it says, from empty machines to a split" {
-    command -v openssl > /dev/null || skip 'no openssl'
-    empty_machines alpha beta gamma
+@test "the page about a cluster does what it says, from empty machines to one that is replaced" {
+    servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
+    servers_boot alpha beta gamma delta
     run at_the_desk "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS/cluster.md"
     echo "$output"
     [ "$status" -eq 0 ]

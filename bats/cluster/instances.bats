@@ -46,7 +46,8 @@ event() { on "$1" verwalter_ctl events | grep -q "$2"; }
     boot
     took 60 complete "${NAMES[@]}"
     took 30 well
-    # Only the end of a log is read.
+    # Only the end of a log is read. Lithos leaves one alone that others rotate.
+    touch "$CLUSTER/beta/log/lithos/stderr/site.log.1"
     truncate -s 10G "$CLUSTER/beta/log/lithos/stderr/site.log"
     printf '\nits last words\n' >> "$CLUSTER/beta/log/lithos/stderr/site.log"
     # One end is no loop.

@@ -1,7 +1,7 @@
-# Servers with lithos, cantal and verwalter on machines of machines.bash, configured as in examples/cluster. After machines.bash.
+# Servers with lithos, cantal and verwalter on machines of machines.bash, with the sandboxes and templates of examples/cluster. After machines.bash.
 #
-# image_build DIR              builds the site with vagga, exports it to DIR; $IMAGE is its name
-# image_plain DIR              the same without vagga and packages: containers of busybox
+# servers_empty SOURCE NAME…   machines as the package of that tree leaves them; servers_boot NAME… starts them
+# image_plain DIR              an image of busybox, as vagga would export it to DIR; $IMAGE is its name
 # server_new DIR NAME…         machines with everything installed, the image of DIR and the configuration
 # servers_join NAME…           tells the first agent of the others; returns when all know all, and have a leader
 # server_options TEXT [CANTAL] more options of verwalter, and of cantal, for the servers that are made after
@@ -17,14 +17,33 @@
 
 EXAMPLES=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../examples/cluster" && pwd)
 FRONT=10.77.0.10
-# As in the scheduler's main.lua.
+# As in scheduler.lua.
 INSTANCES=6
 
-image_build() {
-    mkdir -p "$1"
-    cp -r "$EXAMPLES/site" "$1/project"
-    (cd "$1/project" && vagga _to_lithos -o "$1/export" site 2>&1) > "$1/log" || { cat "$1/log"; return 1; }
-    IMAGE=$(basename "$1"/export/images/*)
+servers_empty() {
+    local name unit disk source=$1; shift
+    cp "$MACHINES/systemctl" "$CLUSTER/bin/"
+    machine_new "$@"
+    for name; do
+        disk=$CLUSTER/$name
+        mkdir -p "$disk"/etc/{lithos/{sandboxes,processes},systemd/system} "$disk"/{lib,log}/lithos
+        for unit in "$source"/packaging/*.service; do
+            sed "s|@BINDIR@|/usr/local/bin|; s|\$VERWALTER_OPTIONS|& ${VERWALTER_OPTIONS:-}|; s|\$CANTAL_OPTIONS|& ${CANTAL_OPTIONS:-}|" "$unit" \
+                > "$disk/etc/systemd/system/${unit##*/}"
+        done
+        # Control groups are those of the real machine.
+        echo 'cgroup-name: null' > "$disk/etc/lithos/master.yaml"
+    done
+}
+
+servers_boot() {
+    local name
+    machine_start "$@"
+    for name; do
+        # Its disk is mounted then.
+        took 20 on "$name" pgrep -x sleep -P 1 > /dev/null
+        on "$name" lithos_mkdev /var/lib/lithos/dev > /dev/null
+    done
 }
 
 image_plain() {
@@ -54,11 +73,17 @@ server_new() {
     machine_new "$@"
     for name; do
         disk=$CLUSTER/$name
-        cp -r "$EXAMPLES"/etc/. "$disk/etc/"
+        mkdir -p "$disk"/etc/{lithos/processes,verwalter/{sandbox,scheduler/v1}}
+        cp -r "$EXAMPLES/configuration/sandboxes" "$disk/etc/lithos/"
+        cp -r "$EXAMPLES/configuration/templates" "$disk/etc/verwalter/"
+        cp "$MACHINES/scheduler.lua" "$disk/etc/verwalter/scheduler/v1/main.lua"
+        touch "$disk"/etc/lithos/processes/{site,front}.yaml
+        echo 'log-dirs: {lithos: /var/log/lithos/stderr}' > "$disk/etc/verwalter/sandbox/logs.yaml"
         # Control groups are those of the real machine.
-        echo 'cgroup-name: null' >> "$disk/etc/lithos/master.yaml"
+        printf '%s\n' 'log-level: info' 'cgroup-name: null' > "$disk/etc/lithos/master.yaml"
         mkdir -p "$disk"/lib/verwalter "$disk"/log/{lithos,verwalter} "$disk"/srv/backends
         share "$name" "$from/export/images" /var/lib/lithos/images/site
+        share "$name" "$from/export/images" /var/lib/lithos/images/front
         service "$name" lithos <<< '[ -e /var/lib/lithos/dev ] || lithos_mkdev /var/lib/lithos/dev > /dev/null; exec lithos_tree'
         service "$name" cantal <<< "exec cantal-agent --host 0.0.0.0 --cluster-name example ${CANTAL_OPTIONS:-}"
         service "$name" verwalter <<< "exec verwalter --host 0.0.0.0 ${VERWALTER_OPTIONS:-}"

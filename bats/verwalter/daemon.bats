@@ -341,12 +341,12 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     mkdir bin
     cp "$(command -v verwalter)" bin/verwalter_simulate
     cp "$BATS_TEST_DIRNAME/../../examples/cluster/story.txt" .
-    run -0 bin/verwalter_simulate --config-dir "$BATS_TEST_DIRNAME/../../examples/cluster/etc/verwalter" story.txt
+    run -0 bin/verwalter_simulate --config-dir "$BATS_TEST_DIRNAME/../../examples/cluster/configuration" story.txt
     [[ "$output" == *'7: stop alpha'*'- alpha  site'* ]]
     # A cut network: the majority replaces what the other side goes on with.
-    printf '%s\n' 'machines alpha beta gamma' 'runtime {"site": {"v1": {"image": "site.v1"}}}' 'split gamma' 'expect site/web = 8' \
-        'stop gamma' 'expect site/web = 6' 'start gamma' 'heal' 'expect site/web = 6' > story.txt
-    run -0 bin/verwalter_simulate --config-dir "$BATS_TEST_DIRNAME/../../examples/cluster/etc/verwalter" story.txt
+    printf '%s\n' 'machines alpha beta gamma' 'runtime {"site": {"v1": {"image": "site.v1"}}}' 'split gamma' 'expect site/web = 13' \
+        'stop gamma' 'expect site/web = 10' 'start gamma' 'heal' 'expect site/web = 10' > story.txt
+    run -0 bin/verwalter_simulate --config-dir "$BATS_TEST_DIRNAME/../../examples/cluster/configuration" story.txt
     # A scheduler that never moves anything loses the role with its machine.
     script 'if state.parents[1] then return state.parents[1] end
         return { nodes = { [state.current_host] = { roles = { a = { x = 1 } } } } }'

@@ -249,7 +249,7 @@ out/web.a 644' ]
 
 @test "the templates of the example are sound" {
     more='"address": "10.0.0.1", "backends": ["alpha"],'
-    for folder in "$BATS_TEST_DIRNAME"/../../examples/cluster/etc/verwalter/templates/*/*/; do
+    for folder in "$BATS_TEST_DIRNAME"/../../examples/cluster/configuration/templates/*/*/; do
         for gone in '' --remove; do
             # shellcheck disable=SC2086
             render --check-dir "$folder" $gone

@@ -13,5 +13,6 @@ commands:
     description: Serve on http://127.0.0.1:8000
     container: site
     user-id: 1
+    work-dir: /srv
     volumes: { /tmp: !Tmpfs }
     run: [nginx, -e, stderr, -c, /srv/web.conf]

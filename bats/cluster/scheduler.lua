@@ -1,4 +1,4 @@
--- Runs on the leader every few seconds, and whenever a machine comes or goes: where does what run?
+-- The scheduler of servers.bash: a new version is on all machines at once.
 local cluster = require "toolbox/cluster"
 
 local ADDRESS = "10.77.0.10"

@@ -1,5 +1,5 @@
 # The proxy has an address of its own, which goes with it from machine to machine.
-image-dir: /var/lib/lithos/images/site
+image-dir: /var/lib/lithos/images/front
 allow-users: [1]
 allow-groups: [0]
 uid-map: [{inside: 0, outside: 520000, count: 2}]

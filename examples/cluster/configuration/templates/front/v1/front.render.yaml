@@ -1,5 +1,6 @@
 templates: {processes: processes.yaml.trm, backends: backends.conf.trm}
 commands:
+- !Cmd [mkdir, -p, /srv/backends]
 - !Copy {src: "{{ files.backends }}", dest: /srv/backends/site.conf, mode: 0o644}
 - !RootCommand [lithos_switch, "{{ role }}", "{{ files.processes }}"]
 # The proxy reads its list again, if it runs here: it is the child of the process that lithos has written down.

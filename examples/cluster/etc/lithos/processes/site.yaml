@@ -1,1 +1,0 @@
-# verwalter writes here what this machine runs, through lithos_switch.

@@ -1,1 +1,0 @@
-log-dirs: {lithos: /var/log/lithos/stderr}
