@@ -18,14 +18,35 @@ const MAX_VALUES: u64 = (MAX_FIELDS * 128) as u64;
 ///
 /// Errors: of open(2) and read(2); `InvalidData` when the files are not metrics or do not fit together.
 pub fn read(prefix: &Path) -> io::Result<Vec<(String, Value)>> {
-    let invalid = || io::Error::from(io::ErrorKind::InvalidData);
-    let text = String::from_utf8(bytes(&with(prefix, "meta"), MAX_TEXT as u64)?).map_err(|_| invalid())?;
-    let fields = meta::parse(&text).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
-    let values = bytes(&with(prefix, "values"), MAX_VALUES)?;
-    let values = decode(&fields, &values).ok_or_else(invalid)?;
-    Ok(values
-        .filter_map(|(index, value)| Some((fields.get(index)?.json.clone(), value)))
-        .collect())
+    Files::read(prefix)?.metrics()
+}
+
+/// The bytes of both: who looks again and again need not decode what is as before.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Files {
+    meta: Vec<u8>,
+    values: Vec<u8>,
+}
+
+impl Files {
+    /// The first half of [`read`].
+    pub fn read(prefix: &Path) -> io::Result<Files> {
+        Ok(Files {
+            meta: bytes(&with(prefix, "meta"), MAX_TEXT as u64)?,
+            values: bytes(&with(prefix, "values"), MAX_VALUES)?,
+        })
+    }
+
+    /// The second one.
+    pub fn metrics(&self) -> io::Result<Vec<(String, Value)>> {
+        let invalid = || io::Error::from(io::ErrorKind::InvalidData);
+        let text = std::str::from_utf8(&self.meta).map_err(|_| invalid())?;
+        let fields = meta::parse(text).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+        let values = decode(&fields, &self.values).ok_or_else(invalid)?;
+        Ok(values
+            .filter_map(|(index, value)| Some((fields.get(index)?.json.clone(), value)))
+            .collect())
+    }
 }
 
 fn bytes(path: &Path, most: u64) -> io::Result<Vec<u8>> {
@@ -33,10 +54,12 @@ fn bytes(path: &Path, most: u64) -> io::Result<Vec<u8>> {
         .read(true)
         .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC)
         .open(path)?;
-    if !file.metadata()?.is_file() {
+    let about = file.metadata()?;
+    if !about.is_file() {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    let mut bytes = Vec::new();
+    // With room for all of it, and for the read that finds its end.
+    let mut bytes = Vec::with_capacity(about.len().min(most) as usize + 1);
     file.take(most + 1).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > most {
         true => Err(io::ErrorKind::InvalidData.into()),

@@ -67,7 +67,7 @@ const FOLLOW: Flag<Opt> = Flag::new(Opt::Follow, &["-f", "--follow"], "Go on to 
 const DRY_RUN: Flag<Opt> = Flag::new(
     Opt::DryRun,
     &["--dry-run"],
-    "Print what it would change, by machine and role, and change nothing",
+    "Print what it would change, and change nothing",
 );
 const UNDO: Flag<Opt> = Flag::new(Opt::Undo, &["--undo"], "Give the machine work again");
 const AT_ONCE: Flag<Opt> = Flag::new(
@@ -130,11 +130,6 @@ const CONFIGURATION: Flag<Opt> = Flag::new(
     Opt::Configuration,
     &["--configuration"],
     "It is no image: the directories in it replace those of their names on all machines",
-);
-const COMPARE: Flag<Opt> = Flag::new(
-    Opt::DryRun,
-    &["--dry-run"],
-    "Print which files of the configuration differ, and change nothing",
 );
 const OWNER: Flag<Opt> = Flag::new(
     Opt::Owner,
@@ -204,7 +199,7 @@ pub const TOOL: Tool<Opt> = Tool {
         Command {
             name: "deploy",
             about: "Send an image or configuration to one machine, from which all others get it, and wait until it is in force",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, COMPARE],
+            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, DRY_RUN],
             positionals: &[Positional {
                 name: "PATH",
                 help: "The image: a directory, or a file with squashfs or erofs",

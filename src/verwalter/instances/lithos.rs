@@ -2,6 +2,7 @@
 //! version: what makes no sense is passed over.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 
 use nix::errno::Errno;
@@ -12,7 +13,7 @@ use super::{Instance, Services, UNKNOWN};
 use crate::cluster::Now;
 use crate::daemon::pid_file;
 use crate::metrics::instance::{self, Instance as Known};
-use crate::metrics::reader;
+use crate::metrics::reader::Files;
 use crate::metrics::values::Value;
 use crate::sys::proc::running_name;
 
@@ -23,6 +24,7 @@ const LAPSE: u64 = 1500;
 #[derive(Debug)]
 pub struct Lithos {
     prefix: PathBuf,
+    files: Option<Files>,
     known: BTreeMap<String, Seen>,
     /// Since when nothing that it says is new.
     lost: Option<Now>,
@@ -42,6 +44,7 @@ impl Lithos {
     pub fn new(prefix: PathBuf) -> Lithos {
         Lithos {
             prefix,
+            files: None,
             known: BTreeMap::new(),
             lost: None,
         }
@@ -50,11 +53,7 @@ impl Lithos {
     /// All instances; none where lithos has never run, or is of a version that tells nothing of them. When it tells no more, those
     /// of the roles that are still wanted here are [`UNKNOWN`]: containers outlive a tree that is killed.
     pub fn look(&mut self, is_wanted: impl Fn(&str) -> bool, now: Now) -> Services {
-        let read = reader::read(&self.prefix);
-        let is_told = read.is_ok() && !self.is_dead();
-        if let Ok(metrics) = read {
-            self.take(metrics, now);
-        }
+        let is_told = self.read(now).is_ok() && !self.is_dead();
         self.lost = (!is_told).then(|| self.lost.unwrap_or(now));
         let mut services = self.services(now);
         if let Some(lost) = self.lost.filter(|lost| now.steady >= lost.steady + LAPSE) {
@@ -64,6 +63,15 @@ impl Lithos {
             }
         }
         services
+    }
+
+    fn read(&mut self, now: Now) -> io::Result<()> {
+        let files = Files::read(&self.prefix)?;
+        if self.files.as_ref() != Some(&files) {
+            self.take(files.metrics()?, now);
+            self.files = Some(files);
+        }
+        Ok(())
     }
 
     /// Whether the tree that has written the files is gone. Its number stands beside them.
