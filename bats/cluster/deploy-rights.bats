@@ -70,6 +70,7 @@ alike() {
         [[ $output == *"$words"* ]]
         [ -z "$(find "$CLUSTER"/alpha/{lib/verwalter/carry,srv} -type f)" ]
     }
+    refused 'this is the public key' --key ops.pub
     refused 'an owner adds it' --key stranger
     refused 'ci may deploy blog, not shop' --key ci
     sed -i 's/blog/shop/' "$key"

@@ -77,7 +77,7 @@ teardown() { carriers_end; }
     machine_start gamma
     took 60 has "$second" gamma
     [ "$(content "$CLUSTER/gamma/srv/images/$second")" = "$(content image)" ]
-    [ "$(ls "$CLUSTER/gamma/srv/images" | xargs)" = "$second $second.sig" ]
+    [ "$(cd "$CLUSTER/gamma/srv/images" && echo *)" = "$second $second.sig" ]
     machine_start alpha
     took 60 runs "v2 $second" "${NAMES[@]}"
 }

@@ -125,6 +125,12 @@ impl Deployment {
 }
 
 fn read_key(path: &std::path::Path) -> Result<PrivateKey, String> {
+    if path.extension().is_some_and(|end| end == "pub") {
+        return Err(format!(
+            "{}: this is the public key: name the private one, without .pub",
+            path.display()
+        ));
+    }
     file::own(path).map_err(|e| format!("{}: {e}", path.display()))
 }
 

@@ -100,7 +100,8 @@ impl<'a> Entry<'a> {
     fn read<T: DeserializeOwned>(&mut self, answer: Result<Answer, String>) -> Result<T, Failure> {
         let answer = answer.map_err(|why| match why.contains("refused") {
             true => Failure::Silent(format!(
-                "{why}: nothing is taken there (accept.yaml), or no verwalter runs"
+                "{}: the port is closed: nothing is taken there (accept.yaml), or no verwalter runs",
+                self.address
             )),
             false => Failure::Silent(why),
         })?;

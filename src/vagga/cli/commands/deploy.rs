@@ -12,7 +12,7 @@ use super::{
     CONTAINER,
 };
 use crate::daemon::program;
-use crate::sys::process::Status;
+use crate::sys::process::{spawn, wait, Start, Status, WaitOptions};
 use crate::vagga::clean::remove_trees;
 use crate::vagga::sandbox;
 use crate::vagga::storage::lock::lock_path;
@@ -77,17 +77,14 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let name = parsed.word(0);
     names::check_container(&project.config, name)?;
-    let mut command = Command::new(program::sibling("verwalter_ctl").map_err(Failure::new)?);
-    command.arg("deploy").args(defaults(project, parsed)?);
+    let program = program::sibling("verwalter_ctl").map_err(Failure::new)?;
+    let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
+    argv.extend(defaults(project, parsed)?);
     // Later ones count.
-    command.args(commit(&project.root).map(|commit| format!("--set=commit={commit}")));
+    argv.extend(commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
     for flag in FLAGS {
-        command.args(
-            parsed
-                .values(flag.key)
-                .iter()
-                .map(|value| format!("{}={value}", flag.names.concat())),
-        );
+        let values = parsed.values(flag.key).into_iter();
+        argv.extend(values.map(|value| format!("{}={value}", flag.names.concat()).into()));
     }
     let storage = Storage::open(project)?;
     storage.create_dir(&storage.roots())?;
@@ -97,7 +94,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         .join(format!(".tmp.{name}.deploy-{}", std::process::id()));
     let lock = storage.lock_build(&dir, true)?;
     let exported = to_lithos::export(project, &storage, name, parsed.after(1), &dir, globals.build_mode);
-    let status = exported.and_then(|exported| send(command, &exported));
+    let status = exported.and_then(|exported| send(&program, argv, &exported));
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     match (status?, removed?) {
@@ -142,26 +139,31 @@ fn commit(project: &Path) -> Option<String> {
         .then(|| String::from_utf8_lossy(&said.stdout).trim().into())
 }
 
-fn send(mut command: Command, exported: &Exported) -> Result<Status, Failure> {
+fn send(program: &Path, mut argv: Vec<OsString>, exported: &Exported) -> Result<Status, Failure> {
     for note in &exported.notes {
         log::warn!("{note}");
     }
-    command.args(
-        exported
-            .daemons
-            .iter()
-            .map(|(name, file)| format!("--set=daemons/{name}/config={file}")),
-    );
+    let daemons = exported.daemons.iter();
+    argv.extend(daemons.map(|(name, file)| format!("--set=daemons/{name}/config={file}").into()));
+    argv.push(exported.image.clone().into());
     // In there it would be that of errors.
     let out = io::stdout().as_fd().try_clone_to_owned();
-    command
-        .arg(&exported.image)
-        .stdout(out.map_err(|e| Failure::new(format!("standard output: {e}")))?);
-    sandbox::run(&exported.ids, || match command.status() {
-        Ok(status) => status.code().map_or(1, |code| code as u8),
-        Err(e) => {
-            crate::tell!("verwalter_ctl: {e}");
-            1
+    let out = out.map_err(|e| Failure::new(format!("standard output: {e}")))?;
+    let start = Start {
+        program,
+        argv: &argv,
+        env: &Vec::from_iter(std::env::vars_os()),
+        descriptors: &[(out.as_fd(), 1)],
+        ignored: 0,
+    };
+    sandbox::run(&exported.ids, || {
+        match spawn(&start).and_then(|child| wait(Some(child.pid), WaitOptions::default())) {
+            Ok(Some((_, Status::Exited(code)))) => code,
+            Ok(_) => 1,
+            Err(e) => {
+                crate::tell!("{}: {e}", program.display());
+                1
+            }
         }
     })
 }
