@@ -36,7 +36,8 @@ cluster_begin() {
     : > "$CLUSTER/hosts"
     with_us unshare --net sleep infinity
     echo "$!" > "$CLUSTER/network"
-    until outside ip link set dev lo up 2>/dev/null && [ "$(outside ip -o link | wc -l)" = 1 ]; do sleep 0.01; done
+    until [ "$(readlink "/proc/$!/ns/net")" != "$(readlink /proc/self/ns/net)" ]; do sleep 0.01; done
+    outside ip link set dev lo up
     bridge_up side0
     outside ip address add "$CLUSTER_NET.1/24" dev side0
 }
