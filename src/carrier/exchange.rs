@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use self::peer::Peer;
+use super::record::application_of;
 use super::told::News;
 use crate::cluster::Random;
 
@@ -371,7 +372,7 @@ impl Exchange {
         if near.clone().any(may_have) {
             return None;
         }
-        let (application, _) = image.rsplit_once('.')?;
+        let application = application_of(image)?;
         let others =
             near.filter(|news| news.takes.contains(application) && !news.troubles.contains_key(image));
         let place = others

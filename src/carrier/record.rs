@@ -215,6 +215,11 @@ pub fn image_name(application: &str, id: &str) -> String {
     format!("{application}.{}", id.get(..SHORT).unwrap_or(id))
 }
 
+/// The application in such a name.
+pub fn application_of(image: &str) -> Option<&str> {
+    image.rsplit_once('.').map(|(application, _)| application)
+}
+
 /// Whether a text has the form of such a name.
 pub fn is_image_name(text: &str) -> bool {
     let parts = text.rsplit_once('.');

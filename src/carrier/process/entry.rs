@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::answers::Refused;
 use super::{reports, Carrier};
 use crate::carrier::accept::Who;
-use crate::carrier::record::{is_application, Record, CONFIGURATION};
+use crate::carrier::record::{application_of, is_application, Record, CONFIGURATION};
 use crate::carrier::told::{Lacks, Terms};
 use crate::carrier::{listing, numbers, pass};
 use crate::cluster::Now;
@@ -49,10 +49,6 @@ fn who(carrier: &mut Carrier, application: &str, request: &Request, now: Now) ->
     }
     carrier.rules.permit(who, application).map_err(|why| (403, why))?;
     Ok(who.clone())
-}
-
-fn application_of(image: &str) -> &str {
-    image.rsplit_once('.').map_or("", |(application, _)| application)
 }
 
 pub(super) fn terms(
@@ -101,7 +97,7 @@ pub(super) fn index(
     request: &Request,
     now: Now,
 ) -> Result<Response, Refused> {
-    who(carrier, application_of(image), request, now)?;
+    who(carrier, application_of(image).unwrap_or_default(), request, now)?;
     let wrong = |why: String| (400, why);
     let number = |text: &str| text.parse::<usize>().ok().filter(|number| *number <= LONGEST);
     let (offset, length) = number(offset)
@@ -228,7 +224,7 @@ pub(super) fn blocks(
     request: &Request,
     now: Now,
 ) -> Result<Response, Refused> {
-    who(carrier, application_of(image), request, now)?;
+    who(carrier, application_of(image).unwrap_or_default(), request, now)?;
     carrier.stock.offer(image, now.steady);
     carrier
         .received

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Carrier;
 use crate::carrier::accept::Rules;
 use crate::carrier::lines::{Known, Note, Role};
-use crate::carrier::record::{Record, CONFIGURATION};
+use crate::carrier::record::{application_of, Record, CONFIGURATION};
 use crate::carrier::told::{Course, Machine, News, Running};
 use crate::cluster::Now;
 
@@ -17,9 +17,7 @@ pub(super) fn signer<'a>(rules: &'a Rules, record: &'a Record) -> &'a str {
 }
 
 fn applications(role: &Role) -> impl Iterator<Item = &str> {
-    role.images
-        .iter()
-        .filter_map(|image| Some(image.rsplit_once('.')?.0))
+    role.images.iter().filter_map(|image| application_of(image))
 }
 
 /// By application the newest version that roles of this machine have, and how the worst of these fares.

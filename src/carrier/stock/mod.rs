@@ -35,7 +35,7 @@ use super::accept::Rules;
 use super::exchange::Here;
 use super::lines::Orders;
 use super::reader::{self, Reader};
-use super::record::{Record, CONFIGURATION};
+use super::record::{application_of, Record, CONFIGURATION};
 use super::sandbox::Sandbox;
 use crate::cluster::Now;
 use crate::image::layout::Layout;
@@ -171,9 +171,7 @@ impl Stock {
         let mut needed = orders.needed.clone();
         for (role, upgrade) in &orders.upgrades {
             let images = orders.roles.get(role).into_iter().flat_map(|role| &role.images);
-            let applications = images
-                .filter_map(|image| Some(image.rsplit_once('.')?.0))
-                .chain([&**role]);
+            let applications = images.filter_map(|image| application_of(image)).chain([&**role]);
             let names = applications
                 .flat_map(|name| [&upgrade.from, &upgrade.to].map(|version| format!("{name}/{version}")));
             needed.extend(names.filter_map(|name| Some(self.versions.get(&name)?.image().name.clone())));

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::flags::{Opt, TOOL};
 use super::Node;
-use crate::carrier::record::{is_application, CONFIGURATION};
+use crate::carrier::record::{application_of, is_application, CONFIGURATION};
 use crate::carrier::send::Deployment;
 use crate::carrier::PORT_AFTER;
 use crate::cli::Parsed;
@@ -127,7 +127,7 @@ pub fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
 pub fn images(node: &mut Node, application: Option<&str>) -> Result<Value, String> {
     let mut images = node.get("/v1/images")?;
     if let Some((images, application)) = images.as_object_mut().zip(application) {
-        images.retain(|name, _| name.rsplit_once('.').is_some_and(|(of, _)| of == application));
+        images.retain(|name, _| application_of(name) == Some(application));
     }
     Ok(images)
 }
@@ -157,12 +157,7 @@ pub fn images_text(images: &Value) -> String {
             ]);
         }
     }
-    lines.sort_by_key(|[name, version, ..]| {
-        (
-            name.rsplit_once('.').map(|(of, _)| of.to_string()),
-            version.clone(),
-        )
-    });
+    lines.sort_by_key(|[name, version, ..]| (application_of(name).map(String::from), version.clone()));
     if lines.is_empty() {
         return "No machine that answers has an image that was deployed.\n".into();
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use crate::config::document::read_limited;
@@ -32,10 +33,7 @@ pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
             }
             let digest = read_limited(&config.join(&path)).map(|text| {
                 bytes += text.len();
-                Sha1::digest(text)
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect()
+                Sha1::digest(text).to_hex()
             });
             all.insert(path, digest.unwrap_or_else(|e| e.to_string()));
         }
