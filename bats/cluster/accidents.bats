@@ -3,6 +3,7 @@
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash
+load status.bash
 
 NAMES=(alpha beta gamma)
 
@@ -33,21 +34,6 @@ teardown() {
     cluster_end
 }
 
-# says TEXT [NAME…]: these machines, or all, do, and that something is wrong.
-says() {
-    local name code text=$1; shift
-    [ $# != 0 ] || set -- "${NAMES[@]}"
-    for name in "$@"; do
-        code=0
-        on "$name" verwalter_ctl status > "$CLUSTER/said" || code=$?
-        [ "$code" = 10 ] && tr -s ' ' < "$CLUSTER/said" | grep -qE "$text" || return 1
-    done
-}
-well() {
-    local name
-    for name in "${NAMES[@]}"; do on "$name" verwalter_ctl status > /dev/null || return 1; done
-}
-event() { on "$1" verwalter_ctl events | grep -q "$2"; }
 off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
 
 @test "copies of two machines throw neither out, and one that gets its own id joins" {

@@ -3,6 +3,7 @@
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash
+load status.bash
 
 NAMES=(alpha beta gamma)
 
@@ -26,21 +27,6 @@ boot() {
     servers_join "${NAMES[@]}"
     announce v1
 }
-
-# says TEXT: all machines do, and that something is wrong.
-says() {
-    local name code
-    for name in "${NAMES[@]}"; do
-        code=0
-        on "$name" verwalter_ctl status > "$CLUSTER/said" || code=$?
-        [ "$code" = 10 ] && tr -s ' ' < "$CLUSTER/said" | grep -qE "$1" || return 1
-    done
-}
-well() {
-    local name
-    for name in "${NAMES[@]}"; do on "$name" verwalter_ctl status > /dev/null || return 1; done
-}
-event() { on "$1" verwalter_ctl events | grep -q "$2"; }
 
 @test "a crash loop on one machine is known on all within five seconds, and so is its end" {
     boot
