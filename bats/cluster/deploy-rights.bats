@@ -90,7 +90,8 @@ alike() {
     run -0 spread image --key ci
     # Without a key nothing is answered.
     for request in GET:v1/{terms/shop,follow/shop/v1,index/x,version/shop/v1,welcome} POST:v1/{news,version,blocks/x,far/x} PUT:v1/{blocks/x,index/x/0/1} GET:x; do
-        [ "$(outside curl -s -o /dev/null -w '%{http_code}' -X "${request%:*}" -d '' "http://10.77.0.11:8380/${request#*:}")" = 401 ]
+        [[ "$(outside curl -s -o /dev/null -w '%{http_code} %header{www-authenticate}' -X "${request%:*}" -d '' \
+            "http://10.77.0.11:8380/${request#*:}")" == '401 '@(Deploy|Cluster) ]]
     done
     echo 'until: 2020-02-03' >> "$key"
     run -1 spread image --key ci

@@ -12,7 +12,7 @@ use crate::http::Request;
 use crate::image::layout::digest;
 use crate::secrets::{base64, openssh, PrivateKey};
 
-const SCHEME: &str = "Deploy ";
+pub(super) const SCHEME: &str = "Deploy ";
 /// A request is good for so long, seconds.
 const VALID: u64 = 60;
 

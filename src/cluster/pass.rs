@@ -95,7 +95,7 @@ pub fn authenticate(keys: &[Key], request: &Request, now: Now) -> Result<(), Res
         return Ok(());
     }
     let passed = check(keys, request).and_then(|terms| in_time(terms, now));
-    passed.map_err(|why| Response::error(401, why))
+    passed.map_err(|why| Response::error(401, why).header("WWW-Authenticate", SCHEME.trim_end()))
 }
 
 /// To be asked once before a request that changes something: a cluster with keys wants a pass, and an answered challenge counts once.

@@ -90,7 +90,7 @@ impl Schema {
         }
     }
 
-    /// Answers a POST request; with 400 if the query has mistakes.
+    /// Answers a POST request; with 400 if the query has mistakes, also where "GraphQL over HTTP" wants 200: scripts go by it.
     pub fn respond(&self, request: &Request, source: &dyn Source) -> Response {
         let question = serde_json::from_slice(&request.body).unwrap_or_default();
         let (status, text) = match self.answer(&question, source) {
@@ -99,10 +99,7 @@ impl Schema {
         };
         // Only with this type do clients read the mistakes in an answer of 400.
         const OWN: &str = "application/graphql-response+json";
-        let is_taken = request
-            .headers
-            .get("accept")
-            .is_some_and(|types| types.contains(OWN));
+        let is_taken = request.headers.all("accept").any(|types| types.contains(OWN));
         Response::bytes(status, if is_taken { OWN } else { "application/json" }, text)
     }
 }

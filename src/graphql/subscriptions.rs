@@ -84,8 +84,8 @@ impl Subscriptions {
 
     /// Goes on with messages, as a client has asked. Ask [`crate::http::protect`] before.
     pub fn welcome(&mut self, server: &mut Server, id: Id, request: &Request) {
-        let offered = request.headers.get("sec-websocket-protocol").unwrap_or_default();
-        let (name, protocol) = Protocol::choose(offered);
+        let offered = request.headers.list("sec-websocket-protocol").unwrap_or_default();
+        let (name, protocol) = Protocol::choose(&offered);
         if server.upgrade(id, Some(name)) {
             self.clients.insert(id, Client::new(protocol));
         }

@@ -112,6 +112,15 @@ fn queries_choose_parts_in_their_order() {
     }
 }
 
+/// The specification refuses both; scripts have been written since with both.
+#[test]
+fn the_first_operation_is_taken_and_an_object_without_parts_is_whole() {
+    let first = ask(json!({"query": "query a { status { name } } query b { peers { name } }"}));
+    assert_eq!(first, json!({"data": {"status": {"name": "alpha"}}}));
+    let whole = ask(json!({"query": "{ status }"}));
+    assert_eq!(whole["data"]["status"]["state"], "GOOD");
+}
+
 #[test]
 fn variables_are_filled_in_and_looked_at() {
     let query = "query A($f: Filter = {prefix: \"g\"}, $no: Boolean!) { peers(filter: $f) { name errors @skip(if: $no) } }";

@@ -24,6 +24,8 @@ enum Place {
     Open,
     /// Hexadecimal digits: value and number of those that were there.
     Size(u64, u8),
+    /// Blanks between the size and a `;`.
+    Blank(u64),
     /// After `;`, up to the end of the line.
     Extension(u64),
     /// `\n` after the size.
@@ -121,7 +123,11 @@ impl Body {
                 Place::Size(size << 4 | u64::from(digit), digits + 1)
             }
             (Place::Size(size, 1..), b'\r') | (Place::Extension(size), b'\r') => Place::SizeEnd(size),
-            (Place::Size(size, 1..), b';') => Place::Extension(size),
+            (Place::Size(size, 1..) | Place::Blank(size), b';') => Place::Extension(size),
+            (Place::Size(size, 1..) | Place::Blank(size), b' ' | b'\t') => {
+                self.extra = self.extra.checked_sub(1).ok_or_else(too_long)?;
+                Place::Blank(size)
+            }
             (Place::SizeEnd(0), b'\n') => Place::Line,
             (Place::SizeEnd(size), b'\n') if size > (self.limit - self.bytes.len()) as u64 => {
                 return Err(too_long())
@@ -172,7 +178,7 @@ mod tests {
             assert_eq!(read(Framing::Length(3), "abcGET"), Ok((b"abc".to_vec(), 3)));
             assert_eq!(read(Framing::Length(0), "GET"), Ok((vec![], 3)));
             assert_eq!(read(Framing::Unsaid, "abc"), Ok((b"abc".to_vec(), 0)));
-            let chunks = "3;a=\"b\"\r\nabc\r\n00A\r\n0123456789\r\n0\r\nX: y\r\nZ:\r\n\r\nGET";
+            let chunks = "3;a=\"b\"\r\nabc\r\n00A \t; c\r\n0123456789\r\n0\r\nX: y\r\nZ:\r\n\r\nGET";
             assert_eq!(read(Framing::Chunked, chunks), Ok((b"abc0123456789".to_vec(), 3)));
         }
     }
@@ -185,6 +191,7 @@ mod tests {
             "+3\r\nabc\r\n",
             " 3\r\nabc\r\n",
             "3 \r\nabc\r\n",
+            "3 3;\r\nabc\r\n",
             "0x3\r\nabc\r\n",
             "3\nabc\r\n",
             "3\r\nabcd\r\n",

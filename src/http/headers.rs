@@ -41,6 +41,18 @@ impl Headers {
         self.0.iter().filter(same).map(|line| line.1.as_str())
     }
 
+    /// A list that may stand in several lines, as one (RFC 9110 §5.3).
+    pub fn list(&self, name: &str) -> Option<String> {
+        let lines: Vec<&str> = self.all(name).collect();
+        (!lines.is_empty()).then(|| lines.join(", "))
+    }
+
+    /// In place of all lines of that name.
+    pub(super) fn set(&mut self, name: &str, value: &str) {
+        self.0.retain(|line| !line.0.eq_ignore_ascii_case(name));
+        self.0.push((name.into(), value.into()));
+    }
+
     /// True when a list such as `Connection: keep-alive, Upgrade` has that word, in any case.
     pub fn has_word(&self, name: &str, word: &str) -> bool {
         self.all(name)

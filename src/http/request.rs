@@ -85,6 +85,8 @@ pub(super) struct Asked {
     pub head_only: bool,
     /// The connection stays for another request.
     pub keep: bool,
+    /// The client speaks HTTP/1.0.
+    pub is_old: bool,
     /// `Accept-Encoding` has gzip.
     pub gzip: bool,
     /// `If-None-Match`.
@@ -111,14 +113,15 @@ impl Asked {
         Asked {
             head_only: request.method == Method::Head,
             keep: version == 1 && !headers.has_word("connection", "close"),
+            is_old: version == 0,
             gzip: headers
                 .all("accept-encoding")
                 .flat_map(|v| v.split(','))
                 .any(accepts),
-            none_match: get("if-none-match"),
+            none_match: headers.list("if-none-match"),
             range: get("range").filter(|_| request.method == Method::Get),
             if_range: get("if-range"),
-            protocols: get("sec-websocket-protocol"),
+            protocols: headers.list("sec-websocket-protocol"),
             websocket: get("sec-websocket-key").filter(|key| {
                 request.method == Method::Get
                     && version == 1
@@ -163,13 +166,21 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     let Some((_, method)) = Method::ALL.iter().find(|(known, _)| *known == name) else {
         return Err(Refusal(501, "the method is not supported"));
     };
-    let headers = Headers::new(parsed.headers);
+    let mut headers = Headers::new(parsed.headers);
+    // One without any is answered, against RFC 9112 §3.2: checks that are written by hand ask so.
     if headers.all("host").count() > 1 {
         return Err(Refusal(400, "there is more than one Host header"));
     }
     let framing = headers.framing(version)?;
     let target = parsed.path.unwrap_or_default();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let path = match absolute(path) {
+        Some((host, path)) => {
+            headers.set("Host", host);
+            path
+        }
+        None => path,
+    };
     let request = Request {
         method: *method,
         path: decoded_path(path).ok_or(Refusal(400, "the path is malformed"))?,
@@ -181,8 +192,16 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     Ok((request, framing, asked))
 }
 
-/// `None`: it does not begin with a slash (a proxy is asked for, which this is not), or has parts that a file
-/// system or a second decoder would understand in another way.
+/// Host and path of `http://HOST/PATH`. This host counts in place of the header (RFC 9112 §3.2.2).
+fn absolute(target: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = target.split_once("://")?;
+    let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+    let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
+    (is_http && !host.is_empty() && !host.contains('@')).then_some((host, path))
+}
+
+/// `None`: it does not begin with a slash, or has parts that a file system or a second decoder would
+/// understand in another way.
 fn decoded_path(path: &str) -> Option<String> {
     let parts = path.strip_prefix('/')?.split('/');
     let mut decoded = String::with_capacity(path.len());
@@ -230,7 +249,10 @@ mod tests {
         for wrong in [
             "a",
             "*",
-            "http://a/",
+            "ftp://a/",
+            "http:///a",
+            "http://user@a/",
+            "http://a/..",
             "/..",
             "/a/%2e%2E/b",
             "/./a",
@@ -243,6 +265,15 @@ mod tests {
             "/%+f",
         ] {
             assert_eq!(path(wrong), Err(400), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_whole_address_names_the_host() {
+        for (target, path) in [("http://a:1/b%20c?d", "/b c"), ("HTTPS://a:1?d", "/")] {
+            let (request, ..) = read(&format!("GET {target} HTTP/1.1\r\nhost: other\r\n\r\n")).unwrap();
+            assert_eq!((&*request.path, &*request.query), (path, "d"));
+            assert_eq!(request.headers.list("host").as_deref(), Some("a:1"));
         }
     }
 
@@ -270,6 +301,8 @@ mod tests {
     fn what_the_answer_depends_on() {
         let asked = |lines: &str| read(&format!("GET / HTTP/1.1\r\n{lines}\r\n")).unwrap().2;
         assert!(asked("").keep && !asked("Connection: Close\r\n").keep);
+        let tags = asked("If-None-Match: a\r\nIf-None-Match: b\r\n").none_match;
+        assert_eq!(tags.as_deref(), Some("a, b"));
         assert!(asked("Accept-Encoding: br, GZIP;q=0.5\r\n").gzip);
         assert!(!asked("Accept-Encoding: gzip;q=0, x\r\n").gzip);
         assert!(

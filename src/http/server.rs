@@ -291,7 +291,7 @@ impl Server {
         self.lives += 1;
         let life = self.lives << LIFE & ((1 << PART) - 1);
         let id = Id(self.part | life | index as u64);
-        let machine = Connection::new(self.limits, now);
+        let machine = Connection::new(self.limits, now).dated(crate::sys::calendar::now);
         let added = self.poller.add(&stream, id.0, Interest::Read).is_ok();
         if let (Some(slot), true) = (self.slots.get_mut(index), added) {
             *slot = Some(Slot {

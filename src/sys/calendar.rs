@@ -139,6 +139,20 @@ const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
 
+/// Seconds since the epoch as HTTP writes them, `Sat, 12 Sep 2026 07:55:41 GMT`.
+pub fn mail_date(seconds: i64) -> String {
+    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
+    let date = Date::from_seconds(seconds);
+    let day = DAYS
+        .get(seconds.div_euclid(DAY).rem_euclid(7) as usize)
+        .unwrap_or(&"");
+    let month = MONTHS.get(usize::from(date.month) - 1).unwrap_or(&"");
+    format!(
+        "{day}, {:02} {month} {:04} {:02}:{:02}:{:02} GMT",
+        date.day, date.year, date.hour, date.minute, date.second
+    )
+}
+
 /// Seconds since the epoch of a date as mail, HTTP and Debian's archives write it,
 /// `Sat, 12 Sep 2026 07:55:41 GMT`. `None` for anything else, also for other zones than UTC.
 pub fn parse_mail_date(text: &str) -> Option<i64> {

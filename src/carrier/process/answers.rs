@@ -52,10 +52,13 @@ pub(super) fn answer(carrier: &mut Carrier, id: Id, request: &Request, now: Now)
             }
         }
     };
-    carrier.server.answer(
-        id,
-        answer.unwrap_or_else(|(status, why)| Response::error(status, &why)),
-    );
+    let refusal = |(status, why): Refused| match Response::error(status, &why) {
+        refusal if status == 401 => {
+            refusal.header("WWW-Authenticate", crate::carrier::pass::SCHEME.trim_end())
+        }
+        refusal => refusal,
+    };
+    carrier.server.answer(id, answer.unwrap_or_else(refusal));
 }
 
 fn of_machine(

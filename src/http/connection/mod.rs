@@ -24,6 +24,7 @@ use super::output::{Output, Piece};
 use super::request::{end_of_head, parse, Asked, Request};
 use super::websocket::{self, Incoming, Message, Opcode};
 use super::{Limits, Refusal, Response};
+use crate::sys::calendar::mail_date;
 
 /// How long the rest of what a refused client sends is read and dropped, so that it sees the answer rather
 /// than a reset.
@@ -88,6 +89,8 @@ pub struct Connection {
     pings: u8,
     /// The program is to hear of the end: it owes an answer, or has a WebSocket.
     awaited: bool,
+    /// See [`Connection::dated`].
+    calendar: Option<fn() -> i64>,
 }
 
 impl Connection {
@@ -105,7 +108,14 @@ impl Connection {
             since: now,
             pings: 0,
             awaited: false,
+            calendar: None,
         }
+    }
+
+    /// Its answers have a `Date`. `calendar` tells the seconds since the epoch.
+    pub fn dated(mut self, calendar: fn() -> i64) -> Connection {
+        self.calendar = Some(calendar);
+        self
     }
 
     /// Bytes of the client. Ask for [`Connection::next`] until it has nothing.
@@ -171,7 +181,8 @@ impl Connection {
             other => other,
         };
         let body = Body::new(framing, self.limits.body)?;
-        match request.headers.get("expect") {
+        // A client of HTTP/1.0 would take "100 Continue" for the answer.
+        match request.headers.get("expect").filter(|_| !self.asked.is_old) {
             None => {}
             Some(what) if !what.eq_ignore_ascii_case("100-continue") => {
                 return Err(Refusal(417, "Expect: only 100-continue is supported"));
@@ -209,7 +220,7 @@ impl Connection {
         if !matches!(self.state, State::Asked) {
             return false;
         }
-        response.send(&self.asked, &mut self.output);
+        self.put(response);
         self.awaited = false;
         self.state = State::Answering;
         self.deadline = now + self.limits.write_time;
@@ -226,10 +237,8 @@ impl Connection {
         }
         let Some(key) = self.asked.websocket.take() else {
             self.awaited = false;
-            self.refuse(
-                Refusal(400, "this is not a WebSocket handshake (version 13)"),
-                now,
-            );
+            let refusal = Response::error(400, "this is not a WebSocket handshake (version 13)");
+            self.end_with(refusal.header("Sec-WebSocket-Version", "13"), now);
             return false;
         };
         let mut response = Response::new(101)
@@ -242,7 +251,7 @@ impl Connection {
         if let Some(protocol) = protocol.filter(offers) {
             response = response.header("Sec-WebSocket-Protocol", protocol);
         }
-        response.send(&self.asked, &mut self.output);
+        self.put(response);
         self.state = State::Socket(websocket::Reader::default());
         self.deadline = now + self.limits.ping_time;
         true
@@ -300,9 +309,20 @@ impl Connection {
     }
 
     fn refuse(&mut self, Refusal(status, why): Refusal, now: u64) {
+        self.end_with(Response::error(status, why), now);
+    }
+
+    fn end_with(&mut self, response: Response, now: u64) {
         self.asked.keep = false;
-        Response::error(status, why).send(&self.asked, &mut self.output);
+        self.put(response);
         self.end(now);
+    }
+
+    fn put(&mut self, mut response: Response) {
+        if let Some(calendar) = self.calendar {
+            response = response.header("Date", mail_date(calendar()));
+        }
+        response.send(&self.asked, &mut self.output);
     }
 
     /// What is in the output is the last.
@@ -343,6 +363,8 @@ impl Connection {
             return;
         }
         self.state = State::Head;
+        // It says nothing about the next request, which may be refused before it is understood.
+        self.asked = Asked::default();
         self.since = now;
         let time = match self.input.is_empty() {
             true => self.limits.idle_time,

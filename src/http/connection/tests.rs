@@ -54,6 +54,44 @@ fn a_protocol_is_told_to_who_offered_it() {
 }
 
 #[test]
+fn protocols_may_be_offered_in_several_lines() {
+    let mut machine = asked(&HANDSHAKE.replace("x, ", "x\r\nSec-WebSocket-Protocol: "), 0);
+    assert!(machine.upgrade(Some("graphql-ws"), 0));
+    assert!(written(&mut machine, 0).contains("Sec-WebSocket-Protocol: graphql-ws\r\n"));
+}
+
+#[test]
+fn answers_and_refusals_have_a_date() {
+    // The example of RFC 9110.
+    let date = "\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
+    let mut machine = asked("GET / HTTP/1.1\r\n\r\nnonsense", 0).dated(|| 784_111_777);
+    machine.answer(Response::new(204), 0);
+    assert!(written(&mut machine, 0).contains(date));
+    assert!(machine.next(0).is_none() && written(&mut machine, 0).contains(date));
+}
+
+#[test]
+fn a_client_of_http_1_0_is_not_told_to_continue() {
+    let mut machine = Connection::new(LIMITS, 0);
+    machine.receive(
+        b"POST / HTTP/1.0\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n",
+        0,
+    );
+    assert!(machine.next(0).is_none() && written(&mut machine, 0).is_empty());
+    machine.receive(b"a", 0);
+    assert!(matches!(machine.next(0), Some(Event::Request(request)) if request.body == b"a"));
+}
+
+#[test]
+fn a_refusal_after_head_has_its_body() {
+    let mut machine = asked("HEAD / HTTP/1.1\r\n\r\nnonsense", 0);
+    machine.answer(Response::text(200, "a"), 0);
+    assert!(written(&mut machine, 0).ends_with("\r\n\r\n"));
+    assert!(machine.next(0).is_none());
+    assert!(written(&mut machine, 0).ends_with(r#"{"error":"this is not an HTTP request"}"#));
+}
+
+#[test]
 fn a_head_has_its_time_however_it_drips() {
     let mut machine = Connection::new(LIMITS, 0);
     assert_eq!(machine.deadline(), 10);
@@ -154,7 +192,9 @@ fn only_handshakes_become_sockets() {
     ] {
         let mut machine = asked(&HANDSHAKE.replace(from, to), 0);
         assert!(!machine.upgrade(None, 0));
-        assert!(written(&mut machine, 0).starts_with("HTTP/1.1 400 "), "{from}");
+        let answer = written(&mut machine, 0);
+        assert!(answer.starts_with("HTTP/1.1 400 "), "{from}");
+        assert!(answer.contains("Sec-WebSocket-Version: 13\r\n"), "{from}");
         assert!(machine.next(0).is_none() && !machine.send(&Message::Text("x".into())));
     }
 }
