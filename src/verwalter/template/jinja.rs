@@ -6,9 +6,13 @@
 use std::path::{Path, PathBuf};
 
 use minijinja::value::{Value as JinjaValue, ValueKind};
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior};
+use minijinja::{
+    format_filter, AutoEscape, Environment, Error, ErrorKind, FormatStyle, Output, State, UndefinedBehavior,
+};
 use regex::Regex;
 use serde_json::{Map, Value};
+
+use super::{filters, methods};
 
 /// Steps of one rendering; a template can neither run for ever nor fill the memory.
 const FUEL: u64 = 10_000_000;
@@ -34,10 +38,8 @@ impl Jinja {
         environment.set_fuel(Some(FUEL));
         environment.set_unknown_method_callback(method);
         environment.add_filter("pairs", pairs);
-        // As Jinja, Ansible and Tera call it.
-        for name in ["tojson", "to_json", "json_encode"] {
-            environment.add_filter(name, to_json);
-        }
+        environment.set_formatter(print);
+        filters::add(&mut environment);
         Jinja {
             folder: folder.into(),
             environment,
@@ -49,7 +51,7 @@ impl Jinja {
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
         let added = self
             .environment
-            .add_template_owned(name.to_string(), from_tera(text));
+            .add_template_owned(name.to_string(), with_pairs(text));
         added.map_err(|e| self.explain(name, &e))
     }
 
@@ -82,40 +84,26 @@ impl Jinja {
     }
 }
 
-/// As in Tera `for key, value in object` visits keys and values, and the argument of `default` may be called `value`. Lines stay where
-/// they are, and so does all that is `raw`.
-fn from_tera(text: &str) -> String {
+/// As in Tera `for key, value in object` visits keys and values. Lines stay where they are, and so does all that is `raw`.
+fn with_pairs(text: &str) -> String {
     let raw = r"\{%[-+]?\s*raw\s*[-+]?%\}(?s:.*?)\{%[-+]?\s*endraw";
     let two_names = r"(\{%[-+]?\s*for\s+\w+\s*,\s*\w+\s+in\s+)([^%]+?)((?:\s+if\s[^%]*)?\s*[-+]?%\})";
-    let replace = |text: &str, pattern: &str, with: &str| {
-        let one = |found: &regex::Captures<'_>| {
-            let mut text = String::new();
-            found.expand(if found.get(1).is_some() { with } else { "$0" }, &mut text);
-            text
-        };
-        Regex::new(&format!("{raw}|{pattern}"))
-            .map_or(text.into(), |all| all.replace_all(text, one).into_owned())
+    let one = |found: &regex::Captures<'_>| {
+        let mut text = String::new();
+        found.expand(found.get(1).map_or("$0", |_| "$1($2)|pairs$3"), &mut text);
+        text
     };
-    replace(
-        &replace(text, two_names, "$1($2)|pairs$3"),
-        r"(\|\s*default\s*\(\s*)value\s*=",
-        "$1",
-    )
+    Regex::new(&format!("{raw}|{two_names}"))
+        .map_or(text.into(), |all| all.replace_all(text, one).into_owned())
 }
 
-/// The commonest methods of Python's texts. `None`: it is none of them, or has other arguments.
-fn method_of_text(text: &str, name: &str, arguments: &[JinjaValue]) -> Option<JinjaValue> {
-    let words: Option<Vec<&str>> = arguments.iter().map(JinjaValue::as_str).collect();
-    Some(match (name, &words?[..]) {
-        ("upper", []) => text.to_uppercase().into(),
-        ("lower", []) => text.to_lowercase().into(),
-        ("strip", []) => text.trim().into(),
-        ("split", []) => text.split_whitespace().collect(),
-        ("split", [between]) if !between.is_empty() => text.split(between).collect(),
-        ("startswith", [begin]) => text.starts_with(begin).into(),
-        ("endswith", [end]) => text.ends_with(end).into(),
-        _ => return None,
-    })
+/// Jinja prints `True` and `None`, as Python does; Tera `true` and nothing.
+fn print(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
+    match value.kind() {
+        ValueKind::Bool if filters::is_tera(state) => Ok(write!(out, "{}", value.is_true())?),
+        ValueKind::None if filters::is_tera(state) => Ok(()),
+        _ => minijinja::escape_formatter(out, state, value),
+    }
 }
 
 /// The keys of an object with their values; what is none stays.
@@ -131,16 +119,9 @@ fn pairs(value: JinjaValue) -> Result<JinjaValue, Error> {
     Ok(pairs.into())
 }
 
-fn to_json(value: JinjaValue) -> Result<String, Error> {
-    if value.is_undefined() {
-        return Err(ErrorKind::UndefinedError.into());
-    }
-    serde_json::to_string(&value).map_err(|e| Error::new(ErrorKind::BadSerialization, e.to_string()))
-}
-
 /// The methods of Python's objects that templates for Ansible use.
 fn method(
-    _: &State<'_, '_>,
+    state: &State<'_, '_>,
     value: &JinjaValue,
     name: &str,
     arguments: &[JinjaValue],
@@ -154,16 +135,30 @@ fn method(
                 .collect::<Result<Vec<_>, _>>()
                 .map(Into::into)
         }
-        (ValueKind::Map, "get", [key, rest @ ..]) => {
+        (ValueKind::Map, "get", [key, rest @ ..]) if !rest.iter().any(JinjaValue::is_kwargs) => {
             let item = value.get_item(key)?;
             let other = rest.first().cloned().unwrap_or(().into());
             Ok(if item.is_undefined() { other } else { item })
         }
+        (ValueKind::String, "title" | "capitalize", []) => {
+            state.apply_filter(name, std::slice::from_ref(value))
+        }
+        (ValueKind::String, "join", [items]) => state.apply_filter(name, &[items.clone(), value.clone()]),
+        (ValueKind::String, "replace", [old, new]) => {
+            state.apply_filter(name, &[value.clone(), old.clone(), new.clone()])
+        }
+        (ValueKind::String, "format", _) => format_filter(
+            FormatStyle::StrFormat,
+            value.as_str().unwrap_or_default(),
+            arguments,
+        )
+        .map(Into::into),
         _ => {
             let found = value
                 .as_str()
-                .and_then(|text| method_of_text(text, name, arguments));
-            found.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, format!("there is no method {name}")))
+                .and_then(|text| methods::of_text(text, name, arguments));
+            let why = || format!("there is no method {name}, or it has other arguments");
+            found.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, why()))
         }
     }
 }
@@ -174,13 +169,54 @@ mod tests {
     use serde_json::json;
 
     fn render(text: &str) -> Result<String, String> {
+        render_as("x.j2", text)
+    }
+
+    fn render_as(name: &str, text: &str) -> Result<String, String> {
         let variables = json!({
             "name": "<a>", "list": [1, 2], "daemons": {"web": {"image": "v1"}, "db": {"image": "v2"}}, "none": null,
         });
         let mut jinja = Jinja::new(Path::new("/t"), variables.as_object().unwrap());
         jinja.add("part.j2", "[{{ name }}]")?;
-        jinja.add("x.j2", text)?;
-        jinja.render("x.j2").unwrap()
+        jinja.add(name, text)?;
+        jinja.render(name).unwrap()
+    }
+
+    /// The second column is what jinja2 3.1 prints, as JSON.
+    #[test]
+    fn expressions_have_the_values_of_jinja() {
+        for line in include_str!("jinja.tsv").lines() {
+            let (expression, expected) = line.split_once('\t').unwrap();
+            let expected: String = serde_json::from_str(expected).unwrap();
+            assert_eq!(
+                render(&format!("{{{{ {expression} }}}}")),
+                Ok(expected),
+                "{expression}"
+            );
+        }
+    }
+
+    #[test]
+    fn files_of_tera_print_as_tera_does() {
+        for (text, expected) in [
+            ("{{ 1 < 2 }} {{ false }} [{{ none }}]", "true false []"),
+            (
+                "{{ missing | default(value=true) }} | default(value=1)",
+                "true | default(value=1)",
+            ),
+            ("{{ list | join(sep=', ') }}", "1, 2"),
+            (
+                "{{ name | replace(from='a', to='b') | split(pat='b') | last }}",
+                ">",
+            ),
+            (
+                "{{ 'abcdef' | truncate(length=4) }}{{ 'ab' | truncate(length=1, end='') }}",
+                "abcd…a",
+            ),
+            ("{{ list | json_encode(pretty=true) }}", "[\n  1,\n  2\n]"),
+        ] {
+            assert_eq!(render_as("x.tera", text).as_deref(), Ok(expected), "{text}");
+        }
     }
 
     #[test]
@@ -230,6 +266,14 @@ mod tests {
                 "/t/x.j2:2: a variable is not there: {{ mising }}",
             ),
             ("{{ mising | tojson }}", "a variable is not there"),
+            ("{{ mising | urlencode }}", "a variable is not there"),
+            ("{{ mising | truncate }}", "a variable is not there"),
+            ("{{ mising | wordcount }}", "a variable is not there"),
+            ("{{ mising | center }}", "a variable is not there"),
+            ("{{ name | center(99999999999) }}", "wider than"),
+            ("{{ x | default(valeu='y') }}", "default has no argument valeu"),
+            ("{{ x | default('y', value='z') }}", "twice"),
+            ("{{ daemons.get('x', default=1) }}", "no method get"),
             ("a\n{% if %}", "/t/x.j2:2: "),
             ("{{ name.nope() }}", "no method nope"),
             (

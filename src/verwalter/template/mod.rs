@@ -19,10 +19,12 @@
 mod cursor;
 mod engines;
 mod expression;
+mod filters;
 pub mod folder;
 mod header;
 mod indent;
 mod jinja;
+mod methods;
 mod parser;
 mod renderer;
 #[cfg(test)]

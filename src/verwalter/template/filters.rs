@@ -1,0 +1,161 @@
+//! Filters of Jinja and Tera that minijinja lacks, and the names of their arguments.
+
+use minijinja::value::{from_args, Rest, Value, ValueKind};
+use minijinja::{filters, Environment, Error, ErrorKind, State};
+use serde::Serialize;
+
+use super::methods::WIDEST;
+
+/// For each argument of a filter its names, in Jinja and in Tera.
+type Names = &'static [&'static str];
+
+/// Adds them.
+pub fn add(environment: &mut Environment<'static>) {
+    let default: Names = &["default_value value", "boolean"];
+    let all: [(&str, Names, Value); 14] = [
+        ("default", default, Value::from_function(filters::default)),
+        ("d", default, Value::from_function(filters::default)),
+        ("join", &["d sep"], Value::from_function(filters::join)),
+        (
+            "replace",
+            &["old from", "new to"],
+            Value::from_function(filters::replace),
+        ),
+        (
+            "split",
+            &["pat", "maxsplit"],
+            Value::from_function(filters::split),
+        ),
+        ("round", &["precision"], Value::from_function(filters::round)),
+        ("trim", &["chars"], Value::from_function(filters::trim)),
+        (
+            "truncate",
+            &["length", "killwords", "end", "leeway"],
+            Value::from_function(truncate),
+        ),
+        ("center", &["width"], Value::from_function(center)),
+        ("wordcount", &[], Value::from_function(wordcount)),
+        ("urlencode", &[], Value::from_function(urlencode)),
+        // As Jinja, Ansible and Tera call it.
+        ("tojson", &["indent"], Value::from_function(to_json)),
+        ("to_json", &["indent"], Value::from_function(to_json)),
+        ("json_encode", &["pretty"], Value::from_function(json_encode)),
+    ];
+    for (name, names, filter) in all {
+        environment.add_filter(name, move |state: &State<'_, '_>, given: Rest<Value>| {
+            filter.call(state, &in_order(name, names, &given)?)
+        });
+    }
+}
+
+/// Whether the template that is at work was written for Tera.
+pub fn is_tera(state: &State<'_, '_>) -> bool {
+    state.name().ends_with(".tera")
+}
+
+fn wrong(why: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, why)
+}
+
+/// Puts named arguments in their places, behind the value. minijinja would take them for one more argument, an object.
+fn in_order(filter: &str, names: Names, given: &[Value]) -> Result<Vec<Value>, Error> {
+    let Some((named, plain)) = given.split_last().filter(|(last, _)| last.is_kwargs()) else {
+        return Ok(given.to_vec());
+    };
+    let mut all = plain.to_vec();
+    for name in named.try_iter()? {
+        let is_it = |names: &&str| names.split(' ').any(|one| name.as_str() == Some(one));
+        let place = names.iter().position(is_it);
+        let place = 1 + place.ok_or_else(|| wrong(format!("{filter} has no argument {name}")))?;
+        all.resize(all.len().max(place + 1), ().into());
+        match all.get_mut(place).filter(|_| place >= plain.len()) {
+            Some(argument) => *argument = named.get_item(&name)?,
+            None => return Err(wrong(format!("{filter} has its argument {name} twice"))),
+        }
+    }
+    Ok(all)
+}
+
+fn defined(value: &Value) -> Result<&Value, Error> {
+    match value.is_undefined() {
+        true => Err(ErrorKind::UndefinedError.into()),
+        false => Ok(value),
+    }
+}
+
+fn to_json(value: &Value, indent: Option<usize>) -> Result<String, Error> {
+    let fail = |e: serde_json::Error| Error::new(ErrorKind::BadSerialization, e.to_string());
+    let Some(indent) = indent else {
+        return serde_json::to_string(defined(value)?).map_err(fail);
+    };
+    let (indent, mut text) = (vec![b' '; indent.min(16)], Vec::new());
+    let form = serde_json::ser::PrettyFormatter::with_indent(&indent);
+    let mut writer = serde_json::Serializer::with_formatter(&mut text, form);
+    defined(value)?.serialize(&mut writer).map_err(fail)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+fn json_encode(value: &Value, pretty: Option<bool>) -> Result<String, Error> {
+    to_json(value, (pretty == Some(true)).then_some(2))
+}
+
+/// Jinja counts the end, spares a text that is only a little too long, and cuts between words. Tera does none of this.
+fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<String, Error> {
+    let (length, cuts_words, end, leeway): (Option<usize>, Option<bool>, Option<&str>, Option<usize>) =
+        from_args(&rest)?;
+    let (text, length, is_tera) = (defined(value)?.to_string(), length.unwrap_or(255), is_tera(state));
+    let end = end.unwrap_or(if is_tera { "…" } else { "..." });
+    if text.chars().count() <= length.saturating_add(leeway.unwrap_or(if is_tera { 0 } else { 5 })) {
+        return Ok(text);
+    }
+    let room = length.checked_sub(if is_tera { 0 } else { end.chars().count() });
+    let room = room.ok_or_else(|| wrong(format!("truncate: {end:?} is longer than {length}")))?;
+    let begin: String = text.chars().take(room).collect();
+    let words = begin.rsplit_once(' ').filter(|_| !cuts_words.unwrap_or(is_tera));
+    Ok(format!("{}{end}", words.map_or(&*begin, |(words, _)| words)))
+}
+
+fn center(value: &Value, width: Option<usize>) -> Result<String, Error> {
+    let (text, width) = (defined(value)?.to_string(), width.unwrap_or(80));
+    if width > WIDEST {
+        return Err(wrong(format!("center: {width} is wider than {WIDEST}")));
+    }
+    let blanks = width.saturating_sub(text.chars().count());
+    // Where Python puts the odd one.
+    let left = blanks / 2 + (blanks & width & 1);
+    Ok([" ".repeat(left), text, " ".repeat(blanks - left)].concat())
+}
+
+fn wordcount(value: &Value) -> Result<usize, Error> {
+    let text = defined(value)?.to_string();
+    let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+    Ok(words.filter(|word| !word.is_empty()).count())
+}
+
+/// A text as a path; an object, or a list of pairs, as a query.
+fn urlencode(value: &Value) -> Result<String, Error> {
+    let quoted = |value: &Value, in_query: bool| {
+        let one = |byte: u8| match byte {
+            b' ' if in_query => "+".into(),
+            b'/' if !in_query => "/".into(),
+            _ if byte.is_ascii_alphanumeric() || b"_.-~".contains(&byte) => char::from(byte).to_string(),
+            _ => format!("%{byte:02X}"),
+        };
+        Ok::<String, Error>(defined(value)?.to_string().bytes().map(one).collect())
+    };
+    let pair = |item: Value| {
+        let (key, value) = match value.kind() {
+            ValueKind::Map => (item.clone(), value.get_item(&item)?),
+            _ => (item.get_item_by_index(0)?, item.get_item_by_index(1)?),
+        };
+        Ok(format!("{}={}", quoted(&key, true)?, quoted(&value, true)?))
+    };
+    match value.kind() {
+        ValueKind::Map | ValueKind::Seq | ValueKind::Iterable => Ok(value
+            .try_iter()?
+            .map(pair)
+            .collect::<Result<Vec<_>, Error>>()?
+            .join("&")),
+        _ => quoted(value, false),
+    }
+}
