@@ -59,3 +59,27 @@ code() { [ "$(ask "$2" -o answer -w '%{http_code}' "${@:3}")" = "$1" ] || { echo
     ask /v1/status.gron | head -n 1 | grep -q '^json'
     [ "$(ask /v1/schedule.pretty | python3 -c 'import json, sys; print(json.load(sys.stdin)["data"])')" = "{'fine': True}" ]
 }
+
+@test "clients that speak HTTP in other ways than ours are understood" {
+    (umask 077; echo 'the first secret of all' > key)
+    agent 1
+    start_verwalter --cluster-key key
+    eventually code 200 /v1/status -D head
+    [ $(($(date +%s) - $(date -d "$(sed -n 's/^Date: //p' head | tr -d '\r')" +%s))) -lt 60 ]
+    code 200 /v1/status -H 'Host:'
+    code 200 / --request-target "http://$NET.1:8379/v1/status"
+    grep -q '"hostname":"n1"' answer
+    # The name in the address counts, also against pages of other sites.
+    code 403 / --request-target http://other.example/v1/status -H 'Accept-Language: en'
+    code 401 /v1/pending_actions -D head -H 'Via: 1.1 proxy'
+    grep -q '^WWW-Authenticate: Cluster' head
+}
+
+@test "a key that stands twice in runtime/ is in the log, and no error" {
+    printf 'image: a\nimage: b\n' > conf/runtime/shop.yaml
+    agent 1
+    daemon
+    eventually code 200 /v1/schedule
+    grep -q 'runtime/shop.yaml:2:1: the key "image" stands twice' verwalter.log
+    ask /v1/status | grep -q '"errors":{}'
+}

@@ -80,6 +80,7 @@ fn look(state: &mut Value, config: &Path) {
     found
         .problems
         .iter()
+        .chain(&found.remarks)
         .for_each(|problem| complain(&format!("{problem}\n")));
     state.insert("runtime".into(), found.known.tree.into());
     state.insert(FIELD.into(), json!(found.unread));

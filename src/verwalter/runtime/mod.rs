@@ -22,14 +22,14 @@ use crate::sys::path::Root;
 /// Endings of file names that are no part of the key, with the reader of such a file. Of a directory `.d` is
 /// dropped, too.
 const FORMATS: &[(&str, Reader)] = &[
-    (".yaml", yaml::read),
-    (".yml", yaml::read),
+    (".yaml", yaml::read_with_remark),
+    (".yml", yaml::read_with_remark),
     (".json", json),
     (".txt", text),
 ];
 
-/// The value of a file, or where (`LINE:COLUMN: `, if known) and what is wrong.
-type Reader = fn(&str) -> Result<Value, String>;
+/// The value of a file and a remark about it, or where (`LINE:COLUMN: `, if known) and what is wrong.
+type Reader = fn(&str) -> Result<(Value, Option<String>), String>;
 
 /// The metadata and what is missing in it.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -38,7 +38,9 @@ pub struct Runtime {
     pub known: Known,
     /// One line for each file or directory that cannot be read: `runtime/FILE:LINE:COLUMN: what`.
     pub problems: Vec<String>,
-    /// The keys of those among them that were never read here: their content is unknown.
+    /// One line for each file that is read, though perhaps not as it is meant.
+    pub remarks: Vec<String>,
+    /// The keys of the problems that were never read here: their content is unknown.
     pub unread: Vec<Vec<String>>,
 }
 
@@ -91,7 +93,13 @@ pub fn read(root: &io::Result<Option<Root>>, before: &Known, now: u64) -> Runtim
             continue;
         }
         let Some(reader) = reader(path) else { continue };
-        let value = content(root, path).and_then(|text| reader(&text));
+        let value = content(root, path)
+            .and_then(|text| reader(&text))
+            .map(|(value, remark)| {
+                let remark = remark.map(|remark| format!("runtime/{}:{remark}", path.display()));
+                runtime.remarks.extend(remark);
+                value
+            });
         match value {
             Ok(Value::Null) if before.get(&keys).is_some_and(|value| !value.is_null()) => {
                 runtime.lose(before, path, " the file is empty (write {} if that is meant)");
@@ -198,16 +206,18 @@ fn keys(path: &Path) -> Vec<String> {
         .collect()
 }
 
-fn json(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map_err(|e| {
-        let message = e.to_string();
-        let what = message.split(" at line ").next().unwrap_or(&message);
-        format!("{}:{}: {what}", e.line(), e.column())
-    })
+fn json(text: &str) -> Result<(Value, Option<String>), String> {
+    serde_json::from_str(text)
+        .map(|value| (value, None))
+        .map_err(|e| {
+            let message = e.to_string();
+            let what = message.split(" at line ").next().unwrap_or(&message);
+            format!("{}:{}: {what}", e.line(), e.column())
+        })
 }
 
-fn text(text: &str) -> Result<Value, String> {
-    Ok(text.into())
+fn text(text: &str) -> Result<(Value, Option<String>), String> {
+    Ok((text.into(), None))
 }
 
 #[cfg(test)]

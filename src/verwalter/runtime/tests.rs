@@ -56,6 +56,23 @@ fn what_build_tools_write_is_read() {
 }
 
 #[test]
+fn a_key_that_stands_twice_is_told_and_the_last_one_counts() {
+    let t = tree(&[("a.yaml", "x: {n: 1}\ny:\n  n: 1\n  n: 2\n"), ("b.yaml", "n: 1")]);
+    let runtime = read_after(&t, &Known::default(), 0);
+    let remark = "runtime/a.yaml:4:3: the key \"n\" stands twice; the last one counts";
+    assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
+    assert_eq!(runtime.known.tree["a"]["y"]["n"], 2);
+}
+
+#[test]
+fn all_spellings_of_flags_are_values_and_keys_stay_as_written() {
+    assert_eq!(
+        yaml::read("{TRUE: TRUE, False: FALSE, Null: Null, NULL: [NULL]}"),
+        Ok(json!({"TRUE": true, "False": false, "Null": null, "NULL": [null]}))
+    );
+}
+
+#[test]
 fn a_byte_order_mark_is_no_content() {
     let t = tree(&[
         ("a.json", "\u{feff}{\"x\": 1}\r\n"),

@@ -15,19 +15,33 @@ use crate::verwalter::schedule::canonical;
 /// Bytes of text that count as one value.
 const TEXT: usize = 64;
 
-/// The first document; nothing at all is null.
-///
-/// Errors: `LINE:COLUMN: what`.
+/// Only the value, for tests and fuzzing.
+#[cfg(any(test, feature = "internals"))]
 pub fn read(text: &str) -> Result<Value, String> {
+    read_with_remark(text).map(|(value, _)| value)
+}
+
+/// The first document; nothing at all is null. The remark is about the first key that stands twice: YAML forbids that, but such files
+/// are in use.
+///
+/// Remark and errors: `LINE:COLUMN: what`.
+pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), String> {
+    let mut remark = None;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
     let mut builder = Builder::default();
     loop {
         let (event, at) = parser.next_token().map_err(|e| place(e.marker(), e.info()))?;
         if matches!(event, Event::DocumentEnd | Event::StreamEnd) {
-            return Ok(builder.result);
+            return Ok((builder.result, remark));
         }
         builder.event(event).map_err(|e| place(&at, &e))?;
+        if let Some(key) = builder.twice.take().filter(|_| remark.is_none()) {
+            remark = Some(place(
+                &at,
+                &format!("the key {key:?} stands twice; the last one counts"),
+            ));
+        }
     }
 }
 
@@ -56,6 +70,8 @@ struct Builder {
     anchors: HashMap<usize, (Value, usize)>,
     /// Weight of everything so far, aliases expanded.
     total: usize,
+    /// The key that was just read is there already.
+    twice: Option<String>,
     result: Value,
 }
 
@@ -64,7 +80,13 @@ impl Builder {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let weight = 1 + text.len() / TEXT;
-                self.add(scalar(text, style, tag.as_ref())?, weight, anchor)
+                // Keys become texts anyway: `TRUE` and `Null` are found as they are written.
+                let is_word = ["True", "TRUE", "False", "FALSE", "Null", "NULL"].contains(&&*text);
+                let value = match is_word && self.awaits_key() {
+                    true => Value::String(text),
+                    false => scalar(text, style, tag.as_ref())?,
+                };
+                self.add(value, weight, anchor)
             }
             Event::Alias(anchor) => {
                 let found = self.anchors.get(&anchor);
@@ -81,11 +103,18 @@ impl Builder {
         }
     }
 
+    fn awaits_key(&self) -> bool {
+        matches!(
+            self.open.last().map(|open| &open.items),
+            Some(Items::Mapping(_, None))
+        )
+    }
+
     fn begin(&mut self, anchor: usize, items: Items) -> Result<(), String> {
         if self.open.len() >= MAX_DEPTH {
             return Err(format!("nested deeper than {MAX_DEPTH} levels"));
         }
-        if let Some(Items::Mapping(_, None)) = self.open.last().map(|open| &open.items) {
+        if self.awaits_key() {
             return Err("a list or mapping cannot be a key".into());
         }
         self.open.push(Open {
@@ -141,7 +170,10 @@ impl Builder {
             Items::List(items) => items.push(value),
             Items::Mapping(items, key) => match key.take() {
                 Some(key) => drop(items.insert(key, value)),
-                None => *key = Some(key_text(value)?),
+                None => {
+                    *key = Some(key_text(value)?);
+                    self.twice = key.as_ref().filter(|key| items.contains_key(*key)).cloned();
+                }
             },
         }
         Ok(())

@@ -266,10 +266,19 @@ fn relevant(text: &str) -> String {
     };
     let is_ours = |line: &&str| !line.starts_with("\t[C]:") && !line.starts_with("\tenvironment:");
     let trace: Vec<&str> = trace.lines().filter(is_ours).collect();
+    let message = at_caller(message, &trace).unwrap_or_else(|| message.into());
     match trace.is_empty() {
-        true => message.to_string(),
+        true => message,
         false => format!("{message}\nstack traceback:\n{}", trace.join("\n")),
     }
+}
+
+/// A mistake that was found in the prelude, at the line that has called it, and with the name that Lua has for `rawformat` and its like.
+fn at_caller(message: &str, trace: &[&str]) -> Option<String> {
+    let (_, what) = message.strip_prefix("environment:")?.split_once(": ")?;
+    let what = what.replacen(" to 'raw", " to '", 1);
+    let place = trace.iter().find_map(|line| line.trim().split_once(": in "));
+    Some(place.map_or(what.clone(), |(place, _)| format!("{place}: {what}")))
 }
 
 /// The message with its place, then the traceback.

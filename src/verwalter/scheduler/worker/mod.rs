@@ -194,6 +194,9 @@ fn read_files(config: &Path, mut watch: Watch, link: &mut Link) -> io::Result<Re
     }
     let mut found = read_metadata(config);
     problems.append(&mut found.problems);
+    for remark in found.remarks.iter().take(MAX_PROBLEMS) {
+        crate::cli::output::complain(&format!("verwalter-scheduler: {remark}\n"));
+    }
     let more = problems.len().saturating_sub(MAX_PROBLEMS);
     problems.truncate(MAX_PROBLEMS);
     if more > 0 {

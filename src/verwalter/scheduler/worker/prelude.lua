@@ -143,11 +143,13 @@ function next(t, key)
         if rawnext(t) == nil then return nil end
         visited, visited_keys, position = t, ordered(t), 0
     elseif visited ~= t or visited_keys[position] ~= key then
+        if key ~= key then error("invalid key to 'next'", 2) end
+        -- A field may be cleared while its table is visited: for a moment it is there again, to find its place.
+        local is_cleared = rawget(t, key) == nil
+        if is_cleared then rawset(t, key, true) end
         visited, visited_keys, position = t, ordered(t), 1
-        while visited_keys[position] ~= key do
-            if visited_keys[position] == nil then error("invalid key to 'next'", 2) end
-            position = position + 1
-        end
+        if is_cleared then rawset(t, key, nil) end
+        while visited_keys[position] ~= key do position = position + 1 end
     end
     while true do
         position = position + 1
@@ -270,11 +272,11 @@ end
 
 function collectgarbage() return 0 end
 
-local rawseed = math.randomseed
+local rawrandomseed = math.randomseed
 function math.randomseed(...)
-    if select("#", ...) == 0 then rawseed(0) else rawseed(...) end
+    if select("#", ...) == 0 then rawrandomseed(0) else rawrandomseed(...) end
 end
-rawseed(0)
+rawrandomseed(0)
 
 debug = { traceback = host.traceback }
 dofile, loadfile, warn, string.dump, package, io, os, coroutine = nil

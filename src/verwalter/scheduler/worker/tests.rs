@@ -192,6 +192,18 @@ fn modules_are_paths() {
 }
 
 #[test]
+fn a_dot_in_the_name_of_a_module_is_a_directory() {
+    let main = "local web = require 'roles.web' return { scheduler = function() return { v = web } end }";
+    let files = [
+        ("main", main),
+        ("roles/web", "return 'web'"),
+        ("roles", "return 'all'"),
+    ];
+    assert_eq!(run(&files[..2], &json!({})).0, Ok(json!({"v": "web"})));
+    assert_eq!(run(&files, &json!({})).0, Ok(json!({"v": "web"})));
+}
+
+#[test]
 fn a_file_of_the_operators_comes_before_the_toolbox() {
     let main = "return { scheduler = function() return { v = require 'toolbox/repr', w = require 'toolbox/json'.encode {} } end }";
     let files = [("main", main), ("toolbox/repr", "return 'mine'")];
@@ -208,6 +220,37 @@ fn errors_have_their_place_and_what_was_printed_stays() {
         "{error}"
     );
     assert_eq!(log, "before\ttable: 1\tnil\n");
+}
+
+#[test]
+fn mistakes_that_the_prelude_finds_are_at_the_line_that_calls() {
+    for (call, what) in [
+        ("string.format('%d', 2.5)", "bad argument #2 to 'format'"),
+        ("table.sort({1, 'a'})", "attempt to compare"),
+        ("setmetatable(1, {})", "bad argument #1 to 'setmetatable'"),
+        ("math.randomseed('a')", "bad argument #1 to 'randomseed'"),
+    ] {
+        let error = error(&format!("\n\n{call}\n"));
+        assert!(
+            error.starts_with(&format!("scheduler/v1/main.lua:3: {what}")),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn fields_may_be_cleared_while_next_is_asked_in_between() {
+    for inner in ["next({x = 1})", "next(t)"] {
+        let body = format!(
+            "local t, seen = {{7, 8, a = 1, b = 2, [true] = 3}}, {{}}
+            for k in next, t do t[k] = nil; {inner}; seen[#seen + 1] = tostring(k) end
+            return {{ seen = table.concat(seen, ' '), empty = next(t) == nil }}"
+        );
+        assert_eq!(
+            call(&body, &json!({})),
+            Ok(json!({"seen": "1 2 a b true", "empty": true}))
+        );
+    }
 }
 
 #[test]
