@@ -183,3 +183,65 @@ PY
         kill $proxy
     done
 }
+
+@test "a page of your own runs its scripts and WebAssembly, and no script that gets into it later" {
+    echo 'return { scheduler = function() return {} end }' > conf/scheduler/v1/main.lua
+    mkdir -p conf/frontend/own/files
+    printf '\0asm\1\0\0\0' > conf/frontend/own/files/empty.wasm
+    printf '%s\r\n' '<!doctype html><meta charset=utf-8><link rel=icon href="data:,"><style>p { margin: 7px }</style>' '<p style="padding: 3px">wait</p>' \
+        '<SCRIPT type="module">' 'await WebAssembly.instantiateStreaming(fetch("/~own/files/empty.wasm"));' \
+        'document.querySelector("p").textContent = "läuft";' '</SCRIPT>' > conf/frontend/own/index.html
+    daemon
+    python3 - <<'PY'
+import os
+from browser import Browser
+
+with Browser() as browser:
+    page = browser.open(os.environ["URL"] + "/~own/")
+    page.wait("p", "läuft")
+    assert page.run("(style => [style.margin, style.padding])(getComputedStyle(document.querySelector('p')))") == ["7px", "3px"]
+    # The file is no font, but it is asked for.
+    page.run("new FontFace('own', 'url(/~own/files/empty.wasm)').load().catch(() => null)")
+    assert not page.errors, page.errors
+    page.run("document.body.append(Object.assign(document.createElement('script'), {text: 'document.title = 1'}))")
+    assert page.run("document.title") == "" and "Content Security Policy" in page.errors.pop()
+PY
+}
+
+# Machines need host names of their own.
+# bats test_tags=root
+@test "a follower's page shows which machine has errors and which is silent, each once" {
+    echo 'return { scheduler = function() local node = { roles = { shop = { template = "none/v1" } } }
+        return { nodes = { n1 = node, n2 = node, n3 = node, n4 = node } } end }' > conf/scheduler/v1/main.lua
+    # n4 is called so only by --hostname, of which followers hear nothing.
+    cantal-agent() { exec unshare --uts sh -c 'hostname "$0" && exec cantal-agent "$@"' "$([ "$n" = 4 ] && echo other || echo "n$n")" "$@"; }
+    for n in 1 2 3 4; do agent "$n" --cluster-name test --join "$(at 1)"; done
+    for n in 1 2 3 4; do eventually holds "$n" /all_peers.json 'len(a["peers"]) == 3'; done
+    for n in 1 2 3 4; do
+        mkdir "lib.$n" "log.$n"
+        verwalter --config-dir conf --storage-dir "lib.$n" --log-dir "log.$n" --host "$NET.$n" --cantal "$(at "$n")" --hostname "n$n" \
+            --override-machine-id "$(printf '%032x' "$n")" 2> "verwalter.$n.log" 3>&- &
+        DAEMONS+=($!)
+    done
+    status() { curl -fs "http://$NET.$1:8379/v1/status.gron"; }
+    ails() { [ "$(status "$1" | grep -c '^json.troubles.*kind = "errors"')" = 3 ]; }
+    for n in 1 2 3 4; do eventually ails "$n"; done
+    leader=$(status 1 | sed -n 's/^json\.leader\.hostname = "n\(.\)"$/\1/p')
+    other=$(((leader + 1) % 3 + 1))
+    URL="http://$NET.$((leader % 3 + 1)):8379" OTHER=n$other PID=${DAEMONS[other - 1]} python3 - <<'PY'
+import os, signal
+from browser import Browser
+
+other = os.environ["OTHER"]
+with Browser() as browser:
+    page = browser.open(os.environ["URL"])
+    assert "has errors" in page.wait(".machine.bad", other)
+    page.wait(".problems", f"failed on {other}")
+    page.wait(".problems", "n4")
+    assert f"--node {other}" not in page.wait(".problems")
+    os.kill(int(os.environ["PID"]), signal.SIGKILL)
+    assert page.wait(".machine.bad", "silent").startswith(other)
+    assert page.wait(".problems").count(f"{other} does not answer") == 1
+    page.errors.clear()  # of questions to the dead one
+PY
+}

@@ -11,7 +11,7 @@ use super::headers::number;
 use super::output::{Output, Piece, Source};
 use super::request::Asked;
 
-/// Sent with every page: all that it needs comes from the same daemon, and no inline code runs.
+/// Sent with every page that has none of its own: all that it needs comes from the same daemon, and no inline code runs.
 const POLICY: &str =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
@@ -180,11 +180,9 @@ impl Response {
             line("Content-Length", &length.to_string());
         }
         line("X-Content-Type-Options", "nosniff");
-        if self
-            .headers
-            .iter()
-            .any(|(_, value)| value.starts_with("text/html"))
-        {
+        let headers = || self.headers.iter();
+        let is_page = headers().any(|(_, value)| value.starts_with("text/html"));
+        if is_page && headers().all(|(name, _)| *name != "Content-Security-Policy") {
             line("Content-Security-Policy", POLICY);
         }
         if self.status != 101 && !asked.keep {

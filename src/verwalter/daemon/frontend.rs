@@ -1,12 +1,20 @@
 //! Pages of the operators, below `frontend/NAME` of the configuration: `/~NAME/` shows them.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
+
+use regex::Regex;
+use rustc_serialize::base64::{ToBase64, STANDARD};
+use sha2::{Digest, Sha256};
 
 use crate::http::{Request, Response};
 use crate::sys::path::Root;
 
 /// Folders of a page whose files are served; all other paths lead to its `index.html`, which knows them.
 const FOLDERS: [&str; 5] = ["js", "css", "fonts", "img", "files"];
+/// Bytes of a page in which scripts are looked for.
+const LONGEST: u64 = 4 << 20;
 
 /// The answer to `/~NAME/…` and `/common/…`. `None`: the path is another one.
 pub fn answer(config: &Path, request: &Request) -> Option<Response> {
@@ -41,8 +49,41 @@ fn file(config: &Path, name: &str, path: &str) -> Response {
     let found = Some(config.join("frontend").join(name)).filter(|_| is_name);
     let file = found.and_then(|folder| Root::open(folder).ok()?.open_read(path).ok());
     let file = file.filter(|file| file.metadata().is_ok_and(|m| m.is_file()));
-    let answer = file.and_then(|file| Response::file(kind(path), file).ok());
+    let answer = file.and_then(|file| served(kind(path), file).ok());
     answer.unwrap_or_else(|| Response::error(404, &format!("frontend/{name} has no file {path}")))
+}
+
+fn served(kind: &str, file: File) -> io::Result<Response> {
+    if !kind.starts_with("text/html") {
+        return Response::file(kind, file);
+    }
+    let mut page = Vec::new();
+    (&file).take(LONGEST).read_to_end(&mut page)?;
+    let policy = policy(&String::from_utf8_lossy(&page));
+    Ok(Response::file(kind, file)?.header("Content-Security-Policy", policy))
+}
+
+/// A page may have WebAssembly, fonts and styles, and the scripts that stand in its file. Those that get into it later, with a name or a
+/// line of a log, do not run: they could read the login.
+fn policy(page: &str) -> String {
+    // As browsers read it.
+    let page = page.replace("\r\n", "\n").replace('\r', "\n");
+    let scripts = Regex::new(r"(?i-u:<script)[^>]*>((?s:.*?))(?i-u:</script)");
+    let scripts = scripts.iter().flat_map(|script| script.captures_iter(&page));
+    let texts = scripts
+        .map(|found| found.extract::<1>().1)
+        .filter(|[text]| !text.is_empty());
+    let digest = |[text]: [&str; 1]| {
+        format!(
+            " 'sha256-{}'",
+            Sha256::digest(text).as_slice().to_base64(STANDARD)
+        )
+    };
+    format!(
+        "default-src 'self'; script-src 'self' 'wasm-unsafe-eval'{}; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
+         object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+        texts.map(digest).collect::<String>()
+    )
 }
 
 fn kind(path: &str) -> &'static str {

@@ -161,6 +161,7 @@ mod tests {
             role: "shop".into(),
             daemon: "web".into(),
             text: text.into(),
+            ..Trouble::default()
         };
         let silent = Trouble {
             node: "beta".into(),

@@ -11,7 +11,7 @@ use crate::cluster::{MachineId, Now};
 use crate::http::{Call, Method, Ready};
 use crate::verwalter::election::Member;
 use crate::verwalter::instances::lithos::Lithos;
-use crate::verwalter::instances::{self, Said, Services, Trouble};
+use crate::verwalter::instances::{self, Kind, Said, Services, Trouble};
 use crate::verwalter::schedule::canonical;
 
 /// Between two looks at the files of lithos, ms.
@@ -200,6 +200,7 @@ impl Instances {
         all.extend(self.twins.iter().map(|(node, text)| Trouble {
             node: node.clone(),
             text: text.clone(),
+            kind: Kind::Copy,
             ..Trouble::default()
         }));
         match self.part {
@@ -213,6 +214,7 @@ impl Instances {
                         (false, _) => all.push(Trouble {
                             node: peer.hostname.clone(),
                             text: instances::SILENT.into(),
+                            kind: Kind::Silent,
                             ..Trouble::default()
                         }),
                         (true, Some((_, said))) => {
@@ -228,7 +230,7 @@ impl Instances {
                 let others = told
                     .into_iter()
                     .flatten()
-                    .filter(|trouble| trouble.node != self.hostname || trouble.is_copy());
+                    .filter(|trouble| trouble.node != self.hostname || trouble.kind == Kind::Copy);
                 all.extend(others.cloned());
             }
             (false, None) => {}
@@ -295,7 +297,7 @@ impl Instances {
         let told = self
             .troubles
             .iter()
-            .filter(|trouble| trouble.text == instances::SILENT);
+            .filter(|trouble| trouble.kind == Kind::Silent);
         network
             .unheard(now)
             .into_iter()
@@ -337,6 +339,7 @@ fn ailing(node: &str) -> Trouble {
     Trouble {
         node: node.into(),
         text: format!("has errors, which its status tells: verwalter_ctl status --node {node}"),
+        kind: Kind::Errors,
         ..Trouble::default()
     }
 }

@@ -20,7 +20,6 @@ use crate::verwalter::election::{
 };
 use crate::verwalter::exchange::{self, Exchange};
 use crate::verwalter::facts::Facts;
-use crate::verwalter::instances::COPY;
 use crate::verwalter::schedule::Schedule;
 
 /// Packets read in one turn; others want theirs.
@@ -186,7 +185,7 @@ impl Network {
         let twins = self.gate.twins(now).filter_map(|twins| {
             let (copy, resident) = (twins.copy, twins.resident);
             let text = format!(
-                "{COPY} at {copy}, which has the same id and takes no part while {resident} answers: give it its own /etc/machine-id"
+                "has a copy at {copy}, which has the same id and takes no part while {resident} answers: give it its own /etc/machine-id"
             );
             Some((self.peers().get(&twins.id)?.hostname.clone(), text))
         });

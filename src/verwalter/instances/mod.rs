@@ -13,8 +13,6 @@ use serde_json::{json, Value};
 pub const UNKNOWN: &str = "unknown";
 /// The text of a [`Trouble`] with a machine that the leader does not hear.
 pub const SILENT: &str = "does not answer";
-/// How the text begins that tells of two machines with one id.
-pub const COPY: &str = "has a copy";
 
 /// An instance, in the words of `metrics::instance`; of another machine perhaps in those of a later version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,14 +55,29 @@ pub struct Trouble {
     pub daemon: String,
     /// `crashes: exit code 1, 27 restarts`
     pub text: String,
+    /// For programs, as `text` is for people.
+    pub kind: Kind,
+}
+
+/// What a [`Trouble`] is about.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// Instances of a daemon do not fare well.
+    Instances,
+    /// The leader does not hear the machine.
+    Silent,
+    /// The machine has errors, which its status tells.
+    Errors,
+    /// Another machine has its id, which only others can notice.
+    Copy,
+    /// Something that only a later version knows.
+    #[default]
+    #[serde(other)]
+    Other,
 }
 
 impl Trouble {
-    /// Whether it tells of a copy of a machine, which only others can notice.
-    pub fn is_copy(&self) -> bool {
-        self.text.starts_with(COPY)
-    }
-
     /// What it is about: `shop/web on beta`, `beta`.
     pub fn subject(&self) -> String {
         match self.role.is_empty() {
@@ -95,6 +108,7 @@ pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item
             role: role.clone(),
             daemon: daemon.clone(),
             text: trouble(all)?,
+            kind: Kind::Instances,
         })
     })
 }

@@ -78,10 +78,12 @@ function problems(status, others, all, data, now) {
     if (said) troubles(said, node, add);
     else if (node.ails) add("bad", el("a", { href: home(node.name) }, node.hostname), " has errors.");
   }
-  const told = all.flatMap(node => node.troubles.map(one => [one, node])).filter(([{ text }]) => !/^(has errors|does not answer)/.test(text));
+  const told = all.flatMap(node => node.troubles.map(one => [one, node])).filter(([{ kind }]) => kind !== "errors" && kind !== "silent");
   for (const [[one, node], ...same] of alike(told, ([{ node, role, daemon, text }]) => role ? `${role}/${daemon} ${String(text).split(",")[0]}` : node)) {
     add("bad", trouble(one, node), same.length ? `; likewise on ${count(same.length, "other machine")}` : null);
   }
+  // Only the leader knows a machine by the name that it has from --hostname.
+  for (const one of wrong(status).filter(one => !all.some(node => node.hostname === one.node))) add("bad", trouble(one));
   for (const name of Object.keys(object(data.upgrades))) {
     if (object(data.upgrades[name]).failed) add("warn", el("a", { href: address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
   }

@@ -21,9 +21,8 @@ export async function more(status) {
   const [peers, schedule, pending] = await Promise.all(urls.map(maybe));
   if (!isKnown) known = object(schedule);
   // Only the leader asks all machines. The others have from it which are silent, and which have errors.
-  const told = list(status.troubles).map(object).filter(({ role }) => !role);
-  const having = text => new Set(told.filter(one => String(one.text).startsWith(text)).map(({ node }) => node));
-  const silent = having("does not answer"), ailing = having("has errors");
+  const having = kind => new Set(list(status.troubles).map(object).filter(one => one.kind === kind).map(({ node }) => node));
+  const silent = having("silent"), ailing = having("errors");
   const peer = one => ({ ...one, alive: one.alive ?? (status.leader ? !silent.has(one.hostname) : null), ails: ailing.has(one.hostname) });
   return { peers: list(peers).map(peer), data: object(known.data), pending: Object.values(object(pending)) };
 }
