@@ -49,3 +49,41 @@ sh cantal stop
 S
     unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc bash -e inner 3>&-
 }
+
+# bats test_tags=root
+@test "verwalter under sysv init has a log, and ends with its helpers, but not with what roles have started" {
+    command -v start-stop-daemon > /dev/null || skip "start-stop-daemon is missing"
+    # systemd, too, ends only the daemon then, and does not end it for a scheduler that has run out of memory.
+    grep -qx KillMode=process "$VAGGA_SOURCE/packaging/verwalter.service"
+    grep -qx OOMPolicy=continue "$VAGGA_SOURCE/packaging/verwalter.service"
+    mkdir -p default conf/{runtime,scheduler/v1,templates/t/v1}
+    sed "s|@BINDIR@|$PROGRAMS|" "$VAGGA_SOURCE/packaging/verwalter.sysv" > verwalter
+    echo "VERWALTER_OPTIONS='--config-dir $PWD/conf --cluster-key $PWD/key --hostname n1 --override-machine-id $(printf '%032x' 1)'" > default/verwalter
+    echo 'return { scheduler = function() return { nodes = { n1 = { roles = { a = { template = "t/v1" } } } } } end }' > conf/scheduler/v1/main.lua
+    echo 'commands: [!Sh "pgrep -f ^sleep.777 || { nohup sleep 777 & }"]' > conf/templates/t/v1/a.render.yaml
+    printf 'a: 1\na: 2\n' > conf/runtime/twice.yaml
+    # With these two there is a carrier.
+    (umask 077; echo 'the first secret of all' > key)
+    ssh-keygen -q -t ed25519 -N '' -f ops
+    echo "owners: [\"$(cat ops.pub)\"]" > conf/accept.yaml
+    cat > inner <<'S'
+. "$VAGGA_BATS/wait.bash"
+ip link set lo up
+for place in /run /var/lib /var/log; do mount -t tmpfs tmpfs $place; done
+mount --bind default /etc/default
+trap 'cat /var/log/verwalter.log; ps -ef' ERR
+cantal-agent --cluster-name a --override-machine-id "$(printf '%032x' 1)" &
+are() { [ "$(pgrep -cf '^(/.*/)?verwalter')" = "$1" ]; }
+for signal in TERM KILL; do
+    sh verwalter start
+    eventually pgrep -f '^sleep 777'
+    eventually are 3
+    kill -$signal "$(cat /run/verwalter.pid)"
+    eventually are 0
+    pgrep -f '^sleep 777' >> sleepers
+done
+[ "$(sort -u sleepers | wc -l)" = 1 ]
+grep -q twice.yaml /var/log/verwalter.log
+S
+    unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc bash -eE inner 3>&-
+}
