@@ -232,3 +232,92 @@ assert '"version"' in said and "error" not in said, said
 PY
     see < page
 }
+
+# crowd COUNT: so many machines. n1 is asked, n2 and n3 are agents that are well, and all others say what n3 says.
+crowd() {
+    local n
+    for n in 1 2 3; do
+        mkdir "$n"
+        echo 'built-in: false' > "$n/alerts.yaml"
+        agent "$n" --cluster-name shop --config-dir "$PWD/$n" --join "$(at 1)"
+    done
+    at 3 > model
+    python3 "$BATS_TEST_DIRNAME/../fixtures/crowd.py" shop "$NET" $(($1 - 3)) "$(at 1)" 2> crowd.log 3>&- &
+    AGENTS+=($!)
+    eventually holds 1 /v2/peers 'sum(peer["is_alive"] for peer in a["peers"])'" == $1 - 1"
+}
+
+# Times are those of the page: when it asks, and what it waits for. How fast a busy machine answers is not counted.
+@test "the first page tells of 300 machines, asks them every two seconds, and names one cause once" {
+    crowd 300
+    export SECOND=${AGENTS[1]} THIRD=${AGENTS[2]}
+    see <<'PY'
+import os, signal
+def spoil(n, pid, rule):
+    with open(f"{n}/alerts.yaml", "a") as file:
+        file.write("rules: {%s: {metric: uptime, above: 0}}\n" % rule)
+    os.kill(int(os.environ[pid]), signal.SIGHUP)
+asked = "performance.getEntriesByType('resource').filter(one => one.name.endsWith('%s'))"
+page = browser.open(home, width=360)
+page.wait(".verdict.good", "All is well on this machine and the 299 others.")
+assert page.run(asked % "/v2/peers" + ".length") == 0, "the long list is not needed while all is well"
+spoil(2, "SECOND", "old")
+page.wait(".verdict.bad a", "n2: old: metric=uptime is")
+spoil(3, "THIRD", "ancient")
+page.wait(".verdict b", "299 things are wrong")
+assert page.run("[...document.querySelectorAll('.verdict a')].map(a => a.textContent.split(': metric')[0])") == [
+    "m1: ancient", "likewise 297 other machines", "n2: old"]
+assert page.run("document.documentElement.scrollWidth") == 360
+rounds = page.run(asked % "/v2/cluster/query" + ".map(one => [one.startTime, one.responseEnd])")
+pauses = [after[0] - before[1] for before, after in zip(rounds, rounds[1:])]
+assert 1900 < min(pauses) < 2900, pauses
+assert page.run(asked % "/v2/peers" + ".length") == 1
+page.click(".verdict a", "n2: old")
+page.wait("h1", "n2")
+PY
+}
+
+@test "the first page does not say that all is well before all machines have answered" {
+    crowd 20
+    echo m10 > hung
+    see <<'PY'
+page = browser.open(home)
+import time
+seen = set()
+for _ in range(300):
+    seen.add(page.wait(".verdict"))
+    if any("wrong" in text for text in seen):
+        break
+    time.sleep(0.1)
+assert not any("All is well" in text for text in seen), seen
+page.wait(".verdict.warn a", "m10: nothing is known of it")
+page.click("nav a", "Cluster")
+page.wait("p", "20 of 20 machines are alive")
+assert page.wait(".tile").startswith("m10"), "what needs a look comes first"
+PY
+}
+
+@test "the page Graph begins with plots, and says what each metric is" {
+    agent 1 --interval 300
+    see <<'PY'
+page = browser.open(home + "/graph")
+for title in "Processors", "Memory", "Network":
+    page.wait("figcaption", title)
+page.wait(".legend li", "GiB")
+page.until("(c => c.getContext('2d').getImageData(0, 0, c.width, c.height).data.some(byte => byte > 0))(document.querySelector('canvas'))")
+# Only areas are filled.
+page.run("(fill => { CanvasRenderingContext2D.prototype.fill = function () { this.canvas.dataset.filled = 1; fill.call(this); }; })(CanvasRenderingContext2D.prototype.fill)")
+page.until("document.querySelector('canvas').dataset.filled")
+assert page.run("document.querySelectorAll('canvas[data-filled]').length") == 1, "processors add up, and nothing else does"
+top = "document.querySelector('%s').getBoundingClientRect().top"
+assert page.run(top % "canvas") < min(900, page.run(top % "tbody")), "plots come first"
+about = page.run("fetch('/v2/names').then(answer => answer.json())")["metrics"]
+bare = [name for name, one in about.items() if not one.get("about")]
+assert len(about) > 100
+for name in bare:
+    page.type("input[type=search]", f"{name} group=cantal")
+    page.wait("tbody tr", f"{name}Of the agent")
+page.type("input[type=search]", "memory.MemTotal")
+page.wait("tbody td", about["memory.MemTotal"]["about"])
+PY
+}

@@ -1,17 +1,21 @@
 // All machines of the cluster: a tile for each, and how they reach one another.
 import { amount, bytes, el, get, live, post, show, spark } from "./live.js";
 import { table } from "./table.js";
-import { MEMORY, RATE, SUM, WORST, ago, by, free, heading, home, lately, last, named, newest, percent, recent, values, worst } from "./numbers.js";
+import { MEMORY, RATE, SUM, ago, by, free, heading, home, lately, last, named, newest, percent, recent, values } from "./numbers.js";
+import { PAUSE, byName, worstOfAll } from "./verdict.js";
 
 const RULES = {
   busy: lately(named("^cpu\\.(user|nice|system|irq|softirq|steal)$"), RATE, SUM),
   all: lately(named("^cpu\\.(user|nice|system|idle|iowait|irq|softirq|steal)$"), RATE, SUM),
   memory: lately(named(`^memory\\.(${MEMORY})$`), by("metric")),
   load: newest(named("^load_avg_1min$")),
-  alert: WORST,
 };
+/** So many tiles are seen at a glance. */
+const FEW = 12;
 const main = document.querySelector("main");
 let said = "";
+/** The last answers, and the worst alerts by the identities of machines, which are asked for more often. */
+let answers = null, alerts = new Map();
 
 const link = (name, address) => (address ? el("a", { href: address === "/" ? address : home(address) }, name) : name);
 
@@ -20,7 +24,7 @@ function tile(machine) {
   if (!machine.values) return el("div", { class: "tile silent" }, head, el("span", { class: "bad" }, machine.error));
   const { busy, all, memory, load } = machine.values,
     total = values(all),
-    alert = worst(machine.values.alert);
+    { alert } = machine;
   const used = values(busy).map((value, at) => (total[at] ? (100 * value) / total[at] : null));
   const size = last(values(memory, { metric: "memory.MemTotal" })),
     taken = free(memory).map(free => (free === null ? null : size - free));
@@ -87,18 +91,20 @@ function add(event) {
   ask("/v2/peers", { addr: event.target.elements.addr.value }, "The machine is being asked.");
 }
 
-function draw([status, { peers, pending }, { machines }]) {
+function draw() {
+  const [status, { peers, pending }, { machines }] = answers;
   if (!status.cluster_name) {
     return show(
       main,
       heading("Cluster"),
       el("p", {}, "This agent is in no cluster: it was started without ", el("code", {}, "--cluster-name"), "."),
-      el("div", { class: "tiles" }, Object.values(machines).map(tile)),
+      el("div", { class: "tiles" }, Object.entries(machines).map(([id, machine]) => tile({ ...machine, alert: alerts.get(id) }))),
     );
   }
   const known = new Map(peers.map(peer => [peer.id, peer]));
   const answered = Object.entries(machines).map(([id, machine]) => ({
     ...machine,
+    alert: alerts.get(id),
     address: id === status.id ? "/" : known.get(id)?.primary_addr,
   }));
   const silent = peers
@@ -111,7 +117,9 @@ function draw([status, { peers, pending }, { machines }]) {
   }));
   const alive = peers.filter(peer => peer.is_alive).length + 1,
     all = peers.filter(peer => !peer.has_left).length + 1;
-  const order = (a, b) => a.name.localeCompare(b.name, undefined, { numeric: true });
+  // Among many machines those come first that need a look.
+  const need = ({ values, alert }) => (all <= FEW ? 0 : !values || alert?.mark === "bad" ? 2 : alert ? 1 : 0);
+  const order = (a, b) => need(b) - need(a) || byName(a.name, b.name);
   show(
     main,
     heading(`Cluster ${status.cluster_name}`),
@@ -152,5 +160,15 @@ function draw([status, { peers, pending }, { machines }]) {
 const refresh = live(
   () => Promise.all([get("/v2/status"), get("/v2/peers"), post("/v2/cluster/query", { rules: RULES })]),
   5,
-  draw,
+  all => {
+    answers = all;
+    draw();
+  },
 );
+live(worstOfAll, PAUSE, all => {
+  const before = alerts;
+  alerts = new Map(all.filter(({ text }) => text).map(one => [one.id, one]));
+  // Hundreds of tiles are not drawn again for a number in a text.
+  const kinds = found => [...found.values()].map(({ id, mark }) => id + mark).join();
+  if (answers && kinds(alerts) !== kinds(before)) draw();
+});

@@ -38,6 +38,16 @@ const [from, to] = ["from", "to"].map(name => Date.parse(address.get(name)));
 const isFixed = from < to;
 const main = document.querySelector("main");
 
+/** What the agent tells of itself, with `group=cantal`. It describes none of them, since programs may have the same names. */
+const OWN = new Map([
+  ["alerts", "alerts that this machine has"],
+  ["history_bytes", "memory that its samples take"],
+  ["num_peers", "other machines that it knows"],
+  ["num_stale", "other machines of which nobody has heard for ten minutes"],
+  ["scan_duration", "milliseconds that it took to measure everything once"],
+  ["series", "series that it keeps"],
+].map(([name, text]) => [name, `Of the agent (group=cantal): ${text}`]));
+
 const sheet = table({
   name: "metrics",
   key: row => row.name,
@@ -48,7 +58,7 @@ const sheet = table({
       value: row => row.name,
       show: row => el("a", { href: graph(row.name.replace(/[^\w.]/g, "\\$&")) }, row.name),
     },
-    { name: "What it is", value: row => row.about ?? "" },
+    { name: "What it is", value: row => row.about ?? OWN.get(row.name) ?? "" },
     { name: "Series", value: row => row.series, unit: "", narrow: false },
     { name: "Distinguished by", value: row => row.names.join(", "), narrow: false },
   ],
@@ -217,12 +227,19 @@ async function ask() {
   return { metrics, matching, answer: await withNames(together(answer)), measure: measure(matching[0]?.[0] ?? metric, isRate) };
 }
 
+/** What processors spend their time on, from the bottom of a plot to its top. */
+const MODES = ["user", "nice", "system", "irq", "softirq", "steal", "iowait", "idle"].map(mode => `cpu.${mode}`);
+/** Whether series are parts of a whole, which are drawn as areas on top of each other. */
+const areParts = series => series.length > 1 && series.every(({ key }) => MODES.includes(key.metric));
+
 /** The greatest series with names that tell them apart, and how many there are. */
 function greatest(series, most) {
   const weight = ({ values }) => mean(values) ?? -Infinity,
     found = [...series].sort((a, b) => weight(b) - weight(a)),
     keys = found.map(({ key }) => key);
-  return found.slice(0, most).map(({ key, values }) => ({ name: label(key, keys), values }));
+  // Areas keep their places.
+  const shown = areParts(series) ? found.slice(0, most).sort((a, b) => MODES.indexOf(a.key.metric) - MODES.indexOf(b.key.metric)) : found.slice(0, most);
+  return shown.map(({ key, values }) => ({ name: label(key, keys), values }));
 }
 
 /** A plot whose title leads to the same one alone. */
@@ -232,7 +249,7 @@ function small({ title, metric, name, unit, times, series }) {
   return el(
     "section",
     {},
-    plot({ label: title, unit, times, series: greatest(series, FEW), from: to - span(), to }),
+    plot({ label: title, unit, times, series: greatest(series, FEW), adds: areParts(series), from: to - span(), to }),
     el("a", { class: "more", href: `/graph?${question}` }, metric),
   );
 }
@@ -268,6 +285,7 @@ function draw({ metrics, plots = [], matching = [], answer, measure }) {
             unit: measure.unit,
             times: answer.times,
             series,
+            adds: areParts(found),
             from: isFixed ? from : end - span(),
             to: end,
             choose: go,

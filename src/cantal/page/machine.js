@@ -1,12 +1,11 @@
 // The machine at a glance: whether all is well, figures, curves of the last minutes, the busiest processes, and how full its
 // disks are.
-import { amount, bytes, duration, el, get, live, post, show, spark } from "./live.js";
+import { amount, bytes, duration, el, live, show, spark } from "./live.js";
 import { plot } from "./plot.js";
 import {
   MEMORY,
   RATE,
   SUM,
-  WORST,
   ask,
   both,
   by,
@@ -16,10 +15,8 @@ import {
   equal,
   free,
   heading,
-  home,
   last,
   lately,
-  marked,
   mean,
   named,
   newest,
@@ -32,8 +29,8 @@ import {
   times,
   told,
   values,
-  worst,
 } from "./numbers.js";
+import { PAUSE, others, verdict } from "./verdict.js";
 
 // Partitions and what lies on disks or cables that are counted already are left out: by their names, where the agent cannot tell.
 const DISKS = ["RegexLike", "device", "^([svh]d[a-z]+|xvd[a-z]+|nvme[0-9]+n[0-9]+|mmcblk[0-9]+|dasd[a-z]+)$"];
@@ -66,46 +63,7 @@ const LISTS = {
   systems: newest(named("^filesystem\\.(size|free|available)$")),
 };
 
-const state = { status: null, curves: null, lists: null, alerts: null, others: [], processes: new Map() };
-/** Lines of what is wrong; the rest is on the pages Alerts and Cluster. */
-const TROUBLES = 5;
-
-/** Whether all is well, and if not, where. */
-function verdict({ alerts, unmatched }, others) {
-  const all = [
-    ...alerts.map(({ severity, rule, text, is_built_in: isBuiltIn }) => ({
-      mark: marked(severity),
-      text: isBuiltIn ? text : `${rule}: ${text}`,
-      href: "/alerts",
-    })),
-    ...unmatched.filter(({ text }) => text.includes("did you mean")).map(({ rule, text }) => ({ mark: "warn", text: `Rule ${rule}: ${text}`, href: "/alerts" })),
-    ...others.filter(({ text }) => text),
-  ].sort((a, b) => (b.mark === "bad") - (a.mark === "bad"));
-  const where = others.length ? `on this machine and ${others.length === 1 ? "the other one" : `the ${others.length} others`}` : "on this machine";
-  if (!all.length) return el("div", { class: "verdict good", role: "status" }, el("b", {}, "All is well"), ` ${where}.`);
-  return el(
-    "div",
-    { class: `verdict ${all[0].mark}`, role: "status" },
-    el("b", {}, all.length === 1 ? "One thing is wrong" : `${all.length} things are wrong`),
-    all.slice(0, TROUBLES).map(({ mark, text, href }) => el("a", { class: mark, href }, text)),
-    all.length > TROUBLES ? el("a", { href: others.some(({ text }) => text) ? "/cluster" : "/alerts" }, `and ${all.length - TROUBLES} more`) : null,
-  );
-}
-
-/** The other machines that live, each with the worst that it knows of itself. */
-async function others() {
-  const [{ id }, { peers }] = await Promise.all([get("/v2/status"), get("/v2/peers")]);
-  if (!peers.length) return [];
-  const { machines } = await post("/v2/cluster/query", { rules: { alert: WORST } });
-  const addresses = new Map(peers.map(peer => [peer.id, peer.primary_addr]));
-  return Object.entries(machines)
-    .filter(([other]) => other !== id)
-    .map(([other, { name, values, error }]) => {
-      const unknown = { mark: "warn", text: `nothing is known of it (${error ?? "its agent is too old to tell"})` };
-      const found = values?.alert.states.length ? worst(values.alert) : unknown;
-      return found ? { mark: found.mark, text: `${name}: ${found.text}`, href: home(addresses.get(other)) } : {};
-    });
-}
+const state = { status: null, curves: null, lists: null, alerts: null, others: null, processes: new Map() };
 
 const tile = (name, value, detail, mark) =>
   el(
@@ -324,11 +282,12 @@ function fileSystems({ systems }) {
   return list("File systems", null, ["Mounted at", "", ">Used", ">Available", ">Size"], rows, "None are measured.");
 }
 
-function draw() {
-  const { status, curves, lists, alerts } = state;
-  if (!status || !curves || !lists || !alerts) return;
-  const cpu = processors(curves),
-    sizes = memory(curves);
+// The verdict waits for no curve, and none is drawn again for it.
+const above = el("div"), below = el("div");
+
+function drawVerdict() {
+  const { status, alerts } = state;
+  if (!status || !alerts) return;
   const facts = [
     `up ${duration(status.time / 1000 - status.boot_time)}`,
     `${status.processes} processes`,
@@ -336,10 +295,23 @@ function draw() {
     status.cluster_name ? `cluster ${status.cluster_name}` : "no cluster",
   ];
   show(
-    document.querySelector("main"),
+    above,
     heading(status.name, times()),
     el("p", { class: "quiet" }, facts.join(" · ")),
-    verdict(alerts, state.others),
+    verdict(alerts, status.num_peers ? state.others : []),
+  );
+  if (above.isConnected) return;
+  document.querySelector("main").replaceChildren(above, below);
+  draw();
+}
+
+function draw() {
+  const { curves, lists } = state;
+  if (!curves || !lists || !above.isConnected) return;
+  const cpu = processors(curves),
+    sizes = memory(curves);
+  show(
+    below,
     figures(cpu, sizes, curves),
     plots(cpu, sizes, curves),
     el("div", { class: "columns" }, processes(lists), groups(lists)),
@@ -347,19 +319,21 @@ function draw() {
   );
 }
 
+// Before all else: it takes longest, and browsers have few connections.
+live(others, PAUSE, found => {
+  state.others = found;
+  drawVerdict();
+});
 live("/v2/processes", 5, ({ all }) => {
   state.processes = new Map(all.map(process => [String(process.pid), process]));
 });
-live("/v2/alerts", 2, alerts => {
+live("/v2/alerts", PAUSE, alerts => {
   state.alerts = alerts;
-  draw();
-});
-live(others, 5, found => {
-  state.others = found;
-  draw();
+  drawVerdict();
 });
 live("/v2/status", 2, status => {
   state.status = status;
+  drawVerdict();
 });
 live(
   async () => ask(CURVES(await ask(PHYSICAL))),

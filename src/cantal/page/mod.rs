@@ -23,7 +23,7 @@ const FRAME: Frame<'_> = Frame {
 };
 
 /// Scripts by their paths, with the page that is drawn by each.
-const SCRIPTS: [(&str, Option<&str>, &str); 9] = [
+const SCRIPTS: [(&str, Option<&str>, &str); 10] = [
     ("/machine.js", Some("/"), include_str!("machine.js")),
     ("/processes.js", Some("/processes"), include_str!("processes.js")),
     ("/groups.js", Some("/groups"), include_str!("groups.js")),
@@ -37,6 +37,7 @@ const SCRIPTS: [(&str, Option<&str>, &str); 9] = [
     ("/alerts.js", Some("/alerts"), include_str!("alerts.js")),
     ("/graph.js", Some("/graph"), include_str!("graph.js")),
     ("/numbers.js", None, include_str!("numbers.js")),
+    ("/verdict.js", None, include_str!("verdict.js")),
 ];
 
 const WAITING: &str = "<p class=\"quiet\">Asking the agent…</p><noscript>This page needs JavaScript; /api needs none.</noscript>";

@@ -1,0 +1,74 @@
+// Whether all is well, and if not, where: on this machine, and on all others.
+import { el, get, post } from "./live.js";
+import { WORST, home, marked, worst } from "./numbers.js";
+
+/** Lines of what is wrong; the rest is on the pages Alerts and Cluster. */
+const LINES = 5;
+/** Seconds between two questions. An agent notices within two more what is wrong, and the page has to know within five. */
+export const PAUSE = 2;
+
+/** The machines that live, each with the worst that it knows of itself: `[{id, name, mark, text}]`; without a text it is well. */
+export async function worstOfAll() {
+  const { machines } = await post("/v2/cluster/query", { rules: { alert: WORST } });
+  return Object.entries(machines).map(([id, { name, values, error }]) => {
+    const unknown = { mark: "warn", text: `nothing is known of it (${error ?? "its agent is too old to tell"})` };
+    return { id, name, ...(values?.alert.states.length ? worst(values.alert) : unknown) };
+  });
+}
+
+/** Addresses by identities. The list of all machines is long, so it is fetched only while one is to be linked, and then once a minute. */
+let addresses = new Map(), fetched = 0;
+
+/** The same without this machine, with a link to those that are not well. */
+export async function others() {
+  const [machines, { id }] = await Promise.all([worstOfAll(), get("/v2/status")]);
+  const all = id ? machines.filter(one => one.id !== id) : [];
+  if (all.some(one => one.text && (!addresses.has(one.id) || Date.now() - fetched > 60000))) {
+    addresses = new Map((await get("/v2/peers")).peers.map(peer => [peer.id, peer.primary_addr]));
+    fetched = Date.now();
+  }
+  return all.map(one => ({ ...one, href: home(addresses.get(one.id)) }));
+}
+
+export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
+
+/** What is wrong, the worst first: lists of what has one cause, however many machines it reaches. */
+function troubles({ alerts, unmatched }, others) {
+  const own = ({ severity, rule, text, is_built_in: isBuiltIn }) => ({
+    mark: marked(severity),
+    text: isBuiltIn ? text : `${rule}: ${text}`,
+    href: "/alerts",
+    cause: isBuiltIn && rule === "machine-silent" ? rule : null,
+  });
+  const other = ({ name, mark, text, href }) => ({ mark, text: `${name}: ${text}`, href, cause: mark + text.replace(/[\d.]+/g, "") });
+  const all = [
+    ...alerts.map(own),
+    ...unmatched.filter(({ text }) => text.includes("did you mean")).map(({ rule, text }) => ({ mark: "warn", text: `Rule ${rule}: ${text}`, href: "/alerts" })),
+    ...others.filter(({ text }) => text).sort((a, b) => byName(a.name, b.name)).map(other),
+  ].sort((a, b) => (b.mark === "bad") - (a.mark === "bad"));
+  if (all.length <= LINES) return all.map(one => [one]);
+  const alike = new Map();
+  for (const one of all) alike.set(one.cause ?? one, [...(alike.get(one.cause ?? one) ?? []), one]);
+  return [...alike.values()];
+}
+
+/** `others`: null until they have answered. */
+export function verdict(alerts, others) {
+  const all = troubles(alerts, others ?? []), count = all.flat().length, rest = all.slice(LINES).flat().length;
+  const box = (mark, ...children) => el("div", { class: `verdict ${mark}`, role: "status" }, children);
+  if (!count && !others) return box("quiet", "This machine is well; the others are being asked.");
+  if (!count) {
+    const more = others.length ? ` and ${others.length === 1 ? "the other one" : `the ${others.length} others`}` : "";
+    return box("good", el("b", {}, "All is well"), ` on this machine${more}.`);
+  }
+  const line = ([{ mark, text, href }, ...same]) => [
+    el("a", { class: mark, href }, text),
+    same.length ? el("a", { class: "likewise", href: "/cluster" }, `likewise ${same.length} other machine${same.length > 1 ? "s" : ""}`) : null,
+  ];
+  return box(
+    all[0][0].mark,
+    el("b", {}, count === 1 ? "One thing is wrong" : `${count} things are wrong`),
+    all.slice(0, LINES).map(line),
+    rest ? el("a", { href: others?.some(({ text }) => text) ? "/cluster" : "/alerts" }, `and ${rest} more`) : null,
+  );
+}
