@@ -155,6 +155,8 @@ impl Daemon {
     /// Listens and is ready. Errors: exit code and what is wrong.
     fn start(options: Options) -> Result<Daemon, (i32, String)> {
         let fail = |e: String| (NO_START, e);
+        // The others have gone on while this machine slept.
+        monotonic::count_sleep();
         let mut clock = Clock::default();
         let now = clock.read();
         let poller = Poller::new().map_err(|e| fail(format!("epoll: {e}")))?;

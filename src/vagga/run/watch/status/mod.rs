@@ -10,6 +10,7 @@
 mod rows;
 mod screen;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::time::{Instant, SystemTime};
@@ -27,6 +28,7 @@ pub struct Status {
     screen: Option<Screen>,
     /// What is on the screen.
     shown: Vec<String>,
+    dates: Dates,
 }
 
 impl Status {
@@ -38,6 +40,7 @@ impl Status {
             title: name.to_string(),
             screen: None,
             shown: Vec::new(),
+            dates: Dates::default(),
         })
     }
 
@@ -71,10 +74,29 @@ impl Status {
         }
     }
 
-    fn lines(&self, group: &Group) -> Vec<String> {
-        let (instant, wall) = (Instant::now(), SystemTime::now());
-        let time = |at: Instant| clock::time_of_day(wall - instant.saturating_duration_since(at));
-        rows::lines(&self.title, &group.standings(), &time)
+    fn lines(&mut self, group: &Group) -> Vec<String> {
+        let children = group.standings();
+        let moments = children.iter().filter_map(|child| child.since);
+        self.dates.keep(moments, (Instant::now(), SystemTime::now()));
+        let time = |at| self.dates.0.get(&at).map(|date| clock::time_of_day(*date));
+        rows::lines(&self.title, &children, &|at| time(at).unwrap_or_default())
+    }
+}
+
+/// When moments were, as it was found when they were new: the steady clock stands still while a laptop sleeps.
+#[derive(Debug, Default)]
+struct Dates(BTreeMap<Instant, SystemTime>);
+
+impl Dates {
+    /// These, and no others.
+    fn keep(&mut self, moments: impl Iterator<Item = Instant>, (now, wall): (Instant, SystemTime)) {
+        let date = |at| {
+            self.0
+                .get(&at)
+                .copied()
+                .unwrap_or(wall - now.saturating_duration_since(at))
+        };
+        self.0 = moments.map(|at| (at, date(at))).collect();
     }
 }
 
@@ -88,4 +110,23 @@ impl Drop for Status {
 /// In one piece, so that nothing of the children comes between.
 fn write(bytes: &str) {
     let _ = io::stderr().write_all(bytes.as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_night_asleep_moves_no_time_of_the_day() {
+        let (start, evening, mut dates) = (Instant::now(), SystemTime::now(), Dates::default());
+        dates.keep([start].into_iter(), (start, evening));
+        let (next, morning) = (
+            start + Duration::from_secs(5),
+            evening + Duration::from_secs(36_000),
+        );
+        dates.keep([start, next].into_iter(), (next, morning));
+        assert_eq!(dates.0, BTreeMap::from([(start, evening), (next, morning)]));
+    }
 }
