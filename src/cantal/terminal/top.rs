@@ -144,17 +144,47 @@ fn groups(figures: &Json) -> String {
     );
     // A Raspberry Pi counts no memory of groups as it comes.
     let names: BTreeSet<&String> = sizes.keys().chain(used.keys()).collect();
-    let of = |all: &BTreeMap<String, f64>, name| all.get(name).copied().unwrap_or(0.0);
-    let one = |name| (name, of(&used, name) / 10_000.0, of(&sizes, name));
-    let mut all: Vec<(&String, f64, f64)> = names.into_iter().map(one).collect();
-    all.sort_by(|a, b| b.1.total_cmp(&a.1).then(b.2.total_cmp(&a.2)));
-    let line = |(name, percent, size): (&String, f64, f64)| {
-        format!("{percent:>6.1} {:>8}  {}\n", bytes(size), clean(name))
+    let one = |name| (name, used.get(name).copied(), sizes.get(name).copied());
+    let mut all: Vec<(&String, Option<f64>, Option<f64>)> = names.into_iter().map(one).collect();
+    let larger = |a: Option<f64>, b: Option<f64>| b.unwrap_or(0.0).total_cmp(&a.unwrap_or(0.0));
+    all.sort_by(|a, b| larger(a.1, b.1).then(larger(a.2, b.2)));
+    let line = |(name, time, size): (&String, Option<f64>, Option<f64>)| {
+        let percent = time.map_or("-".into(), |time| format!("{:.1}", time / 10_000.0));
+        format!(
+            "{percent:>6} {:>8}  {}\n",
+            size.map_or("-".into(), bytes),
+            clean(name)
+        )
+    };
+    let hint = match sizes.is_empty() {
+        true => " (no memory is counted; on a Raspberry Pi boot with cgroup_enable=memory)",
+        false => "",
     };
     let lines: String = all.into_iter().take(GROUPS).map(line).collect();
     if lines.is_empty() {
         lines
     } else {
-        format!("\n{:>6} {:>8}  GROUP\n{lines}", "CPU %", "MEMORY")
+        format!("\n{:>6} {:>8}  GROUP{hint}\n{lines}", "CPU %", "MEMORY")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// influxdata/telegraf#8079: on a Raspberry Pi every container had a memory of 0.
+    #[test]
+    fn what_is_not_counted_is_not_zero() {
+        let series = |value: u64| json!({"series": [{"key": {"cgroup": "docker.b29f"}, "values": [value]}]});
+        let text = groups(&json!({"groups": series(250_000), "sizes": {"series": []}}));
+        assert!(
+            text.ends_with("cgroup_enable=memory)\n  25.0        -  docker.b29f\n"),
+            "{text}"
+        );
+        let text = groups(&json!({"groups": {"series": []}, "sizes": series(0)}));
+        assert!(
+            text.ends_with(&format!("GROUP\n     - {:>8}  docker.b29f\n", bytes(0.0))),
+            "{text}"
+        );
     }
 }
