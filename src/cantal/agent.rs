@@ -43,7 +43,7 @@ const SERIES: usize = 100_000;
 const BYTES: usize = 256 << 20;
 /// Most memory of the samples that are kept for a day.
 const DAY: usize = 24 << 20;
-/// A clock that is this far from where it was expected was set, or the machine slept, milliseconds.
+/// A clock that is this far from where it was expected was set, milliseconds.
 const JUMP: u64 = 5000;
 /// Time between two looks at the addresses of this machine and the keys of the cluster, milliseconds.
 const LOOK: u64 = 10_000;
@@ -71,6 +71,7 @@ pub struct Agent {
 impl Agent {
     /// Listens and is ready. Errors are for the user.
     pub fn start(options: Options) -> Result<Agent, String> {
+        monotonic::count_sleep();
         let poller = Poller::new().map_err(|e| format!("epoll: {e}"))?;
         let mut server = Server::new(&poller, 1, Limits::default()).below(&options.proxy_path);
         let taken = |address: SocketAddr| {
@@ -386,8 +387,8 @@ impl Agent {
             );
             self.say("processes that are not measured", &text);
         }
-        for line in self.known.scan.remarks() {
-            self.say("metric files", &line);
+        for (subject, line) in self.known.scan.remarks() {
+            self.say(subject, &line);
         }
         let after = self.clock.read();
         self.known.scan_duration = after.steady - now.steady;

@@ -57,7 +57,7 @@ pub fn main() -> i32 {
     let called = std::env::args_os().next().unwrap_or_default();
     match Path::new(&called).file_name() {
         Some(name) if name == "cantal" => return terminal::main(),
-        Some(name) if name == scan::OPENER => return scan::open_files(),
+        Some(name) if name == scan::HELPER => return scan::help(),
         _ => {}
     }
     TOOL.run(|parsed| {

@@ -11,7 +11,7 @@ use super::process::check;
 /// Most descriptors in one message; the kernel takes 253.
 const MOST: usize = 16;
 /// Longest text of one message, bytes.
-const LONGEST: usize = 4096;
+pub const LONGEST: usize = 4096;
 /// Room for the control message with [`MOST`] descriptors, aligned as `cmsghdr` wants it.
 type Control = [u64; 16];
 

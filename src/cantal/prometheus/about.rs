@@ -6,8 +6,9 @@ use nix::sys::resource::{getrlimit, Resource};
 
 use super::families::Families;
 use super::Machine;
-use super::Type::{Counter, Gauge};
+use super::Type::{Counter, Gauge, Untyped};
 use super::TICKS;
+use crate::cantal::history::History;
 use crate::sys::calendar;
 
 /// What os-release(5) says of a system, in the order of node_exporter.
@@ -72,6 +73,13 @@ impl Machine<'_> {
         self.about_agent(families);
     }
 
+    /// What node_exporter calls a chip with sensors.
+    pub fn chip_label<'a>(&'a self, chip: &'a str) -> &'a str {
+        self.kernel_now
+            .and_then(|scan| scan.chip_label(chip))
+            .unwrap_or(chip)
+    }
+
     /// Those of each processor that has had some.
     fn interrupts(&self, families: &mut Families) {
         let Some(scan) = self.kernel_now else { return };
@@ -129,6 +137,15 @@ impl Machine<'_> {
         ) {
             families.add_line(place, [], time);
         }
+    }
+}
+
+/// node_exporter's name beside that of the dashboard. As a counter it would have the other one for its family, in OpenMetrics.
+pub fn hung_tasks(history: &History, families: &mut Families) {
+    let about = "Programs that the kernel has found stuck.";
+    let place = families.place("node_kernel_hung_tasks_total", Untyped, about);
+    if let Some((place, count)) = place.zip(history.latest("kernel.hung_tasks")) {
+        families.add_line(place, [], count as f64);
     }
 }
 

@@ -12,7 +12,7 @@ use crate::sys::fs::tests::Temp;
 const NOT_OF_THE_KERNEL: [&str; 2] = ["node_systemd_", "node_textfile_"];
 
 /// Makes the files of a text in which `==> NAME <==` stands above each.
-fn unpack(text: &str, root: &Path) {
+pub fn unpack(text: &str, root: &Path) {
     for part in text.split("==> ").skip(1) {
         let (name, content) = part.split_once(" <==\n").unwrap();
         let path = root.join(name);
@@ -32,6 +32,11 @@ pub fn shown(format: Format) -> String {
     let mut history = History::new(LIMITS);
     history.begin(1000);
     scan.pass(&mut history).unwrap();
+    text_of(&scan, &history, format)
+}
+
+/// `/metrics` after a scan.
+pub fn text_of(scan: &Scan, history: &History, format: Format) -> String {
     let machine = Machine {
         host: "a",
         kernel: scan.kernel(),
@@ -40,9 +45,9 @@ pub fn shown(format: Format) -> String {
         scan: 0.01,
         own: scan.processes().next(),
         fresh: scan.machine(),
-        kernel_now: Some(&scan),
+        kernel_now: Some(scan),
     };
-    text(&history, &machine, format)
+    text(history, &machine, format)
 }
 
 #[test]
@@ -79,6 +84,8 @@ fn the_dashboard_finds_everything_that_a_kernel_has() {
         "node_schedstat_running_seconds_total{cpu=\"0\"} 51.605085041",
         "node_softnet_flow_limit_count_total{cpu=\"0\"} 4",
         "node_netstat_Tcp_MaxConn -1",
+        "node_kernel_hung_tasks 1",
+        "node_kernel_hung_tasks_total 1",
         "node_disk_flush_requests_total{device=\"vda\"} 491",
         "node_udp_queues{ip=\"v4\",queue=\"rx\"} 32",
         "node_arp_entries{device=\"eth0\"} 2",

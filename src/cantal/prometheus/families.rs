@@ -32,8 +32,11 @@ struct Line {
 impl Families {
     /// Where the lines of a name are. `about`: what it is, for the first who asks. `None`: it has another type.
     pub(super) fn place(&mut self, name: &str, kind: Type, about: &str) -> Option<usize> {
-        // Only what is counted may end so.
-        let base = name.trim_end_matches("_total");
+        // No quantity may end so.
+        let base = match kind {
+            Untyped => name,
+            _ => name.trim_end_matches("_total"),
+        };
         let place = match self.places.get(base) {
             Some(place) => *place,
             None => {

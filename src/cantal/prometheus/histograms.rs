@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use super::Format;
 use crate::cantal::history::{History, Key, Kind, View};
 use crate::metrics::meta::{BOUND, SUM};
 
@@ -37,7 +38,7 @@ impl Histograms {
     }
 
     /// Prints those whose names are free.
-    pub fn print(mut self, text: &mut String, is_taken: impl Fn(&str) -> bool) {
+    pub fn print(mut self, text: &mut String, format: Format, is_taken: impl Fn(&str) -> bool) {
         for (name, family) in &mut self.0 {
             if ["", "_bucket", "_count", "_sum"]
                 .iter()
@@ -60,11 +61,7 @@ impl Histograms {
                 let mut all = 0u64;
                 for (bound, count) in counts {
                     all = all.saturating_add(*count);
-                    let bound = if bound.is_infinite() {
-                        "+Inf".into()
-                    } else {
-                        bound.to_string()
-                    };
+                    let bound = written(*bound, format);
                     let _ = writeln!(text, "{name}_bucket{begin}le=\"{bound}\"}} {all}");
                 }
                 let _ = writeln!(text, "{name}_sum{labels} {sum}\n{name}_count{labels} {all}");
@@ -73,11 +70,43 @@ impl Histograms {
     }
 }
 
+/// A bound is a label, and so compared as a text: OpenMetrics has one way to write each ("Canonical Numbers").
+fn written(bound: f64, format: Format) -> String {
+    if bound.is_infinite() {
+        return if bound > 0.0 { "+Inf" } else { "-Inf" }.into();
+    }
+    let scientific = format!("{bound:e}");
+    let parts = scientific.split_once('e');
+    match (
+        format,
+        parts.and_then(|(digits, power)| Some((digits, power.parse::<i32>().ok()?))),
+    ) {
+        (Format::OpenMetrics, Some((digits, power))) if !(-4..6).contains(&power) => {
+            format!("{digits}e{power:+03}")
+        }
+        (Format::OpenMetrics, _) if bound.fract() == 0.0 => format!("{bound}.0"),
+        _ => bound.to_string(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::Value;
+
+    #[test]
+    fn bounds_are_canonical_in_openmetrics() {
+        let all =
+            "0.0 0.001 0.95 1.0 1.7 10.0 -2.0 1e-10 1e-05 0.0001 100000.0 1e+06 1.048576e+06 1e+100 +Inf";
+        for text in all.split(' ') {
+            assert_eq!(written(text.parse().unwrap(), Format::OpenMetrics), text);
+        }
+        assert_eq!(
+            [1.0, 1e6].map(|bound| written(bound, Format::Text)),
+            ["1", "1000000"]
+        );
+    }
 
     #[test]
     fn buckets_are_added_up_in_their_order() {
@@ -101,7 +130,7 @@ mod tests {
             }
         }
         let mut text = String::new();
-        histograms.print(&mut text, |name| name == "taken");
+        histograms.print(&mut text, Format::Text, |name| name == "taken");
         let expected = "# HELP latency How values of a program are spread.\n# TYPE latency histogram
 latency_bucket{pid=\"7\",le=\"0.5\"} 4
 latency_bucket{pid=\"7\",le=\"10\"} 6

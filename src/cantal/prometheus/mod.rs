@@ -6,7 +6,7 @@
 
 mod about;
 #[cfg(test)]
-mod dashboard;
+pub mod dashboard;
 mod families;
 mod histograms;
 mod names;
@@ -100,8 +100,9 @@ pub fn text(history: &History, machine: &Machine<'_>, format: Format) -> String 
     let (mut families, mut histograms) = (Families::default(), Histograms::default());
     machine.about_us(&mut families);
     add_series(history, machine, &mut families, &mut histograms);
+    about::hung_tasks(history, &mut families);
     let mut text = families.print(format);
-    histograms.print(&mut text, |name| families.has(name));
+    histograms.print(&mut text, format, |name| families.has(name));
     if format == Format::OpenMetrics {
         text.push_str("# EOF\n");
     }
@@ -123,7 +124,10 @@ fn add_series(
         let get = |name| pairs.iter().find(|pair| pair.0 == name).map(|pair| pair.1);
         let Some(metric) = get("metric") else { continue };
         let group = get("group").or_else(|| get("state"));
-        let is_part = || metric.starts_with("disk.") && get("device").is_some_and(is_partition);
+        let is_part = || {
+            metric.starts_with("disk.")
+                && get("device").is_some_and(|name| is_partition(name) && !is_whole(name, history))
+        };
         // Two of one thing with different words, of before and after a change, would spoil questions that join them.
         let is_over = || metric.ends_with(".info") && view.last().1 > 0;
         // Interrupts are told of each processor.
@@ -161,6 +165,7 @@ fn add_series(
             BOUND if bound.is_some() => None,
             "interface" => Some(("device", value)),
             "core" => Some(("cpu", value)),
+            "chip" if group.is_none() => Some((name, machine.chip_label(value))),
             "kind" if group.is_none() => Some(("state", value)),
             name => Some((name, value)),
         });
@@ -200,6 +205,14 @@ fn is_partition(device: &str) -> bool {
     let has_disk = disk.ends_with(|c: char| c.is_ascii_digit())
         && ["nvme", "mmcblk"].iter().any(|kind| disk.starts_with(kind));
     is_numbered && (has_disk || ["hd", "sd", "vd", "xvd"].into_iter().any(has_letters))
+}
+
+/// Xen gives its guests whole disks under the names of partitions.
+fn is_whole(device: &str, history: &History) -> bool {
+    device.starts_with("xvd")
+        && history
+            .get(&[("device", device), ("metric", "disk.physical")])
+            .is_some()
 }
 
 /// Where a series belongs, by its metric, its group, and whether it has a process; `None`: it is not shown here,

@@ -6,7 +6,7 @@
 //! that the user may not read is no metric). Reading has limits, and says nothing but the fields that the
 //! description names. What this agent knows about a process is not taken from its files.
 //!
-//! The agent itself only reads what is on disks of this machine. `opener` is the process that asks all others.
+//! The agent itself only reads what is on disks of this machine. The helper asks all others, see `opener`.
 
 mod files;
 pub mod opener;
@@ -20,21 +20,20 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use files::Files;
-use opener::{Found, Opener, Wanted};
+use opener::{Found, Wanted};
 
+use super::helper::{longer_pause, Answer, Helper, Question};
 use super::processes::{Process, Tracked};
+use super::program::Started;
 use crate::cantal::history::History;
-use crate::metrics::reader;
-use crate::sys::proc::{field, numbers, variable, Proc};
+use crate::sys::proc::{field, numbers, Proc};
 
 /// Largest values file that is read, bytes.
 const MAX_VALUES: usize = 1 << 20;
 /// Most values of all processes of one user, root apart, in a pass.
 const MAX_OF_USER: usize = 20_000;
-/// Files that are not there are looked for every so many passes at least …
+/// Files that are not there are looked for every so many passes at least.
 const OFTEN: u64 = 5;
-/// … and those that do not answer after so many, then after twice as many each time, up to these.
-const SELDOM: (u64, u64) = (30, 480);
 
 /// What a process says about where its files are.
 #[derive(Debug)]
@@ -42,13 +41,15 @@ struct Application {
     prefix: PathBuf,
     /// Process id as it sees it itself: files with this ending are its own.
     inside: u32,
+    /// Tells the process from a later one with its number.
+    start_time: u64,
     name: Option<String>,
     files: Option<Files>,
     /// They have to be opened: there are none yet, or others, or another process has the same ones.
     is_waiting: bool,
     /// They are on a disk of the network, and come as copies.
     is_remote: bool,
-    /// The opener has been asked, and has not answered yet.
+    /// The helper has been asked, and has not answered yet.
     is_asked: bool,
     /// Pass of its last answer.
     taken: u64,
@@ -63,7 +64,9 @@ struct Application {
 #[derive(Default)]
 pub struct Applications {
     known: BTreeMap<u32, Application>,
-    opener: Opener,
+    /// Answers of the helper that were not looked at yet.
+    answers: Vec<(Wanted, io::Result<Found>)>,
+    seen: Seen,
     pass: u64,
     buffer: Vec<u8>,
     /// Processes with readable files.
@@ -83,30 +86,20 @@ struct Seen {
 }
 
 impl Applications {
-    /// Looks at the environment of a process that was read anew.
-    pub fn see(&mut self, proc: &mut Proc, process: &Process) {
-        let environment = proc.read(process.pid, "environ").unwrap_or_default();
-        let get = |name| variable(environment, name).map(<[u8]>::to_vec);
-        // Servers write their state into their title, and the environment was where it goes.
-        let is_overwritten = !environment.is_empty() && !environment.contains(&b'=');
-        let (path, name) = (get("CANTAL_PATH"), get("CANTAL_APPNAME").unwrap_or_default());
-        let path = match is_overwritten {
-            true => proc
-                .read_all(&format!("{}/maps", process.pid))
-                .ok()
-                .and_then(|maps| reader::mapped(maps).next().map(<[u8]>::to_vec)),
-            false => path,
-        };
-        let Some(path) = path.filter(|path| (1..=opener::LONGEST).contains(&path.len())) else {
+    /// Takes what the environment of a process says.
+    pub fn see(&mut self, proc: &mut Proc, process: &Process, started: &Started<'_>) {
+        let Started { path, name, .. } = *started;
+        if !(1..=opener::LONGEST).contains(&path.len()) {
             self.known.remove(&process.pid);
             return;
-        };
+        }
         let end = path.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);
         let prefix = Path::new(OsStr::from_bytes(path.get(..end).unwrap_or_default()));
         let is_name = name.is_ascii() && !name.is_empty();
         let wrong = (!is_name && !name.is_empty()).then(|| "CANTAL_APPNAME is not ASCII".to_string());
-        let name = std::str::from_utf8(&name).ok().filter(|_| is_name);
+        let name = std::str::from_utf8(name).ok().filter(|_| is_name);
         let known = self.known.get(&process.pid);
+        let known = known.filter(|known| known.start_time == process.start_time);
         if known.is_some_and(|known| known.prefix == prefix && known.name.as_deref() == name) {
             return;
         }
@@ -115,6 +108,7 @@ impl Applications {
         let inside = inside.and_then(|pid| u32::try_from(pid).ok());
         let mut application = Application {
             name: name.map(String::from),
+            start_time: process.start_time,
             ..Application::new(prefix, inside.unwrap_or(process.pid))
         };
         self.remarks.extend(application.remark(process, wrong));
@@ -122,10 +116,12 @@ impl Applications {
     }
 
     /// Records the values of all processes. Of several that share a file, such as the workers of a server,
-    /// the one with the lowest PID counts.
-    pub fn record(&mut self, processes: &BTreeMap<u32, Tracked>, history: &mut History) {
+    /// the one with the lowest PID counts. The helper is asked for the files that are not open.
+    pub fn record(&mut self, processes: &BTreeMap<u32, Tracked>, helper: &mut Helper, history: &mut History) {
         self.pass += 1;
-        self.known.retain(|pid, _| processes.contains_key(pid));
+        let start_time = |pid: &u32| processes.get(pid).map(|tracked| tracked.process.start_time);
+        self.known
+            .retain(|pid, known| start_time(pid) == Some(known.start_time));
         let mut seen = Seen::default();
         for pid in self.known.keys().copied().collect::<Vec<u32>>() {
             let Some(process) = processes.get(&pid).map(|tracked| &tracked.process) else {
@@ -138,10 +134,21 @@ impl Applications {
             if application.is_waiting && !application.is_asked && application.next <= self.pass {
                 application.is_asked = true;
                 let is_doubtful = application.pause > OFTEN;
-                self.opener.ask(application.wanted(process), is_doubtful);
+                helper.ask(Question::Files(application.wanted(process)), is_doubtful);
             }
         }
-        for (wanted, found) in self.opener.answers() {
+        self.seen = seen;
+    }
+
+    /// Keeps an answer of the helper for [`Applications::record_answered`].
+    pub fn take(&mut self, wanted: Wanted, answer: io::Result<Answer>) {
+        self.answers.push((wanted, answer.and_then(Found::new)));
+    }
+
+    /// Records the values of the files that the helper has opened, at the end of a pass.
+    pub fn record_answered(&mut self, processes: &BTreeMap<u32, Tracked>, history: &mut History) {
+        let mut seen = std::mem::take(&mut self.seen);
+        for (wanted, found) in std::mem::take(&mut self.answers) {
             let Some(process) = processes.get(&wanted.pid).map(|tracked| &tracked.process) else {
                 continue;
             };
@@ -198,6 +205,7 @@ impl Application {
         Application {
             prefix: prefix.to_path_buf(),
             inside,
+            start_time: 0,
             name: None,
             files: None,
             is_waiting: true,
@@ -246,12 +254,12 @@ impl Application {
         Ok(Some(self.files.insert(files)))
     }
 
-    /// Takes what the opener has found. Errors are its own, and those of the description.
+    /// Takes what the helper has found. Errors are its own, and those of the description.
     fn take(&mut self, found: io::Result<Found>, process: &Process, pass: u64) -> io::Result<()> {
         (self.is_asked, self.taken) = (false, pass);
         let is_silent = found.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::TimedOut);
         self.pause = match is_silent {
-            true => (self.pause * 2).clamp(SELDOM.0, SELDOM.1),
+            true => longer_pause(self.pause),
             false => (self.pause + 1).min(OFTEN),
         };
         self.next = pass + self.pause;

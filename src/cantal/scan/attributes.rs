@@ -1,27 +1,38 @@
 //! Numbers that have a file each: sensors, frequencies, batteries, network interfaces, limits of the kernel.
 //!
-//! There may be hundreds, some ask a slow chip, and none is in a hurry: each pass reads an eighth of them,
-//! for five milliseconds at most, and records what is known of all. Once a minute it is looked which there
-//! are.
+//! There may be hundreds, and none is in a hurry: each is read every eighth pass, and each pass records what is known of all.
+//! Drivers may take seconds for one, or never answer, so the helper reads them, a device at a time. Once a minute it is looked
+//! which there are, with the words that the kernel has at hand.
 
 mod about;
+mod chips;
+#[cfg(test)]
+pub mod tests;
 
-use std::collections::HashMap;
-use std::fs;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use chips::Spinning;
+
+use super::helper::{longer_pause, Answer, Helper, Question};
 use crate::cantal::history::{History, Key, Slot};
 use crate::metrics::values::Value;
 use crate::sys::monotonic;
+use crate::sys::proc::number;
 
 /// Passes between two looks at which files there are.
 const LOOK: u64 = 30;
 /// Passes in which all are read once.
-const ROUND: usize = 8;
-/// Longest time for reading in a pass, microseconds.
-const PATIENCE: u64 = 5000;
-/// Most files.
+const ROUND: u64 = 8;
+/// A slow device is left alone for a pass for each so many milliseconds that it took: a hundred times as long, as a rule.
+const SLOW: u64 = 20;
+/// Most files, and most of them in one question.
 const MOST: usize = 5000;
+const AT_ONCE: usize = 16;
 
 /// How the number in a file is meant.
 #[derive(Debug, Clone, Copy)]
@@ -34,12 +45,11 @@ enum Unit {
     Times(i64),
     /// `up`.
     IsUp,
+    /// No number, but a word of the key, under the name of the file; the value is 1.
+    Word,
 }
 
-use Unit::{IsUp, Parts, Times, Whole};
-
-const THOUSANDTHS: Unit = Parts(1e3);
-const MILLIONTHS: Unit = Parts(1e6);
+use Unit::{IsUp, Parts, Times, Whole, Word};
 
 /// Files below `/proc/sys`.
 const LIMITS: [(&str, &str); 7] = [
@@ -69,291 +79,302 @@ const FREQUENCY: [(&str, &str, Unit); 3] = [
     ("scaling_min_freq", "frequency.min", Times(1000)),
 ];
 
-/// Endings of the files of a sensor by the letters before its number
-/// (Documentation/hwmon/sysfs-interface.rst).
-const SENSOR: [(&str, &str, &str, Unit); 11] = [
-    ("temp", "input", "sensor.temperature", THOUSANDTHS),
-    ("temp", "max", "sensor.temperature_max", THOUSANDTHS),
-    ("temp", "crit", "sensor.temperature_critical", THOUSANDTHS),
-    (
-        "temp",
-        "crit_hyst",
-        "sensor.temperature_critical_end",
-        THOUSANDTHS,
-    ),
-    ("temp", "crit_alarm", "sensor.temperature_alarm", Whole),
-    ("fan", "input", "sensor.fan", Whole),
-    ("fan", "min", "sensor.fan_min", Whole),
-    ("in", "input", "sensor.voltage", THOUSANDTHS),
-    ("curr", "input", "sensor.current", THOUSANDTHS),
-    ("power", "input", "sensor.power", MILLIONTHS),
-    ("power", "average", "sensor.power_average", MILLIONTHS),
-];
-
 /// A file with a number.
 #[derive(Debug)]
 struct Attribute {
-    path: PathBuf,
+    file: Box<str>,
     unit: Unit,
     key: Key,
     slot: Slot,
     value: Option<Value>,
 }
 
+/// Its directory, and which part of it if there are many files.
+type Place = (PathBuf, usize);
+
+/// Files that are read together.
+#[derive(Debug, Default)]
+struct Device {
+    attributes: Vec<Attribute>,
+    /// Passes between two questions at least.
+    least_pause: u64,
+    spinning: Option<Spinning>,
+    turns: Turns,
+}
+
+/// When a device is asked, in passes.
+#[derive(Debug, Default, Clone, Copy)]
+struct Turns {
+    /// Not before this one; 0: it never was.
+    next: u64,
+    /// Since when the helper has the question.
+    asked: Option<u64>,
+    /// The pause after the last question, if that had no answer; else 0.
+    silence: u64,
+}
+
+/// A question for the helper.
+#[derive(Debug)]
+pub struct Reading {
+    place: Place,
+    files: Vec<Box<str>>,
+}
+
+/// What there is.
+#[derive(Debug, Default)]
+struct Found {
+    devices: BTreeMap<Place, Device>,
+    /// Files of all of them.
+    count: usize,
+    /// Numbers that were known when they were found.
+    notes: Vec<(Key, Slot, i64)>,
+    /// What node_exporter calls each chip.
+    chips: BTreeMap<String, String>,
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Attributes {
-    proc: PathBuf,
-    sys: PathBuf,
-    /// What udev knows of the devices.
-    devices: PathBuf,
-    all: Vec<Attribute>,
-    next: usize,
+    root: PathBuf,
+    found: Found,
 }
 
 impl Attributes {
     /// `root` is `/`, but for tests.
     pub fn new(root: &Path) -> Attributes {
         Attributes {
-            proc: root.join("proc"),
-            sys: root.join("sys"),
-            devices: root.join("run/udev/data"),
-            ..Attributes::default()
+            root: root.into(),
+            found: Found::default(),
         }
     }
 
-    /// Reads some, and records all.
-    pub fn record(&mut self, history: &mut History, pass: u64) {
-        let is_first = self.all.is_empty();
+    /// Asks for those whose turn it is.
+    pub fn ask(&mut self, helper: &mut Helper, pass: u64) {
         if pass % LOOK == 1 {
             self.look();
         }
-        let start = monotonic::micros();
-        let count = if is_first {
-            self.all.len()
-        } else {
-            self.all.len().div_ceil(ROUND)
-        };
-        for _ in 0..count {
-            self.next = (self.next + 1) % self.all.len();
-            match self.all.get_mut(self.next) {
-                Some(attribute) if attribute.has_file() => {
-                    attribute.value = attribute.unit.read(&attribute.path)
-                }
-                _ => continue,
+        for (index, (place, device)) in self.found.devices.iter_mut().enumerate() {
+            let Turns { next, asked, silence } = device.turns;
+            if asked.is_some_and(|since| pass > since + ROUND) {
+                device.forget();
             }
-            if !is_first && monotonic::micros() - start > PATIENCE {
-                break;
+            let is_due = next == 0 || (pass >= next && (pass + index as u64) % ROUND == 0);
+            if asked.is_some() || !is_due {
+                continue;
+            }
+            if device.spinning.as_mut().is_some_and(|disk| !disk.has_worked()) {
+                device.forget();
+                device.turns.next = pass + device.least_pause;
+                continue;
+            }
+            device.turns.asked = Some(pass);
+            let reading = Reading {
+                place: place.clone(),
+                files: device.attributes.iter().map(|one| one.file.clone()).collect(),
+            };
+            helper.ask(Question::Device(reading), silence > 0);
+        }
+    }
+
+    /// Takes an answer. Returns a line for the log, if the device has just fallen silent.
+    pub fn take(&mut self, reading: &Reading, answer: io::Result<Answer>, pass: u64) -> Option<String> {
+        let device = self.found.devices.get_mut(&reading.place)?;
+        let before = std::mem::take(&mut device.turns).silence;
+        let text = match answer {
+            Ok(answer) => answer.text,
+            Err(e) => {
+                device.forget();
+                device.turns.silence = longer_pause(before);
+                device.turns.next = pass + device.turns.silence;
+                let dir = reading.place.0.display();
+                return (before == 0).then(|| format!("{dir}: {e}; its numbers are missing until it does"));
+            }
+        };
+        let mut texts = text.split(|b| *b == 0);
+        let took: u64 = texts.next().and_then(number).unwrap_or(0);
+        device.turns.next = pass + (took / SLOW).max(device.least_pause).max(1);
+        for (file, text) in reading.files.iter().zip(texts) {
+            // The files may be others by now.
+            if let Some(attribute) = device.attributes.iter_mut().find(|one| one.file == *file) {
+                attribute.take(&String::from_utf8_lossy(text));
             }
         }
-        for attribute in &mut self.all {
+        None
+    }
+
+    /// Records what is known of all.
+    pub fn record(&mut self, history: &mut History) {
+        for attribute in self
+            .found
+            .devices
+            .values_mut()
+            .flat_map(|one| &mut one.attributes)
+        {
             if let Some(value) = &attribute.value {
                 history.record_at(&mut attribute.slot, || attribute.key.clone(), value.clone());
             }
         }
+        for (key, slot, value) in &mut self.found.notes {
+            history.record_at(slot, || key.clone(), Value::Integer(*value));
+        }
+    }
+
+    /// What node_exporter calls a chip.
+    pub fn chip_label(&self, chip: &str) -> Option<&str> {
+        self.found.chips.get(chip).map(String::as_str)
     }
 
     /// Finds the files. What is known of those that were there already stays.
     fn look(&mut self) {
-        let mut found = Found(Vec::new());
-        for (file, metric) in LIMITS {
-            found.add(self.proc.join("sys").join(file), Whole, &[("metric", metric)]);
+        let (mut found, sys) = (Found::default(), self.root.join("sys"));
+        let limits = self.root.join("proc/sys");
+        for (file, metric) in LIMITS.iter().filter(|(file, _)| limits.join(file).exists()) {
+            found.add(&limits, file, Whole, &[("metric", metric)]);
         }
-        for (name, dir) in entries(&self.sys.join("class/net"), "") {
+        for (name, dir) in entries(&sys.join("class/net"), "") {
+            // `bonding_masters` is none.
+            if !dir.is_dir() {
+                continue;
+            }
             for (file, metric, unit) in LINK {
-                found.add(dir.join(file), unit, &[("interface", &name), ("metric", metric)]);
+                found.add(&dir, file, unit, &[("interface", &name), ("metric", metric)]);
             }
             found.interface(&name, &dir);
         }
-        for (name, dir) in entries(&self.sys.join("class/power_supply"), "") {
-            found.add(
-                dir.join("online"),
-                Whole,
-                &[("metric", "power.online"), ("power_supply", &name)],
-            );
-            found.add(
-                dir.join("capacity"),
-                Whole,
-                &[("metric", "power.capacity"), ("power_supply", &name)],
-            );
+        for (name, dir) in entries(&sys.join("class/power_supply"), "") {
+            for (file, metric) in [("online", "power.online"), ("capacity", "power.capacity")] {
+                found.add(&dir, file, Whole, &[("metric", metric), ("power_supply", &name)]);
+            }
         }
-        for (core, dir) in entries(&self.sys.join("devices/system/cpu"), "cpu") {
+        for (core, dir) in entries(&sys.join("devices/system/cpu"), "cpu") {
+            let dir = dir.join("cpufreq");
+            if !dir.exists() {
+                continue;
+            }
             for (file, metric, unit) in FREQUENCY {
-                found.add(
-                    dir.join("cpufreq").join(file),
-                    unit,
-                    &[("core", &core), ("metric", metric)],
-                );
+                found.add(&dir, file, unit, &[("core", &core), ("metric", metric)]);
             }
         }
-        found.disks(&self.sys.join("block"), &self.devices);
-        found.physical(&self.sys);
-        found.thermal(&self.sys.join("class/thermal"));
-        entries(&self.sys.join("class/hwmon"), "hwmon")
-            .iter()
-            .for_each(|(_, dir)| found.chip(dir));
-        found.0.truncate(MOST);
-        let mut known: HashMap<Key, Attribute> =
-            self.all.drain(..).map(|old| (old.key.clone(), old)).collect();
-        for new in &mut found.0 {
-            if let Some(old) = known.remove(&new.key).filter(|_| new.has_file()) {
-                (new.slot, new.value) = (old.slot, old.value);
+        found.disks(&sys.join("block"), &self.root.join("run/udev/data"));
+        found.physical(&sys);
+        found.thermal(&sys.join("class/thermal"));
+        found.chips(&sys.join("class/hwmon"));
+        for (place, device) in &mut found.devices {
+            if let Some(old) = self.found.devices.remove(place) {
+                device.inherit(old);
             }
         }
-        self.all = found.0;
+        self.found = found;
+    }
+}
+
+impl Device {
+    /// What was not measured is a gap.
+    fn forget(&mut self) {
+        self.attributes.iter_mut().for_each(|one| one.value = None);
+    }
+
+    /// Goes on with what was known before the last look.
+    fn inherit(&mut self, old: Device) {
+        self.turns = old.turns;
+        self.spinning = self.spinning.take().map(|new| old.spinning.unwrap_or(new));
+        for old in old.attributes {
+            match self.attributes.iter_mut().find(|new| new.file == old.file) {
+                Some(new) if new.key == old.key => *new = old,
+                Some(new) if matches!(new.unit, Word) && old.value.is_some() => {
+                    new.take(old.key.get(&old.file).unwrap_or_default());
+                }
+                _ => {}
+            }
+        }
     }
 }
 
 impl Attribute {
-    /// What was known when it was found has none.
-    fn has_file(&self) -> bool {
-        !self.path.as_os_str().is_empty()
-    }
-}
-
-impl Unit {
-    /// `None`: it is not there, not known now, or no number. Sensors without a wire give errors.
-    fn read(self, path: &Path) -> Option<Value> {
-        let text = fs::read_to_string(path).ok()?;
-        let text = text.trim();
+    /// Takes the text of its file, which is empty if it could not be read: sensors without a wire give errors.
+    fn take(&mut self, text: &str) {
         let number = || text.parse::<i64>().ok();
-        match self {
-            IsUp => Some(Value::Integer(i64::from(text == "up"))),
+        self.value = match self.unit {
+            IsUp => (!text.is_empty()).then(|| Value::Integer(i64::from(text == "up"))),
             Whole => number().map(Value::Integer),
             Parts(parts) => number().map(|n| Value::Float(n as f64 / parts)),
             // An interface without a cable has a speed of -1.
             Times(times) => number()
                 .filter(|n| *n >= 0)
                 .map(|n| Value::Integer(n.saturating_mul(times))),
+            Word => Some(Value::Integer(1)),
+        };
+        if matches!(self.unit, Word) && self.key.get(&self.file).unwrap_or_default() != text {
+            let others = self.key.pairs().filter(|(name, _)| **name != *self.file);
+            let word = Some((&*self.file, text)).filter(|_| !text.is_empty());
+            let key = Key::new(&others.chain(word).collect::<Vec<_>>());
+            (self.key, self.slot) = (key, Slot::default());
         }
     }
 }
 
-struct Found(Vec<Attribute>);
+impl Reading {
+    /// The question for the helper.
+    pub fn to_message(&self) -> Vec<u8> {
+        let files = self.files.iter().map(|file| file.as_bytes());
+        let all: Vec<&[u8]> = [self.place.0.as_os_str().as_bytes()]
+            .into_iter()
+            .chain(files)
+            .collect();
+        all.join(&0)
+    }
+
+    /// The helper's answer to it: the milliseconds that it took, and the texts.
+    pub fn answer(message: &[u8]) -> Answer {
+        let mut names = message.split(|b| *b == 0).map(OsStr::from_bytes);
+        let dir = Path::new(names.next().unwrap_or_default());
+        let (start, mut texts, mut buffer) = (monotonic::millis(), Vec::new(), [0; 64]);
+        for name in names {
+            let length = File::open(dir.join(name)).and_then(|mut file| file.read(&mut buffer));
+            let text = buffer.get(..length.unwrap_or(0)).unwrap_or_default();
+            texts.push(0);
+            texts.extend(text.trim_ascii().iter().filter(|b| **b != 0));
+        }
+        let took = (monotonic::millis() - start).to_string();
+        Answer {
+            text: [took.as_bytes(), &texts].concat(),
+            files: Vec::new(),
+        }
+    }
+}
 
 impl Found {
-    fn add(&mut self, path: PathBuf, unit: Unit, key: &[(&str, &str)]) {
-        if path.exists() {
-            let key = Key::new(key);
-            self.0.push(Attribute {
-                path,
-                unit,
-                key,
-                slot: Slot::default(),
-                value: None,
-            });
+    /// A file that a device may have.
+    fn add(&mut self, dir: &Path, file: &str, unit: Unit, key: &[(&str, &str)]) {
+        if self.count >= MOST {
+            return;
         }
+        self.count += 1;
+        let mut place = (dir.to_path_buf(), 0);
+        while self
+            .devices
+            .get(&place)
+            .is_some_and(|part| part.attributes.len() >= AT_ONCE)
+        {
+            place.1 += 1;
+        }
+        let attributes = &mut self.devices.entry(place).or_default().attributes;
+        attributes.reserve_exact(1);
+        attributes.push(Attribute {
+            file: file.into(),
+            unit,
+            key: Key::new(key),
+            slot: Slot::default(),
+            value: None,
+        });
     }
 
     /// A number that is known already.
     fn note(&mut self, value: i64, key: &[(&str, &str)]) {
-        let (key, slot, value) = (Key::new(key), Slot::default(), Some(Value::Integer(value)));
-        self.0.push(Attribute {
-            path: PathBuf::new(),
-            unit: Whole,
-            key,
-            slot,
-            value,
-        });
-    }
-
-    /// Temperatures of zones, and how hard what cools them works.
-    fn thermal(&mut self, dir: &Path) {
-        for (zone, dir) in entries(dir, "thermal_zone") {
-            let kind = line(&dir.join("type"));
-            self.add(
-                dir.join("temp"),
-                THOUSANDTHS,
-                &[("metric", "zone.temperature"), ("type", &kind), ("zone", &zone)],
-            );
-        }
-        for (name, dir) in entries(dir, "cooling_device") {
-            let kind = line(&dir.join("type"));
-            for (file, metric) in [("cur_state", "cooling.state"), ("max_state", "cooling.max")] {
-                self.add(
-                    dir.join(file),
-                    Whole,
-                    &[("metric", metric), ("name", &name), ("type", &kind)],
-                );
-            }
+        if self.notes.len() < MOST {
+            self.notes.push((Key::new(key), Slot::default(), value));
         }
     }
-
-    /// The sensors of a chip, and their names.
-    fn chip(&mut self, dir: &Path) {
-        let chip = chip_name(dir);
-        let mut names: Vec<String> = entries(dir, "").into_iter().map(|(name, _)| name).collect();
-        // Older kernels have the files of a chip in the folder of its device.
-        let device = dir.join("device");
-        let dir = match names.iter().any(|name| name.ends_with("_input")) {
-            true => dir,
-            false => {
-                names = entries(&device, "").into_iter().map(|(name, _)| name).collect();
-                &device
-            }
-        };
-        self.note(
-            1,
-            &[
-                ("chip", &chip),
-                ("chip_name", &line(&dir.join("name"))),
-                ("metric", "sensor.chip"),
-            ],
-        );
-        names.sort_unstable();
-        for name in &names {
-            let Some((sensor, ending)) = name.split_once('_') else {
-                continue;
-            };
-            let kind = sensor.trim_end_matches(|c: char| c.is_ascii_digit());
-            if let Some((.., metric, unit)) = SENSOR.iter().find(|(k, e, ..)| (*k, *e) == (kind, ending)) {
-                self.add(
-                    dir.join(name),
-                    *unit,
-                    &[("chip", &chip), ("metric", metric), ("sensor", sensor)],
-                );
-            } else if ending == "label" {
-                let label = line(&dir.join(name));
-                self.note(
-                    1,
-                    &[
-                        ("chip", &chip),
-                        ("label", &label),
-                        ("metric", "sensor.label"),
-                        ("sensor", sensor),
-                    ],
-                );
-            }
-        }
-    }
-}
-
-/// A name that stays the same after a restart, which `hwmon3` does not: the kind and name of the device,
-/// `platform_coretemp_0`.
-fn chip_name(dir: &Path) -> String {
-    let end = |path: PathBuf| Some(path.file_name()?.to_string_lossy().into_owned());
-    let device = dir.join("device");
-    let place = || {
-        Some((
-            end(fs::canonicalize(device.join("subsystem")).ok()?)?,
-            end(fs::canonicalize(&device).ok()?)?,
-        ))
-    };
-    let name = match place() {
-        Some((kind, name)) => format!("{kind}_{name}"),
-        None => Some(line(&dir.join("name")))
-            .filter(|name| !name.is_empty())
-            .or_else(|| end(dir.into()))
-            .unwrap_or_default(),
-    };
-    let plain = |c: char| {
-        if c.is_ascii_alphanumeric() {
-            c.to_ascii_lowercase()
-        } else {
-            '_'
-        }
-    };
-    name.chars().map(plain).collect()
 }
 
 /// What is in a directory, without the prefix that all of its kind have and a number after it.

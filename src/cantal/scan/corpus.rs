@@ -5,13 +5,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::attributes::Attributes;
+use super::attributes::tests::Bench;
 use super::{
     connections, groups,
     machine::{Source, SOURCES},
     sockets,
 };
-use crate::cantal::history::{tests::LIMITS, History};
 use crate::metrics::values::Value;
 use crate::sys::fs::tests::Temp;
 use crate::sys::proc::{field as line, kilobytes, numbers, Stat};
@@ -206,9 +205,11 @@ fn chips_of_many_machines_are_read_right() {
         std::os::unix::fs::symlink(chip.unwrap().path(), class.join(format!("hwmon{number}"))).unwrap();
     }
     std::os::unix::fs::symlink(dir.join("thermal/procfs"), root.0.join("sys/class/thermal")).unwrap();
-    let mut history = History::new(LIMITS);
-    history.begin(1);
-    Attributes::new(&root.0).record(&mut history, 1);
+    let history = {
+        let mut bench = Bench::new(&root.0);
+        bench.passes(1);
+        bench.history
+    };
     let value = |metric, pairs: &[(&str, &str)]| {
         let key = [&[("metric", metric)], pairs].concat();
         history.get(&key).map(|view| f64::from_bits(view.last().0))

@@ -79,6 +79,8 @@ pub struct Filesystems {
     /// Whether each was read-only when it was seen first, by its number and place.
     at_first: BTreeMap<(String, PathBuf), bool>,
     pub disks: Vec<Disk>,
+    /// `/proc` is mounted so that users see only their own processes.
+    pub hides_processes: bool,
 }
 
 impl Filesystems {
@@ -90,6 +92,7 @@ impl Filesystems {
             mounted: Vec::new(),
             at_first: BTreeMap::new(),
             disks: Vec::new(),
+            hides_processes: false,
         }
     }
 
@@ -150,6 +153,7 @@ impl Filesystems {
     fn look(&mut self, buffer: &mut Vec<u8>) {
         let text = self.list.as_ref().and_then(|list| list.all(buffer).ok());
         let text = text.unwrap_or_default().to_vec();
+        self.hides_processes = super::processes::are_hidden(&text);
         let first = self.first.as_ref().and_then(|first| first.all(buffer).ok());
         self.mounted = disks(&text, first.filter(|first| !first.is_empty()).unwrap_or(&text));
         let at_first = |disk: &Mounted| self.at_first.get(&disk.id()).copied().unwrap_or(disk.is_readonly);

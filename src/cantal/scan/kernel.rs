@@ -229,23 +229,35 @@ pub fn interrupts(content: &[u8], emit: &mut Emit<'_>) {
     });
 }
 
-/// A column for each processor, then the chip and who listens, or in words what it is. `take` gets these words and the counts.
+/// A column for each processor, then the chip and who listens, or in words what it is. `take` gets these words and the counts,
+/// by the numbers of the processors: those that are off have no column, and 0 here.
 pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[u64])) {
     let mut lines = lines(content);
-    let processors = words(lines.next().unwrap_or_default())
-        .filter(|word| word.starts_with(b"CPU"))
-        .count();
-    for line in lines.filter(|_| processors > 0) {
+    let head = words(lines.next().unwrap_or_default());
+    let processors: Vec<u16> = head
+        .filter_map(|word| number(word.strip_prefix(b"CPU")?))
+        .collect();
+    let Some(last) = processors.iter().max() else {
+        return;
+    };
+    let mut counts = vec![0; usize::from(*last) + 1];
+    for line in lines {
         let mut words = words(line).peekable();
         let Some(kind) = words.next().and_then(|word| word.strip_suffix(b":")) else {
             continue;
         };
-        let mut counts = Vec::with_capacity(processors);
-        while counts.len() < processors {
-            let Some(count) = words.next_if(|word| number::<u64>(word).is_some()) else {
-                break;
-            };
-            counts.extend(number::<u64>(count));
+        // `FIQ:  usb_fiq` of a Raspberry Pi is not counted.
+        if words.peek().copied().and_then(number::<u64>).is_none() {
+            continue;
+        }
+        for processor in &processors {
+            let count = words.peek().copied().and_then(number::<u64>);
+            if count.is_some() {
+                words.next();
+            }
+            if let Some(place) = counts.get_mut(usize::from(*processor)) {
+                *place = count.unwrap_or(0);
+            }
         }
         let rest: Vec<_> = words.map(text).collect();
         let (info, devices) = match number::<u64>(kind) {

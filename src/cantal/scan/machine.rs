@@ -146,7 +146,8 @@ fn open_files(content: &[u8], emit: &mut Emit<'_>) {
 
 /// `stat`: all processors together in the first line, then each of them, and more.
 fn processors(content: &[u8], emit: &mut Emit<'_>) {
-    let all = lines(content).find_map(|line| line.strip_prefix(b"cpu "));
+    // lxcfs 4.0.3 has a line of zeros above it.
+    let all = lines(content).map_while(|line| line.strip_prefix(b"cpu ")).last();
     for (name, ticks) in CPU.iter().zip(numbers(all.unwrap_or_default())) {
         emit(&[("metric", name)], Value::Counter(ticks));
     }
@@ -163,7 +164,8 @@ fn memory(content: &[u8], emit: &mut Emit<'_>) {
         };
         let value = match (words.next(), words.next()) {
             (None, _) => value,
-            (Some(b"kB"), None) => value.saturating_mul(1024),
+            // More is a difference below 0, as lxcfs has them.
+            (Some(b"kB"), None) if value < 1 << 53 => value * 1024,
             _ => continue,
         };
         name.clear();
@@ -315,6 +317,17 @@ mod tests {
             (files.len(), get(&files, "open_files_limit")),
             (2, Some(Value::Integer(99)))
         );
+    }
+
+    /// lxc/lxcfs#406, and bosun-monitor/bosun#647.
+    #[test]
+    fn what_is_no_count_gives_no_zero() {
+        let stat = read(
+            "stat",
+            b"cpu  0 0 0 0 0 0 0 0 0 0\ncpu  57589 20 24452 2480547\ncpu0 28354\n",
+        );
+        assert_eq!(get(&stat, "cpu.user"), Some(Value::Counter(57589)));
+        assert_eq!(read("interrupts", b"  CPU0\nFIQ:   usb_fiq\nErr:  0\n").len(), 1);
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! How much memory programs can still get. `MemAvailable` says that on most machines, but not on all.
 
+use std::path::Path;
+
 use super::machine::{level, lines, words, Emit};
 use crate::cantal::history::History;
 use crate::metrics::values::Value;
-use crate::sys::proc::number;
+use crate::sys::proc::{field, number, Kept};
 
 /// Lines of `arcstats`, our names, and whether they only grow.
 const CACHE: [(&[u8], &str, bool); 5] = [
@@ -33,25 +35,60 @@ pub fn cache_of_zfs(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Records `memory.available` from what was measured in this pass.
-pub fn record_available(history: &mut History) {
-    if let Some(bytes) = available(|metric| history.latest(metric)) {
-        history.record(&[("metric", "memory.available")], level(bytes));
+/// Whose memory `/proc/meminfo` tells of.
+#[derive(Debug)]
+pub enum Memory {
+    Machine,
+    /// lxcfs has put the numbers of a container there; with the `memory.stat` of that, if we see it.
+    Container(Option<Kept>),
+}
+
+impl Memory {
+    /// `root` is `/`, but for tests.
+    pub fn new(root: &Path, mountinfo: &[u8]) -> Memory {
+        if !lines(mountinfo).any(|line| words(line).nth(4) == Some(b"/proc/meminfo")) {
+            return Memory::Machine;
+        }
+        // The topmost group of the machine has no `memory.current`.
+        let top = Some(root.join("sys/fs/cgroup")).filter(|top| top.join("memory.current").exists());
+        Memory::Container(top.and_then(|top| Kept::open(&top.join("memory.stat")).ok()))
+    }
+
+    /// Records `memory.available` from what was measured in this pass.
+    pub fn record_available(&self, history: &mut History, buffer: &mut Vec<u8>) {
+        let size = |metric| history.latest(metric).unwrap_or(0);
+        let more = match self {
+            // The kernel takes all of it for used.
+            Memory::Machine => size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min")),
+            // Until 2025 lxcfs did so with what the kernel remembers of directories, and told no slab.
+            Memory::Container(Some(stat)) if size("memory.Slab") == 0 => {
+                let text = stat.all(buffer).unwrap_or_default();
+                field(text, "slab_reclaimable").and_then(number).unwrap_or(0)
+            }
+            // The cache of ZFS is that of the host.
+            Memory::Container(_) => 0,
+        };
+        if let Some(bytes) = available(|metric| history.latest(metric), more) {
+            history.record(&[("metric", "memory.available")], level(bytes));
+        }
     }
 }
 
-fn available(get: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+/// `more`: caches that `MemAvailable` does not know of.
+fn available(get: impl Fn(&str) -> Option<u64>, more: u64) -> Option<u64> {
     let (total, free) = (get("memory.MemTotal")?, get("memory.MemFree")?);
     let size = |metric| get(metric).unwrap_or(0);
     // Kernels before 3.14 do not tell it, and lxcfs 2 repeats what is free.
     let told = get("memory.MemAvailable").filter(|told| *told != free);
     let estimate = || {
         let files = size("memory.Cached").saturating_sub(size("memory.Shmem"));
-        free.saturating_add(size("memory.Buffers")).saturating_add(files)
+        // lxcfs 2 has the part of the host, of a whole of 0.
+        let slab = size("memory.SReclaimable").min(size("memory.Slab"));
+        [size("memory.Buffers"), files, slab]
+            .into_iter()
+            .fold(free, u64::saturating_add)
     };
-    // The kernel takes all of it for used.
-    let of_zfs = size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min"));
-    Some(told.unwrap_or_else(estimate).saturating_add(of_zfs).min(total))
+    Some(told.unwrap_or_else(estimate).saturating_add(more).min(total))
 }
 
 #[cfg(test)]
@@ -68,7 +105,7 @@ mod tests {
             let (_, parse) = SOURCES.iter().find(|(name, _)| *name == file).unwrap();
             parse(text.as_bytes(), &mut |pairs, value| history.record(pairs, value));
         }
-        record_available(&mut history);
+        Memory::Machine.record_available(&mut history, &mut Vec::new());
         history.latest("memory.available").map(|bytes| bytes / 1024)
     }
 
@@ -84,11 +121,7 @@ mod tests {
         };
         assert_eq!(of(usual, &zfs(5_120_000)), Some(4700));
         assert_eq!(of(usual, &zfs(4096)), Some(700), "it is still empty");
-        assert_eq!(
-            of(usual, &zfs(1 << 40)),
-            Some(9000),
-            "a container sees that of its host"
-        );
+        assert_eq!(of(usual, &zfs(1 << 40)), Some(9000), "never more than there is");
         let old = "MemTotal: 9000 kB\nMemFree: 100 kB\nBuffers: 50 kB\nCached: 900 kB\nShmem: 200 kB\n";
         assert_eq!(of(old, ""), Some(850));
         let lxcfs = "MemTotal: 4194304 kB\nMemFree: 2716972 kB\nMemAvailable: 2716972 kB\nBuffers: 0 kB\nCached: 1009692 kB\nShmem: 249032 kB\n";

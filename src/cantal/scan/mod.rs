@@ -11,10 +11,11 @@
 //! | `clock` | adjtimex(2) |
 //! | `filesystems` | statvfs(3) |
 //! | `processes` | `/proc/PID` |
+//! | `program` | `/proc/PID/cmdline`, `environ` |
 //! | `groups` | `/sys/fs/cgroup` |
 //! | `applications` | files that `CANTAL_PATH` names |
 //!
-//! `estimates` keeps counts that the kernel only estimates from falling.
+//! `estimates` keeps counts that the kernel only estimates from falling. `helper` is the process that reads what may never answer.
 //!
 //! What is read in each pass stays open. Nothing that is missing or unreadable ends a pass.
 
@@ -27,18 +28,22 @@ pub mod corpus;
 mod estimates;
 mod filesystems;
 mod groups;
+mod helper;
 mod kernel;
 mod machine;
 mod memory;
+#[cfg(test)]
+mod other_machines;
 mod processes;
+mod program;
 mod raid;
 mod sockets;
 
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-pub use applications::opener::{main as open_files, NAME as OPENER};
 use applications::Applications;
 use attributes::Attributes;
 use connections::Connections;
@@ -46,30 +51,44 @@ use estimates::Estimates;
 pub use filesystems::Disk;
 use filesystems::Filesystems;
 use groups::Groups;
+pub use helper::{main as help, NAME as HELPER};
+use helper::{Helper, Question};
 use machine::SOURCES;
+use memory::Memory;
 pub use processes::Process;
 use processes::{Processes, Units};
+use program::Started;
 use scan_fmt::scan_fmt;
 use sockets::Sockets;
 
 use super::history::{History, Key};
 use crate::metrics::values::Value;
+use crate::sys::monotonic;
 use crate::sys::proc::{field, kilobytes, number, Kept, Proc};
 
 /// Half of the descriptors that are left for everything but processes.
 const RESERVE: usize = 1000;
+/// Passes between two looks for files that were not there.
+const LOOK: u64 = 30;
+/// So long a pass waits for the helper: what comes later is for the next one. The first has to ask for everything.
+const WAIT: Duration = Duration::from_millis(50);
+const FIRST_WAIT: Duration = Duration::from_secs(1);
 
 /// Everything that is looked at.
 pub struct Scan {
     proc: Proc,
     sources: Vec<(Kept, &'static machine::Source)>,
     estimates: Estimates,
+    memory: Memory,
     filesystems: Filesystems,
     attributes: Attributes,
     sockets: Sockets,
     processes: Processes,
     groups: Groups,
     applications: Applications,
+    helper: Helper,
+    /// For the log: what does not answer.
+    remarks: Vec<String>,
     units: Units,
     kernel: String,
     buffer: Vec<u8>,
@@ -86,23 +105,26 @@ impl Scan {
         let units = Units {
             boot_time: boot
                 .and_then(|line| scan_fmt!(line, "btime {d}", u64).ok())
-                .unwrap_or(0),
+                .unwrap_or_else(boot_time_by_clocks),
             ..processes::units()
         };
         let version = String::from_utf8_lossy(proc.read_all("version").unwrap_or_default());
         let kernel = scan_fmt!(&version, "Linux version {}", String).unwrap_or_default();
         let mounts = proc.read_all("self/mountinfo").unwrap_or_default();
-        let (groups, is_hidden) = (Groups::new(mounts), processes::are_hidden(mounts));
-        let open = |source: &'static machine::Source| Some((proc.keep(source.0).ok()?, source));
+        let groups = Groups::new(mounts);
+        let memory = Memory::new(root, mounts);
         Ok(Scan {
-            sources: SOURCES.iter().filter_map(open).collect(),
+            sources: Vec::new(),
+            memory,
             estimates: Estimates::default(),
             filesystems: Filesystems::new(proc.keep("self/mountinfo").ok(), proc.keep("1/mountinfo").ok()),
             attributes: Attributes::new(root),
             sockets: Sockets::default(),
-            processes: Processes::new(units, most.saturating_sub(RESERVE), is_hidden),
+            processes: Processes::new(units, most.saturating_sub(RESERVE)),
             groups,
             applications: Applications::default(),
+            helper: Helper::default(),
+            remarks: Vec::new(),
             units,
             kernel,
             buffer: Vec::new(),
@@ -115,11 +137,15 @@ impl Scan {
     /// listed.
     pub fn pass(&mut self, history: &mut History) -> io::Result<()> {
         self.pass += 1;
+        if self.pass % LOOK == 1 {
+            self.open_sources();
+        }
         let mut swaps = false;
         let estimates = &mut self.estimates;
-        for (file, (name, parse)) in &self.sources {
+        self.sources.retain(|(file, (name, parse))| {
             let Ok(text) = file.all(&mut self.buffer) else {
-                continue;
+                // Its module may have gone, and come again: it is opened anew in the next pass that looks.
+                return self.pass % LOOK != 0;
             };
             if *name == "meminfo" {
                 swaps = kilobytes(text, "SwapTotal") != kilobytes(text, "SwapFree");
@@ -135,21 +161,72 @@ impl Scan {
                 history.record(pairs, estimates.correct(pairs, value));
             };
             parse(text, &mut emit);
-        }
-        memory::record_available(history);
+            true
+        });
+        self.memory.record_available(history, &mut self.buffer);
         self.filesystems.record(history, self.pass, &mut self.buffer);
-        self.attributes.record(history, self.pass);
+        self.processes.hide(self.filesystems.hides_processes);
         self.sockets.record(&self.proc, history);
         clock::record(history);
         self.processes
             .read(&mut self.proc, &mut self.groups, self.pass, swaps)?;
         self.groups.record(history, self.pass);
         self.processes.record(history);
-        for tracked in self.processes.tracked.values().filter(|tracked| tracked.is_fresh) {
-            self.applications.see(&mut self.proc, &tracked.process);
-        }
-        self.applications.record(&self.processes.tracked, history);
+        self.helper.reap();
+        let deadline = Instant::now() + if self.pass == 1 { FIRST_WAIT } else { WAIT };
+        // First who publishes, then their files; sensors, which may be slow, come last.
+        self.processes.ask(&mut self.helper);
+        self.hear(deadline);
+        self.applications
+            .record(&self.processes.tracked, &mut self.helper, history);
+        self.attributes.ask(&mut self.helper, self.pass);
+        self.hear(deadline);
+        self.applications
+            .record_answered(&self.processes.tracked, history);
+        self.attributes.record(history);
         Ok(())
+    }
+
+    /// Opens those that are not: the files of ZFS and of arrays come with their modules.
+    fn open_sources(&mut self) {
+        for source in &SOURCES {
+            if !self.sources.iter().any(|(_, (name, _))| *name == source.0) {
+                self.sources
+                    .extend(self.proc.keep(source.0).ok().map(|file| (file, source)));
+            }
+        }
+    }
+
+    /// Takes the answers of the helper, until there are all or it is too late.
+    fn hear(&mut self, deadline: Instant) {
+        while let Some((question, answer)) = self.helper.answer(deadline) {
+            match question {
+                Question::Files(wanted) => self.applications.take(wanted, answer),
+                Question::Device(reading) => {
+                    self.remarks
+                        .extend(self.attributes.take(&reading, answer, self.pass));
+                }
+                Question::Program(program) => {
+                    let started = answer.as_ref().map(Started::new);
+                    let line = started.as_ref().map(|started| started.command_line);
+                    match (self.processes.take(program, line.map_err(|e| *e)), started) {
+                        (Some(process), Ok(started)) => {
+                            self.applications.see(&mut self.proc, process, &started)
+                        }
+                        (Some(Process { pid, name, .. }), Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
+                            self.remarks
+                                .push(format!("Process {pid} ({name:?}), its command line: {e}"));
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
+
+    /// What node_exporter calls a chip with sensors.
+    pub fn chip_label(&self, chip: &str) -> Option<&str> {
+        self.attributes.chip_label(chip)
     }
 
     /// What the kernel says of the machine at this moment, for those who compute rates from when they have asked.
@@ -219,15 +296,28 @@ impl Scan {
         self.units.boot_time
     }
 
-    /// Lines for the log since the last time: whose metric files cannot be read, and why.
-    pub fn remarks(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.applications.remarks)
+    /// Lines for the log since the last time, with their subjects: whose metric files cannot be read, and what does not answer.
+    pub fn remarks(&mut self) -> Vec<(&'static str, String)> {
+        let files = self
+            .applications
+            .remarks
+            .drain(..)
+            .map(|line| ("metric files", line));
+        let silent = self.remarks.drain(..).map(|line| ("what does not answer", line));
+        files.chain(silent).collect()
     }
 
     /// Processes whose metric files are read, and values beyond the limit of their user so far.
     pub fn applications(&self) -> (usize, u64) {
         (self.applications.readable, self.applications.refused)
     }
+}
+
+/// Where `/proc/stat` does not tell: lxcfs has cut it short on large machines.
+fn boot_time_by_clocks() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    now.saturating_sub(Duration::from_millis(monotonic::millis_with_sleep()))
+        .as_secs()
 }
 
 #[cfg(test)]

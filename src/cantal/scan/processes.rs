@@ -4,6 +4,11 @@
 //! Most processes sleep. `schedstat`, which costs the kernel least, tells whether the first thread had a turn:
 //! if it is the only one and had none, everything is as it was, but for memory that the kernel took away. So
 //! those asleep are read every fifth pass.
+//!
+//! Nothing that is read here needs the lock on the memory of a process; for the rest see `program`.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,8 +16,11 @@ use std::io;
 use serde_derive::Serialize;
 
 use super::groups::{self, Groups};
+use super::helper::{longer_pause, Helper, Question};
+use super::program::Program;
 use crate::cantal::history::{History, Key, Slot};
 use crate::metrics::values::Value;
+use crate::sys::monotonic;
 use crate::sys::proc::{field, kilobytes, number, numbers, Kept, Proc, Stat};
 
 /// Passes in which everything about a new process is read.
@@ -23,8 +31,7 @@ const SLOW: u64 = 16;
 const ASLEEP: u64 = 5;
 /// Series begin with this pass of a process: short ones are in the numbers of their group.
 const LASTING: u64 = 5;
-/// Longest command line that is kept, bytes.
-const COMMAND_LINE: usize = 4096;
+
 /// What `all_processes.json` shows. Sizes in bytes, times in clock ticks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Process {
@@ -122,7 +129,13 @@ pub struct Tracked {
     /// Nothing was read in this pass, as it sleeps.
     is_same: bool,
     /// Everything was read anew in this pass.
-    pub is_fresh: bool,
+    is_fresh: bool,
+    /// It had a turn since the helper was asked for its command line, so that this may be another one.
+    has_run: bool,
+    /// The helper has not answered yet.
+    is_asked: bool,
+    /// Passes to wait since that had no answer, and the pass of this process in which they are over.
+    silence: (u64, u64),
     slots: [Slot; 8],
 }
 
@@ -130,7 +143,7 @@ pub struct Tracked {
 pub struct Processes {
     units: Units,
     most: usize,
-    /// Command lines are not read: users may not see those of others here, and the agent answers all.
+    /// Command lines are not kept: users may not see those of others here, and the agent answers all.
     is_hidden: bool,
     /// Processes beyond the limit in the last pass.
     pub unseen: usize,
@@ -149,14 +162,24 @@ impl Processes {
     }
 
     /// No process yet, and never more than `most`.
-    pub fn new(units: Units, most: usize, is_hidden: bool) -> Processes {
+    pub fn new(units: Units, most: usize) -> Processes {
         Processes {
             units,
             most: most.max(100),
-            is_hidden,
+            is_hidden: false,
             unseen: 0,
             tracked: BTreeMap::new(),
             buffer: Vec::new(),
+        }
+    }
+
+    /// Whether `/proc` hides processes now: it can be mounted anew at any time.
+    pub fn hide(&mut self, is_hidden: bool) {
+        if std::mem::replace(&mut self.is_hidden, is_hidden) != is_hidden {
+            for tracked in self.tracked.values_mut() {
+                tracked.process.cmdline.clear();
+                tracked.has_run = true;
+            }
         }
     }
 
@@ -170,7 +193,9 @@ impl Processes {
         let mut ended = Vec::new();
         self.tracked.retain(|pid, tracked| {
             let is_due = (pass + u64::from(*pid)) % ASLEEP == 0;
-            tracked.is_same = tracked.has_slept(buffer) && !is_due;
+            let has_slept = tracked.has_slept(buffer);
+            tracked.has_run |= !has_slept;
+            tracked.is_same = has_slept && !is_due;
             let lives = tracked.is_same || tracked.read(buffer, units).is_some();
             ended.extend((!lives).then_some((tracked.process.ppid, tracked.with_children)));
             lives
@@ -204,27 +229,60 @@ impl Processes {
             tracked.is_fresh |= tracked.passes <= YOUNG || is_turn;
             tracked.settle_bytes();
             tracked.details(proc, groups, pass, swaps);
-            if self.is_hidden {
-                tracked.process.cmdline.clear();
-            }
         }
         Ok(())
+    }
+
+    /// Asks the helper about those that were read anew.
+    pub fn ask(&mut self, helper: &mut Helper) {
+        for tracked in self.tracked.values_mut().filter(|one| !one.is_kernel) {
+            let (pause, until) = tracked.silence;
+            let is_due = match pause {
+                0 => tracked.is_fresh && tracked.has_run,
+                _ => tracked.passes >= until,
+            };
+            if is_due && !tracked.is_asked {
+                (tracked.is_asked, tracked.has_run) = (true, false);
+                let Process {
+                    pid,
+                    start_time,
+                    state,
+                    ..
+                } = tracked.process;
+                helper.ask(
+                    Question::Program(Program { pid, start_time }),
+                    pause > 0 || state == 'D',
+                );
+            }
+        }
+    }
+
+    /// Takes its command line from the helper, or why there is none. `None`: it has ended.
+    pub fn take(&mut self, program: Program, line: Result<&[u8], &io::Error>) -> Option<&Process> {
+        let tracked = self.tracked.get_mut(&program.pid);
+        let tracked = tracked.filter(|one| one.process.start_time == program.start_time)?;
+        let pause = match line {
+            Err(e) if e.kind() != io::ErrorKind::NotFound => longer_pause(tracked.silence.0),
+            _ => 0,
+        };
+        (tracked.is_asked, tracked.silence) = (false, (pause, tracked.passes + pause));
+        if let Some(line) = line.ok().filter(|_| !self.is_hidden) {
+            tracked.process.cmdline = String::from_utf8_lossy(line).into_owned();
+        }
+        Some(&tracked.process)
     }
 
     /// Records how many there are, and the series of those that last.
     pub fn record(&mut self, history: &mut History) {
         let mut states: BTreeMap<char, i64> = BTreeMap::new();
-        let uptime = history
-            .latest("uptime")
-            .map(|bits| (f64::from_bits(bits) * 1000.0) as u64);
+        // Not `/proc/uptime`: lxcfs has the age of the container there, while processes count from the start of the machine.
+        let uptime = monotonic::millis_with_sleep();
         for Tracked { process, passes, .. } in self.tracked.values_mut() {
             *states.entry(process.state).or_default() += 1;
             // The first rate needs two samples.
-            let age = uptime
-                .filter(|_| *passes <= LASTING)
-                .map(|now| now.saturating_sub(process.start_time));
+            let age = (*passes <= LASTING).then(|| uptime.saturating_sub(process.start_time));
             let used = (process.user_time + process.system_time) * 1000 / self.units.ticks.max(1);
-            // It may have begun after `uptime` was read, and has no more processors than threads.
+            // It has no more processors than threads.
             process.young_percent = age.map(|age| (100 * used / age.max(1)).min(100 * process.num_threads));
         }
         history.record(
@@ -265,6 +323,9 @@ impl Tracked {
             passes: 0,
             is_same: false,
             is_fresh: true,
+            has_run: true,
+            is_asked: false,
+            silence: (0, 0),
             slots: Default::default(),
         })
     }
@@ -353,12 +414,6 @@ impl Tracked {
                 .for_each(|name| groups.see(name, None, pass));
             return;
         }
-        if let Ok(line) = proc.read(process.pid, "cmdline") {
-            let line = line.get(..COMMAND_LINE).unwrap_or(line);
-            if line != process.cmdline.as_bytes() {
-                process.cmdline = String::from_utf8_lossy(line).into_owned();
-            }
-        }
         if let Ok(text) = proc.read(process.pid, "cgroup") {
             let name = groups::name(text);
             name.iter().for_each(|name| groups.see(name, Some(text), pass));
@@ -400,56 +455,5 @@ impl Tracked {
             };
             history.record_at(slot, key, value);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::Write;
-    use std::path::Path;
-    use std::process::{Command, Stdio};
-
-    use super::*;
-    use crate::sys::monotonic;
-
-    #[test]
-    fn what_proc_hides_is_known() {
-        for (options, expected) in [
-            ("rw", false),
-            ("rw,hidepid=invisible", true),
-            ("rw,hidepid=0,gid=5", false),
-            ("rw,gid=5,hidepid=2", true),
-        ] {
-            let text = format!(
-                "22 1 0:21 / /proc rw - proc proc {options}\n23 1 0:5 / /dev rw - devtmpfs udev rw\n"
-            );
-            assert_eq!(are_hidden(text.as_bytes()), expected, "{options}");
-        }
-    }
-
-    #[test]
-    fn who_sleeps_is_left_alone_until_it_works() {
-        let proc = Proc::open(Path::new("/proc")).unwrap();
-        let mut child = Command::new("cat")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .spawn()
-            .unwrap();
-        let mut tracked = Tracked::open(&proc, child.id()).unwrap();
-        let mut buffer = Vec::new();
-        let mut wait_until = |tracked: &mut Tracked, sleeps: bool| {
-            let start = monotonic::millis();
-            while tracked.has_slept(&mut buffer) != sleeps {
-                assert!(monotonic::millis() < start + 60_000, "{sleeps}");
-                tracked.read(&mut buffer, units()).unwrap();
-            }
-        };
-        // It waits for input, after it has begun.
-        wait_until(&mut tracked, true);
-        child.stdin.as_ref().unwrap().write_all(b"x").unwrap();
-        wait_until(&mut tracked, false);
-        child.kill().unwrap();
-        child.wait().unwrap();
-        assert!(!tracked.has_slept(&mut buffer) && tracked.read(&mut buffer, units()).is_none());
     }
 }

@@ -55,18 +55,22 @@ impl<'a> Array<'a> {
             state,
             ..Array::default()
         };
+        let mut told = None;
         for disk in parts.filter(|part| part.contains(&b'[')) {
             match disk {
+                // Without any disk the next line goes on in this one.
+                [b'[', ..] => told = told.or(pair(disk, b'[', b']')),
                 _ if disk.ends_with(b"(F)") => array.failed += 1,
                 _ if disk.ends_with(b"(S)") => array.spare += 1,
                 _ => array.active += 1,
             }
         }
-        if state != b"active" {
-            array.active = 0;
-        }
-        // Kinds that go on without a disk say more in the next line.
-        array.wanted = array.active;
+        // Kinds that go on without a disk say more in the next line. Those that do not are broken then.
+        (array.wanted, array.active) = told.unwrap_or(match state {
+            b"active" => (array.active, array.active),
+            b"broken" => (array.active + array.failed, 0),
+            _ => (0, 0),
+        });
         array
     }
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{entries, line, Found};
+use super::{entries, line, Found, Unit};
 
 /// Properties of a disk in the files of udev, and ours.
 const DISK: [(&str, &str); 5] = [
@@ -14,15 +14,18 @@ const DISK: [(&str, &str); 5] = [
     ("ID_WWN", "wwn"),
 ];
 
+fn not_empty<'a>(pairs: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    pairs
+        .iter()
+        .filter(|(_, word)| !word.is_empty())
+        .copied()
+        .collect()
+}
+
 impl Found {
     /// A number that does not change, and whose those words are that are not empty.
     fn tell(&mut self, value: i64, pairs: &[(&str, &str)]) {
-        let all: Vec<(&str, &str)> = pairs
-            .iter()
-            .filter(|(_, word)| !word.is_empty())
-            .copied()
-            .collect();
-        self.note(value, &all);
+        self.note(value, &not_empty(pairs));
     }
 
     /// Disks and interfaces whose numbers add up to those of the machine: what the kernel builds on top of them, such as arrays,
@@ -41,7 +44,8 @@ impl Found {
                 .iter()
                 .any(|(name, _)| name.starts_with("lower_"))
         };
-        let all = entries(&sys.join("class/net"), "");
+        let mut all = entries(&sys.join("class/net"), "");
+        all.retain(|(_, dir)| dir.is_dir());
         let (mut found, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, dir)| !is_virtual(dir));
         if found.is_empty() {
             // A container has what leads out of it.
@@ -105,27 +109,22 @@ impl Found {
                 },
             ),
             ("broadcast", &word("broadcast")),
-            ("duplex", &word("duplex")),
             ("ifalias", &word("ifalias")),
             ("interface", name),
             ("metric", "link.info"),
             ("operstate", &word("operstate")),
         ];
-        self.tell(1, &pairs);
-        let Ok(parts) = fs::read_to_string(dir.join("bonding/slaves")) else {
+        // For that the driver is asked.
+        self.add(dir, "duplex", Unit::Word, &not_empty(&pairs));
+        if !dir.join("bonding").exists() {
             return;
-        };
-        let state = |part: &str| {
-            ["lower_", "slave_"].map(|kind| line(&dir.join(format!("{kind}{part}/bonding_slave/mii_status"))))
-        };
-        let up = parts
-            .split_whitespace()
-            .filter(|part| state(part).iter().any(|state| state == "up"))
-            .count();
-        for (metric, count) in [
-            ("bond.interfaces", parts.split_whitespace().count()),
-            ("bond.active", up),
-        ] {
+        }
+        // Not from `bonding/slaves`, which waits for the lock of all interfaces.
+        let mut parts = entries(dir, "");
+        parts.retain(|(name, _)| name.starts_with("lower_") || name.starts_with("slave_"));
+        let is_up = |part: &Path| line(&part.join("bonding_slave/mii_status")) == "up";
+        let up = parts.iter().filter(|(_, part)| is_up(part)).count();
+        for (metric, count) in [("bond.interfaces", parts.len()), ("bond.active", up)] {
             self.tell(count as i64, &[("master", name), ("metric", metric)]);
         }
     }
@@ -148,12 +147,12 @@ mod tests {
             }
             std::os::unix::fs::symlink(&dir, sys.0.join(class).join(dir.file_name().unwrap())).unwrap();
         }
-        let mut found = Found(Vec::new());
+        let mut found = Found::default();
         found.physical(&sys.0);
         let mut names: Vec<String> = found
-            .0
+            .notes
             .iter()
-            .map(|one| one.key.pairs().next().unwrap().1.into())
+            .map(|(key, ..)| key.pairs().next().unwrap().1.into())
             .collect();
         names.sort();
         names

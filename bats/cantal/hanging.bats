@@ -1,0 +1,84 @@
+# What the kernel may never answer: a file of FUSE is mounted over it, whose server falls silent.
+# bats file_tags=root
+load cantal.bash
+
+setup() {
+    setup_cantal
+    [ -c /dev/fuse ] || skip "this machine has no FUSE"
+    mkdir there disk
+    cat > common <<'B'
+source "$2"
+ip link set lo up
+python3 "$1" there disk > disk.log 3>&- &
+disk=$!
+until [ -s disk.log ]; do kill -0 $disk || exit 1; sleep 0.1; done
+get() { curl -fsS --max-time 2 "http://127.0.0.1:22682$1"; }
+has() { get "$1" | grep -F -- "$2" > /dev/null; }
+lacks() { get "$1" > answer && ! grep -qF -- "$2" answer; }
+# It answers at once, and with ever new numbers.
+goes_on() {
+    local before
+    for _ in 1 2 3 4 5; do
+        before=$(timeout 2 cantal query uptime --json)
+        within 5 eval '[ "$(timeout 2 cantal query uptime --json)" != "$before" ] && get /status.json > /dev/null'
+    done
+}
+B
+}
+teardown() { [ -n "${BATS_TEST_COMPLETED:-}" ] || cat log; }
+
+alone() {
+    { cat common -; echo 'kill $disk'; } > script
+    timeout 100 unshare -nmpf --mount-proc --kill-child bash -e script \
+        "$BATS_TEST_DIRNAME/../fixtures/network_disk.py" "$BATS_TEST_DIRNAME/../wait.bash"
+}
+
+@test "a sensor that does not answer is a gap, and stops nothing" {
+    echo 41000 > there/temperature
+    alone <<'B'
+mount -t tmpfs tmpfs /sys/class
+for n in 0 1; do
+    mkdir -p /sys/class/hwmon/hwmon$n
+    echo chip$n > /sys/class/hwmon/hwmon$n/name
+    echo 50000 > /sys/class/hwmon/hwmon$n/temp1_input
+done
+mount --bind disk/temperature /sys/class/hwmon/hwmon0/temp1_input
+cantal-agent -c none -i 200 2> log &
+eventually has /metrics 'node_hwmon_temp_celsius{chip="chip0",sensor="temp1"} 41'
+touch silent
+goes_on
+within 20 grep -q 'hwmon0: the kernel does not answer' log
+echo 60000 > /sys/class/hwmon/hwmon1/temp1_input
+within 20 has /metrics 'node_hwmon_temp_celsius{chip="chip1",sensor="temp1"} 60'
+eventually lacks /metrics 'node_hwmon_temp_celsius{chip="chip0"'
+goes_on
+echo 42000 > there/temperature
+rm silent
+within 40 has /metrics 'node_hwmon_temp_celsius{chip="chip0",sensor="temp1"} 42'
+B
+}
+
+@test "a process whose command line or environment does not answer stops nothing" {
+    printf 'late\0words\0' > there/cmdline
+    printf 'A=b\0' > there/environ
+    alone <<'B'
+stuck=()
+for file in cmdline environ; do
+    sleep 1000 &
+    stuck+=($!)
+    mount --bind disk/$file /proc/$!/$file
+done
+touch silent
+cantal-agent -c none -i 200 2> log &
+eventually get /status.json
+goes_on
+sleep 1001 &
+within 30 has /all_processes.json '"cmdline":"sleep\u00001001\u0000"'
+grep -q "Process ${stuck[0]} (\"sleep\"), its command line: the kernel does not answer" log
+# All else of them is measured.
+for pid in "${stuck[@]}"; do eventually eval "cantal query rss pid=$pid | grep -q pid=$pid"; done
+goes_on
+rm silent
+within 40 has /all_processes.json '"cmdline":"late\u0000words\u0000"'
+B
+}

@@ -1,0 +1,240 @@
+//! Devices that we do not have, as directories.
+
+use std::os::unix::fs::symlink;
+use std::time::{Duration, Instant};
+
+use super::*;
+use crate::cantal::history::tests::LIMITS;
+use crate::sys::fs::tests::Temp;
+
+/// The part of a scan that reads devices.
+pub struct Bench {
+    attributes: Attributes,
+    helper: Helper,
+    pub history: History,
+    pass: u64,
+}
+
+impl Bench {
+    pub fn new(root: &Path) -> Bench {
+        Bench {
+            attributes: Attributes::new(root),
+            helper: Helper::default(),
+            history: History::new(LIMITS),
+            pass: 0,
+        }
+    }
+
+    /// Returns how many questions there were.
+    pub fn passes(&mut self, count: u64) -> usize {
+        let mut questions = 0;
+        for _ in 0..count {
+            self.pass += 1;
+            self.history.begin(self.pass * 2000);
+            self.attributes.ask(&mut self.helper, self.pass);
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while let Some((Question::Device(reading), answer)) = self.helper.answer(deadline) {
+                assert_eq!(self.attributes.take(&reading, answer, self.pass), None);
+                questions += 1;
+            }
+            self.attributes.record(&mut self.history);
+        }
+        questions
+    }
+
+    /// In the last pass.
+    fn temperature(&self, chip: &str, sensor: &str) -> Option<f64> {
+        let key = [
+            ("chip", chip),
+            ("metric", "sensor.temperature"),
+            ("sensor", sensor),
+        ];
+        let (bits, age) = self.history.get(&key)?.last();
+        (age == 0).then_some(f64::from_bits(bits))
+    }
+}
+
+fn write(dir: &Path, files: &[(&str, &str)]) {
+    for (name, text) in files {
+        let path = dir.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, format!("{text}\n")).unwrap();
+    }
+}
+
+/// A chip at 40 °C, of a device on a bus. Returns the directory of the device.
+fn chip(root: &Path, number: u32, name: &str, (bus, device): (&str, &str)) -> PathBuf {
+    let dir = root.join(format!("sys/class/hwmon/hwmon{number}"));
+    write(&dir, &[("name", name), ("temp1_input", "40000")]);
+    let (bus, device) = (
+        root.join("sys/bus").join(bus),
+        root.join("sys/devices").join(device),
+    );
+    fs::create_dir_all(&bus).unwrap();
+    fs::create_dir_all(&device).unwrap();
+    let _ = symlink(bus, device.join("subsystem"));
+    symlink(&device, dir.join("device")).unwrap();
+    device
+}
+
+#[test]
+fn chips_have_our_names_and_those_of_node_exporter() {
+    let all = [
+        (
+            "k10temp",
+            ("pci", "pci0000:00/0000:00:18.3"),
+            "pci_0000_00_18_3",
+            "pci0000:00_0000:00:18_3",
+        ),
+        (
+            "coretemp",
+            ("platform", "platform/coretemp.0"),
+            "platform_coretemp_0",
+            "platform_coretemp_0",
+        ),
+        (
+            "jc42",
+            ("i2c", "pci0000:00/i2c-0/0-0018"),
+            "i2c_0_0018",
+            "i2c_0_0_0018",
+        ),
+        (
+            "mt7996_phy0.0",
+            ("ieee80211", "ieee80211/phy0"),
+            "ieee80211_phy0",
+            "ieee80211_phy0_mt7996_phy0_0",
+        ),
+        (
+            "mt7996_phy0.1",
+            ("ieee80211", "ieee80211/phy0"),
+            "ieee80211_phy0_mt7996_phy0_1",
+            "ieee80211_phy0_mt7996_phy0_1",
+        ),
+    ];
+    let root = Temp::new();
+    for (number, (name, device, ..)) in (7..).zip(all) {
+        chip(&root.0, number, name, device);
+    }
+    let mut bench = Bench::new(&root.0);
+    bench.passes(1);
+    for (.., ours, theirs) in all {
+        assert_eq!(bench.temperature(ours, "temp1"), Some(40.0), "{ours}");
+        assert_eq!(bench.attributes.chip_label(ours), Some(theirs));
+    }
+}
+
+#[test]
+fn a_processor_with_256_sensors_is_read_whole_and_again() {
+    let root = Temp::new();
+    let dir = root.0.join("sys/class/hwmon/hwmon0");
+    write(&dir, &[("name", "coretemp")]);
+    (1..=256).for_each(|n| write(&dir, &[(&format!("temp{n}_input"), &format!("{n}000"))]));
+    let mut bench = Bench::new(&root.0);
+    bench.passes(1);
+    assert!((1..=256).all(|n| bench.temperature("coretemp", &format!("temp{n}")) == Some(f64::from(n))));
+    write(&dir, &[("temp200_input", "-5500"), ("temp201_input", "")]);
+    bench.passes(2 * LOOK);
+    let found = ["temp200", "temp201"].map(|sensor| bench.temperature("coretemp", sensor));
+    assert_eq!(found, [Some(-5.5), None]);
+}
+
+/// prometheus-community/smartctl_exporter#61: disks that were to sleep never did.
+#[test]
+fn a_disk_that_may_sleep_is_asked_only_while_it_works() {
+    let root = Temp::new();
+    let disk = chip(&root.0, 0, "drivetemp", ("scsi", "target0:0:0/0:0:0:0")).join("block/sda");
+    let work = |requests: u32, sectors: u32| {
+        let stat = format!("  {requests} 0 800 9  7 0 {sectors} 9  0 {requests} 9");
+        write(&disk, &[("queue/rotational", "1"), ("stat", &stat)]);
+    };
+    work(5, 100);
+    let mut bench = Bench::new(&root.0);
+    assert_eq!(bench.passes(100), 0);
+    work(5, 108);
+    assert_eq!(
+        (0..40)
+            .find(|_| bench.passes(1) == 1)
+            .map(|_| bench.temperature("scsi_0_0_0_0", "temp1")),
+        Some(Some(40.0))
+    );
+    // The question itself is no work.
+    work(6, 108);
+    assert_eq!(bench.passes(100), 0);
+    assert_eq!(bench.temperature("scsi_0_0_0_0", "temp1"), None);
+}
+
+/// scylladb/scylladb#21163: each question made the disks of Azure slow for six seconds.
+#[test]
+fn other_disks_are_asked_once_a_minute_and_those_of_azure_never() {
+    for (model, questions) in [
+        ("Samsung SSD 980 PRO 1TB", 4),
+        ("Microsoft NVMe Direct Disk v2   ", 0),
+    ] {
+        let root = Temp::new();
+        write(
+            &chip(&root.0, 0, "nvme", ("nvme", "nvme/nvme0")),
+            &[("model", model)],
+        );
+        let mut bench = Bench::new(&root.0);
+        assert_eq!(bench.passes(120), questions, "{model}");
+        assert_eq!(bench.temperature("nvme_nvme0", "temp1").is_some(), questions > 0);
+    }
+}
+
+#[test]
+fn a_slow_chip_is_asked_seldom() {
+    let root = Temp::new();
+    chip(&root.0, 0, "ipmi", ("acpi", "ACPI000D:00"));
+    let mut bench = Bench::new(&root.0);
+    bench.passes(1);
+    let reading = Reading {
+        place: (root.0.join("sys/class/hwmon/hwmon0"), 0),
+        files: vec!["temp1_input".into()],
+    };
+    let after_two_seconds = Answer {
+        text: b"2000\x0041000".to_vec(),
+        files: Vec::new(),
+    };
+    bench.attributes.take(&reading, Ok(after_two_seconds), 1);
+    assert_eq!(bench.passes(99), 0);
+    assert_eq!(bench.temperature("acpi_acpi000d_00", "temp1"), Some(41.0));
+    assert_eq!(bench.passes(ROUND), 1);
+}
+
+#[test]
+fn words_of_an_interface_follow_it_without_a_gap() {
+    let root = Temp::new();
+    let dir = root.0.join("sys/class/net/bond0");
+    write(&root.0, &[("sys/class/net/bonding_masters", "bond0")]);
+    let up = ("lower_eth0/bonding_slave/mii_status", "up");
+    let down = ("lower_eth1/bonding_slave/mii_status", "down");
+    write(
+        &dir,
+        &[
+            ("duplex", "full"),
+            ("flags", "0x1403"),
+            ("bonding/mode", "1"),
+            up,
+            down,
+        ],
+    );
+    let mut bench = Bench::new(&root.0);
+    let mut words = |passes| {
+        bench.passes(passes);
+        let bond = |metric| {
+            bench
+                .history
+                .get(&[("master", "bond0"), ("metric", metric)])
+                .unwrap()
+                .last()
+        };
+        assert_eq!([bond("bond.interfaces"), bond("bond.active")], [(2, 0), (1, 0)]);
+        let all = bench.history.series().filter(|view| view.last().1 == 0);
+        let all = all.filter(|view| view.key().get("metric") == Some("link.info"));
+        all.map(|view| format!("{:?}", view.key().get("duplex")))
+            .collect::<String>()
+    };
+    (0..LOOK + 2).for_each(|_| assert_eq!(words(1), "Some(\"full\")"));
+    fs::remove_file(dir.join("duplex")).unwrap();
+    assert_eq!(words(LOOK), "None");
+}

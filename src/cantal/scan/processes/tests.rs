@@ -1,0 +1,47 @@
+//! Processes of this machine.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::*;
+
+#[test]
+fn what_proc_hides_is_known() {
+    for (options, expected) in [
+        ("rw", false),
+        ("rw,hidepid=invisible", true),
+        ("rw,hidepid=0,gid=5", false),
+        ("rw,gid=5,hidepid=2", true),
+    ] {
+        let text =
+            format!("22 1 0:21 / /proc rw - proc proc {options}\n23 1 0:5 / /dev rw - devtmpfs udev rw\n");
+        assert_eq!(are_hidden(text.as_bytes()), expected, "{options}");
+    }
+}
+
+#[test]
+fn who_sleeps_is_left_alone_until_it_works() {
+    let proc = Proc::open(Path::new("/proc")).unwrap();
+    let mut child = Command::new("cat")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut tracked = Tracked::open(&proc, child.id()).unwrap();
+    let mut buffer = Vec::new();
+    let mut wait_until = |tracked: &mut Tracked, sleeps: bool| {
+        let start = monotonic::millis();
+        while tracked.has_slept(&mut buffer) != sleeps {
+            assert!(monotonic::millis() < start + 60_000, "{sleeps}");
+            tracked.read(&mut buffer, units()).unwrap();
+        }
+    };
+    // It waits for input, after it has begun.
+    wait_until(&mut tracked, true);
+    child.stdin.as_ref().unwrap().write_all(b"x").unwrap();
+    wait_until(&mut tracked, false);
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(!tracked.has_slept(&mut buffer) && tracked.read(&mut buffer, units()).is_none());
+}
