@@ -226,7 +226,7 @@ PY
     [ "$other" = "$first" ] || skip 'others were quicker'
     eventually holds 1 /all_metrics.json "[m for m in a['metrics'] if m['key'].get('pid') == '$first' and m['key']['metric'] == 'rss']"
     # Its own numbers are newer than the last of the dead.
-    holds 1 /all_metrics.json "(lambda t: max(t[1]) < max(t[0]))([[m['time'] for m in a['metrics'] if m['key'].get('pid') == '$first' \
+    eventually holds 1 /all_metrics.json "(lambda t: max(t[1]) < max(t[0]))([[m['time'] for m in a['metrics'] if m['key'].get('pid') == '$first' \
         and ('group' in m['key']) == is_old] for is_old in (False, True)])"
 }
 
@@ -277,4 +277,13 @@ B
     other() { shown && grep -qv "pid=\"$first\"" shown; }
     within 30 other
     [ "$(wc -l < shown)" = 1 ]
+}
+
+@test "of one number too many the others are read" {
+    python3 -c 'print("\n".join("counter 8: {\"group\": \"web\", \"metric\": \"n%d\"}" % n for n in range(10001)))' > many.meta
+    truncate -s 80008 many.values
+    program "$PWD/many"
+    agent 1 --interval 1000
+    within 30 mine "${PROGRAMS[0]}" " and m['key']['metric'] == 'n9999'"
+    grep -q 'the first 10000 are read' 1.log
 }

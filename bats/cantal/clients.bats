@@ -177,6 +177,20 @@ C
     [ "$(ls)" = $'program\nprogram.c' ]
 }
 
+start_server() {
+    NET=$NET CANTAL_PATH=$PWD/metrics PYTHONPATH=$CLIENTS/python PYTHONDONTWRITEBYTECODE=1 "$@" >> server.log 2>&1 3>&- &
+    AGENTS+=($!)
+}
+
+# The agent has for each process as many as there are lines with its number in the files `first` and `others`.
+counted() {
+    is_right() {
+        diff <(cantal query requests "test=$NET" --agent "$(at 1)" | awk '$1 > 0 {print $1}' | sort) \
+            <(sort first others | uniq -c | awk '{print $1}' | sort)
+    }
+    eventually is_right
+}
+
 # served SERVER…: its workers count 200 requests, each in files of its own.
 served() {
     command -v "$1" > /dev/null || skip "no $1 here"
@@ -190,16 +204,11 @@ def application(environment, start):
     start("200 OK", [])
     return [b"%d\n" % os.getpid()]
 PY
-    NET=$NET CANTAL_PATH=$PWD/metrics PYTHONPATH=$CLIENTS/python PYTHONDONTWRITEBYTECODE=1 "$@" > server.log 2>&1 3>&- &
-    AGENTS+=($!)
+    start_server "$@"
     agent 1 --interval 200
     within 30 curl -fs "http://$NET.1:8000/" -o first
     curl -fsS --no-progress-meter --parallel --parallel-immediate --parallel-max 8 "http://$NET.1:8000/[1-199]" > others
-    expected=$(sort first others | uniq -c | awk '{print $1}' | sort)
-    counted() {
-        [ "$(cantal query requests "test=$NET" --agent "$(at 1)" | awk '$1 > 0 {print $1}' | sort)" = "$expected" ]
-    }
-    eventually counted
+    counted
 }
 
 @test "workers of gunicorn count for themselves" {
@@ -208,6 +217,72 @@ PY
 
 @test "workers of gunicorn that are forked with the application count for themselves" {
     served gunicorn --bind "$NET.1:8000" --workers 3 --preload app
+}
+
+@test "after a reload of gunicorn the new workers count, and the old ones no longer" {
+    served gunicorn --bind "$NET.1:8000" --workers 3 app
+    old=$(cat first others)
+    kill -HUP "${AGENTS[0]}"
+    replaced() { for pid in $(sort -u <<< "$old"); do [ ! -e "/proc/$pid" ] || return; done; }
+    within 30 replaced
+    : > first
+    curl -fsS --no-progress-meter "http://$NET.1:8000/[1-50]" > others
+    counted
+}
+
+@test "a new instance of gunicorn counts beside the old one" {
+    served gunicorn --bind "$NET.1:8000" --workers 2 app
+    start_server gunicorn --bind "$NET.2:8000" --workers 2 app
+    within 30 curl -fs "http://$NET.2:8000/" -o second
+    cat second >> others
+    curl -fsS --no-progress-meter "http://$NET."{1,2}":8000/[1-20]" >> others
+    counted
+}
+
+@test "workers of Celery count for themselves" {
+    command -v celery > /dev/null || skip "no celery here"
+    mkdir queue
+    cat > app.py <<'PY'
+import cantal, celery, os
+metrics = cantal.Metrics()
+requests = metrics.counter("web", "requests", test=os.environ["NET"])
+metrics.start()
+app = celery.Celery(broker="filesystem://")
+app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
+@app.task
+def work():
+    requests.add()
+    with open("others", "a") as file:
+        print(os.getpid(), file=file)
+PY
+    NET=$NET CANTAL_PATH=$PWD/sender PYTHONPATH=$CLIENTS/python /usr/bin/python3 -B -c 'import app; [app.work.delay() for _ in range(30)]'
+    start_server /usr/bin/python3 -m celery -A app worker --without-mingle --without-gossip --prefetch-multiplier=10 --concurrency=3
+    touch first others
+    done_all() { [ "$(wc -l < others)" = 30 ]; }
+    within 60 done_all
+    agent 1 --interval 200
+    counted
+}
+
+@test "a program that writes a title with a = over its environment is found" {
+    /usr/bin/python3 -c 'import setproctitle' || skip "no setproctitle here"
+    cat > app.py <<'PY'
+import os, setproctitle, time
+setproctitle.setproctitle("a worker of the shop, with a long title: --queue=mail")
+import cantal
+metrics = cantal.Metrics()
+requests = metrics.counter("web", "requests", test=os.environ["NET"])
+metrics.start()
+requests.add()
+print(os.getpid(), file=open("others", "w"), flush=True)
+time.sleep(100)
+PY
+    start_server /usr/bin/python3 app.py
+    touch first
+    within 30 test -s others
+    run ! grep -q CANTAL_PATH "/proc/${AGENTS[0]}/environ"
+    agent 1 --interval 200
+    counted
 }
 
 @test "workers of uWSGI count for themselves" {

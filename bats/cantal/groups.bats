@@ -43,3 +43,14 @@ measured() {
     busy '^cgroup2$'
     measured
 }
+
+@test "files that a group has written are not memory that it needs" {
+    busy '^cgroup2?$'
+    [ "$(stat -f -c %T .)" != tmpfs ] || skip "files are memory here"
+    # shellcheck disable=SC2016 # The inner shell enters the groups.
+    sh -c 'for group; do echo $$ > "$group/cgroup.procs"; done; head -c 100M /dev/zero > file; sync file' - "${GROUPS_MADE[@]}"
+    measured
+    size() { echo "[m['value'] for m in a['metrics'] if m['key'] == {'cgroup': '$NAME', 'metric': 'cgroup.memory.$1'}]"; }
+    holds 1 /all_metrics.json "max($(size current) + [0]) > 20e6" || skip "memory of groups is not counted here, or no files are kept"
+    eventually holds 1 /all_metrics.json "$(size working_set)[0] < 5e6"
+}
