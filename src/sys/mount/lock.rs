@@ -1,13 +1,13 @@
 //! Mounts that no program can take away.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 
 use crate::sys::descriptors;
 use crate::sys::namespace::{self, IdMap, MapMethod};
-use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
+use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
 
 /// Goes on in a further user namespace, where every id of `uid` and `gid` (the maps of ours, made by `how`)
 /// stands for itself, with a copy of all mounts. The kernel locks mounts that come from outside of a user
@@ -44,44 +44,20 @@ pub fn lock(uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
     }
 }
 
-/// Forks a process that is where [`lock`] would lead; ours stays. That takes one process less. No program that comes
-/// after it can look into either.
+/// Lets `work` run, as [`process::vfork`] does, in a process that is where [`lock`] would lead; ours stays. That takes one process
+/// less. No program that comes after it can look into either.
 ///
-/// Errors as those of [`lock`]; the child is gone then.
-pub fn fork_locked(uid: &IdMap, gid: &IdMap) -> io::Result<Fork> {
+/// Errors as those of [`lock`]; the work has not begun then.
+pub fn vfork_locked<T>(uid: &IdMap, gid: &IdMap, work: impl FnOnce() -> T) -> io::Result<(Child, Option<T>)> {
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
-    let (wait, go) = process::pipe()?;
-    match process::fork(Namespaces::USER | Namespaces::MOUNT)? {
-        Fork::Child => {
-            drop(go);
-            let ready = File::from(wait).read(&mut [0]).and_then(|read| match read {
-                0 => Err(io::ErrorKind::UnexpectedEof.into()),
-                _ => descriptors::hide(),
-            });
-            match ready {
-                Ok(()) => Ok(Fork::Child),
-                // The parent knows why.
-                Err(_) => process::exit_now(1),
-            }
-        }
-        Fork::Parent(child) => {
-            drop(wait);
-            // The maps of a hidden process belong to the root of the host.
-            let begun =
-                namespace::write_maps(child.pid, &uid.identity(), &gid.identity(), &MapMethod::Direct)
-                    .and_then(|()| descriptors::hide())
-                    .and_then(|()| File::from(go).write_all(b"g"));
-            match begun {
-                Ok(()) => Ok(Fork::Parent(child)),
-                Err(e) => {
-                    process::wait(Some(child.pid), WaitOptions::default())?;
-                    Err(e)
-                }
-            }
-        }
-    }
+    // The maps of a hidden process belong to the root of the host. Being hidden is a property of the memory, which the two share.
+    let prepare = |pid| {
+        namespace::write_maps(pid, &uid.identity(), &gid.identity(), &MapMethod::Direct)?;
+        descriptors::hide()
+    };
+    process::vfork_into(Namespaces::USER | Namespaces::MOUNT, prepare, work)
 }
 
 /// The same in a user namespace that is there already.

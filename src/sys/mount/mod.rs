@@ -25,7 +25,7 @@ use super::at;
 use super::path::Root;
 pub use attributes::{can_restrict, mount_id, same_mount, set_flags, unescape};
 pub use detached::{attach, attach_to_path, clone_tree, copy, detach, detached_disk, detached_filesystem};
-pub use lock::{fork_locked, lock, lock_in};
+pub use lock::{lock, lock_in, vfork_locked};
 
 /// Flags of one mount; all are restrictions, so that adding them is always allowed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -32,7 +32,7 @@ pub use signal::{
     kill, kill_group, kill_namespace, kill_others, kill_own_group, name_of_signal, signal_by_name,
 };
 pub use spawn::{spawn, Start};
-pub use vfork::vfork;
+pub use vfork::{vfork, vfork_into};
 
 /// Set of namespaces to create, `CLONE_NEW*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -26,6 +26,16 @@ pub(super) fn now_child_of(parent: i32, watch: Option<OwnedFd>) {
     super::fork::forget_children();
 }
 
+/// The same for a child that lives in our memory for as long as `run` takes.
+pub(super) fn lend_to_child<T>(run: impl FnOnce() -> T) -> T {
+    let parent = PARENT.swap(std::process::id() as i32, Ordering::Relaxed);
+    let watch = PARENT_WATCH.swap(-1, Ordering::Relaxed);
+    let result = run();
+    PARENT.store(parent, Ordering::Relaxed);
+    PARENT_WATCH.store(watch, Ordering::Relaxed);
+    result
+}
+
 /// Descriptor that becomes ready (POLLIN or POLLHUP) when this process ends.
 pub(super) fn watch_self(pid: i32) -> io::Result<OwnedFd> {
     if let Ok(fd) = pidfd::open(pid) {

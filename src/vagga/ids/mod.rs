@@ -24,7 +24,7 @@ use crate::sys::namespace::{self, IdMap, IdMapping, MapMethod};
 
 pub use caller::{Caller, Helpers, IdFile};
 pub use command::Ids;
-pub use mounts::{fix_mounts, fork_fixed};
+pub use mounts::{fix_mounts, vfork_fixed};
 pub use nested::{method_inside, nested};
 
 /// Most lines the kernel takes in one map (user_namespaces(7), since Linux 4.15).

@@ -2,41 +2,32 @@
 
 use std::io;
 
-use super::{command, IdMaps};
-use crate::sys::process::{self, Fork};
+use super::IdMaps;
+use crate::sys::process::{self, Child};
 use crate::sys::{capability, descriptors, mount};
-use crate::vagga::failure::exit;
 
-/// [`fix_mounts`] for a single program, whose process this forks, as [`command::fork`] does: the first process itself
-/// stays outside.
-pub fn fork_fixed(maps: &IdMaps, may_mount: bool) -> io::Result<Fork> {
-    if maps.is_single() {
-        return fork_single(maps, may_mount);
-    }
-    if may_mount && !maps.reach_root() {
-        match mount::fork_locked(&maps.uid, &maps.gid) {
-            Ok(fork) => return Ok(fork),
-            Err(e) => log::info!("programs of the container cannot mount: {e}"),
+/// [`fix_mounts`] for a single program, which `work` executes in a new process ([`process::vfork`]): the first process itself
+/// stays outside, and no program of the container can look into it.
+pub fn vfork_fixed<T>(
+    maps: &IdMaps,
+    may_mount: bool,
+    work: &dyn Fn() -> T,
+) -> io::Result<(Child, Option<T>)> {
+    let locked = (may_mount && !maps.reach_root()).then(|| mount::vfork_locked(&maps.uid, &maps.gid, work));
+    let started = match locked {
+        Some(Ok(started)) => started,
+        _ => {
+            if let Some(Err(e)) = locked {
+                log::info!("programs of the container cannot mount: {e}");
+            }
+            capability::forbid_mounting()?;
+            descriptors::hide()?;
+            process::vfork(work)?
         }
-    }
-    capability::forbid_mounting()?;
-    command::fork()
-}
-
-/// A single id is mapped by the child itself: neither has to wait for the other. It can be looked into until then, when no
-/// program of the container runs.
-fn fork_single(maps: &IdMaps, may_mount: bool) -> io::Result<Fork> {
-    let fork = command::fork()?;
-    if matches!(fork, Fork::Child) {
-        let fixed = descriptors::show()
-            .and_then(|()| fix_mounts(maps, may_mount))
-            .and_then(|()| descriptors::hide());
-        if let Err(e) = fixed {
-            crate::tell!("vagga: Can't start the command: {e}");
-            process::exit_now(exit::SETUP.into());
-        }
-    }
-    Ok(fork)
+    };
+    // A change of ids in the shared memory has set it to `fs.suid_dumpable`.
+    descriptors::hide()?;
+    Ok(started)
 }
 
 /// Called by the first process of a container when its root is complete, before any other program runs.

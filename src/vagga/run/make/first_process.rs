@@ -20,7 +20,7 @@ use crate::sys::process::{self, Child, Fork, Namespaces, Status, WaitOptions};
 use crate::sys::{descriptors, loopback, mount};
 use crate::vagga::config::command::Pid1Mode;
 use crate::vagga::failure::{exit, Failure};
-use crate::vagga::ids::{command, fix_mounts, fork_fixed};
+use crate::vagga::ids::{command, fix_mounts, vfork_fixed};
 use crate::vagga::repository::Repository;
 use crate::vagga::sandbox::{hint_for, Stage};
 
@@ -72,10 +72,6 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     if process.enclosure.is_none() && !is_alone {
         fix_mounts(&process.maps, !process.fixed_mounts).map_err(not_started)?;
     }
-    let fork = || match process.enclosure.is_none() && is_alone {
-        true => fork_fixed(&process.maps, !process.fixed_mounts),
-        false => command::fork(),
-    };
     if process.isolate {
         // Now, so that it belongs to the user namespace of the command.
         namespace::unshare(Namespaces::NET)
@@ -96,7 +92,10 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     terminal.reconsider();
     match signals {
         Some(signals) => Init {
-            command: start(process, program, &environ, terminal, &fork)?,
+            command: match process.enclosure.is_none() && is_alone {
+                true => start_alone(process, program, &environ, terminal)?,
+                false => start(process, program, &environ, terminal)?,
+            },
             prober,
             link,
             terminal,
@@ -222,7 +221,7 @@ fn start_prober(
     let Some(probe) = &process.probe else {
         return Ok(None);
     };
-    let start = |program: &Program| start(process, program, environ, terminal, &command::fork);
+    let start = |program: &Program| start(process, program, environ, terminal);
     prober::start(probe, link, &start).map(Some).map_err(not_started)
 }
 
@@ -232,11 +231,24 @@ fn start(
     program: &Program,
     environ: &Variables,
     terminal: &Terminal,
-    fork: &dyn Fn() -> io::Result<Fork>,
 ) -> Result<i32, Failure> {
-    match fork().map_err(not_started)? {
+    match command::fork().map_err(not_started)? {
         Fork::Child => end_with(&become_command(process, program, environ, terminal)),
         Fork::Parent(child) => Ok(lead_group(child.pid)),
+    }
+}
+
+/// The same for a command that fixes its mounts by itself, without a copy of our memory: that would be a tenth of the whole start.
+fn start_alone(
+    process: &ProcessSpec,
+    program: &Program,
+    environ: &Variables,
+    terminal: &Terminal,
+) -> Result<i32, Failure> {
+    let work = || become_command(process, program, environ, terminal);
+    match vfork_fixed(&process.maps, !process.fixed_mounts, &work).map_err(not_started)? {
+        (_, Some(failure)) => Err(failure),
+        (child, None) => Ok(child.pid),
     }
 }
 
