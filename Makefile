@@ -9,8 +9,9 @@ TARGET  ?= $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # With `sudo make install` there may be no Rust; then it is what has been built.
 HOST    := $(if $(shell command -v cargo),$(shell rustc -vV | sed -n 's/^host: //p'),$(patsubst $(TARGET)/%/release/vagga,%,$(wildcard $(TARGET)/*/release/vagga)))
 OUT     := $(TARGET)/$(HOST)/release
-CARGO   := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static" \
-           cargo build --release --locked --target $(HOST) --no-default-features
+STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static"
+OPTIONS := --release --locked --target $(HOST) --no-default-features
+CARGO   := $(STATIC) cargo build $(OPTIONS)
 TOOLS   := vagga lithos cantal verwalter
 # Other names of verwalter.
 LINKS   := ctl render plan simulate
@@ -22,7 +23,7 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build $(TOOLS) links prepare test test-rust test-code test-programs newest test-bats test-vm demo demo-lithos demo-cluster bench doc install uninstall deb clean
+.PHONY: lint all build $(TOOLS) links prepare test test-rust test-code test-programs newest test-bats test-vm demo demo-lithos demo-cluster bench order doc install uninstall deb clean
 
 all: build
 
@@ -108,6 +109,12 @@ demo demo-lithos demo-cluster:
 bench: NEEDS = bench
 bench: prepare build
 	@VAGGA_BIN=$(abspath $(OUT)) benches/run
+
+# Finds anew which functions the start of a command runs, for the linker. As root.
+order:
+	$(STATIC) cargo rustc $(OPTIONS) --features "$(ALL)" --bin vagga -- -C strip=none
+	benches/order $(OUT)/vagga > $(TARGET)/vagga.ld
+	mv $(TARGET)/vagga.ld src/bin/vagga.ld
 
 doc: export RUSTDOCFLAGS = -D warnings
 doc:
