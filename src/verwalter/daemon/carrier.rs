@@ -43,6 +43,8 @@ pub struct Carrier {
     files: u64,
     orders: Orders,
     tell_at: u64,
+    /// There may be more to tell than it has got.
+    is_owed: bool,
     known: Known,
     /// Why nothing is taken although there is an `accept.yaml`.
     error: Option<String>,
@@ -76,6 +78,7 @@ impl Carrier {
             files: 0,
             orders: Orders::default(),
             tell_at: 0,
+            is_owed: false,
             known: Known::default(),
             error: None,
             start_at: 0,
@@ -162,7 +165,8 @@ impl Carrier {
                 }
             }
         }
-        if now >= self.tell_at {
+        self.is_owed = now < self.tell_at;
+        if !self.is_owed {
             self.tell_at = now + TELL;
             let orders = Orders {
                 files: self.files,
@@ -173,8 +177,13 @@ impl Carrier {
                 self.orders = orders;
             }
         }
-        running.lines.flush();
+        self.is_owed |= !running.lines.flush();
         is_news
+    }
+
+    /// When to call [`Carrier::turn`] though nothing happened.
+    pub fn deadline(&self) -> Option<u64> {
+        (self.is_owed && self.running.is_some()).then_some(self.tell_at)
     }
 
     /// How much machines have of images, by names of both.

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use serde_json::Value;
 
 use super::network::Network;
+use super::EARLY;
 use crate::cluster::{MachineId, Now};
 use crate::http::{Call, Method, Ready};
 use crate::verwalter::election::Member;
@@ -14,8 +15,8 @@ use crate::verwalter::instances::lithos::Lithos;
 use crate::verwalter::instances::{self, Kind, Said, Services, Trouble};
 use crate::verwalter::schedule::canonical;
 
-/// Between two looks at the files of lithos, ms.
-const LOOK: u64 = 2000;
+/// Between two looks at the files of lithos at most, ms; with heartbeats it is 2 s.
+const LOOK: u64 = 2300;
 /// A machine that does not answer, or has something else again, is asked again after this time, ms.
 const AGAIN: u64 = 500;
 /// Machines that are asked at a time.
@@ -129,7 +130,7 @@ impl Instances {
             self.wanted = network.services().keys().map(|id| (*id, now.steady)).collect();
         }
         self.wanted.extend(news.into_iter().map(|id| (id, now.steady)));
-        if now.steady >= self.look_at {
+        if now.steady + EARLY >= self.look_at {
             self.look_at = now.steady + LOOK;
             self.look(network, now);
         }

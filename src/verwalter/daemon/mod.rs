@@ -81,6 +81,8 @@ const CLIENT: u8 = 2;
 /// How often cantal is asked for machines, ms: until there are some, and then.
 const ASK_SOON: u64 = 1000;
 const ASK: u64 = 5000;
+/// What is done now and then may be done so much earlier, ms: a heartbeat comes within that time, and two wake-ups cost twice as much as one.
+const EARLY: u64 = 420;
 /// Errors that others are not told of: a version that is being brought to all machines is not to blame for them.
 const NO_FAULT: [&str; 7] = [
     "alone",
@@ -149,6 +151,11 @@ pub fn main() -> i32 {
             }
         }
     })
+}
+
+/// Whether nothing has come but packets, if anything.
+fn are_packets(events: &Events) -> bool {
+    events.iter().all(|event| event.token == PACKETS)
 }
 
 impl Daemon {
@@ -224,22 +231,42 @@ impl Daemon {
     fn run(&mut self) -> Result<(), String> {
         let mut events = Events::new();
         loop {
-            let deadline = self.deadline();
-            self.poller
-                .wait(&mut events, deadline)
+            // What one turn has begun, the next may have to finish.
+            let may_rest = are_packets(&events);
+            let now = self
+                .wait(&mut events, may_rest)
                 .map_err(|e| format!("epoll: {e}"))?;
             if events.iter().any(|event| event.token == SIGNALS) && !self.signals.drain().is_empty() {
                 return Ok(());
             }
-            self.turn(&events);
+            self.turn(&events, now);
         }
     }
 
-    fn deadline(&self) -> Option<u64> {
+    /// Waits until there is something for a turn. Heartbeats that say nothing new are most of what an idle machine does: with `may_rest`
+    /// the network deals with them alone.
+    fn wait(&mut self, events: &mut Events, may_rest: bool) -> std::io::Result<Now> {
+        let due = self.deadline();
+        loop {
+            self.poller.wait(events, Some(due.min(self.network.deadline())))?;
+            let now = self.clock.read();
+            // Packets before timers: after a sleep, the new leader's packet must be seen before the old one's
+            // silence.
+            if events.iter().any(|event| event.token == PACKETS) {
+                self.network.receive(now.steady);
+            }
+            let is_routine = may_rest && are_packets(events) && now.steady + EARLY < due;
+            if !(is_routine && self.network.beat(now.steady)) {
+                return Ok(now);
+            }
+        }
+    }
+
+    /// When all but the network want a turn.
+    fn deadline(&self) -> u64 {
         let now = monotonic::millis();
         let all = [
-            Some(self.ask_at),
-            Some(self.network.deadline()),
+            self.carrier.deadline(),
             Some(self.instances.deadline()),
             self.server.deadline(),
             self.client.deadline(),
@@ -248,16 +275,10 @@ impl Daemon {
             self.in_force.deadline(now),
             graphql::deadline(self),
         ];
-        all.into_iter().flatten().min()
+        all.into_iter().flatten().fold(self.ask_at, u64::min)
     }
 
-    fn turn(&mut self, events: &Events) {
-        let now = self.clock.read();
-        // Packets before timers: after a sleep, the new leader's packet must be seen before the old one's
-        // silence.
-        if events.iter().any(|event| event.token == PACKETS) {
-            self.network.receive(now.steady);
-        }
+    fn turn(&mut self, events: &Events, now: Now) {
         self.client.turn(events);
         while let Some((id, answer)) = self.client.result() {
             self.answered(id, answer, now);

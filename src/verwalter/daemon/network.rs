@@ -16,7 +16,7 @@ use crate::sys::fs::replace;
 use crate::sys::poller::{Interest, Poller};
 use crate::sys::random;
 use crate::verwalter::election::{
-    Action, Codec, Durable, Election, Event, Gate, Packet, Settings, Status, LONGEST,
+    Action, Codec, Durable, Election, Event, Gate, Packet, Partition, Settings, Status, LONGEST,
 };
 use crate::verwalter::exchange::{self, Exchange};
 use crate::verwalter::facts::Facts;
@@ -79,7 +79,12 @@ pub struct Network {
     /// A machine has put its schedule in force, or its errors have changed.
     progressed: bool,
     actions: Vec<exchange::Action>,
+    /// As it was at the last turn.
+    standing: Option<Standing>,
 }
+
+/// The epoch, who else leads, whether without a majority, and what this machine reaches if it leads.
+type Standing = (u64, Option<MachineId>, bool, Option<Partition>);
 
 impl Network {
     /// Binds the socket and adds it to the poller. `last`: the schedule on the disk.
@@ -132,6 +137,7 @@ impl Network {
             news: BTreeSet::new(),
             progressed: false,
             actions: Vec::new(),
+            standing: None,
         })
     }
 
@@ -363,11 +369,27 @@ impl Network {
 
     /// Lets time pass, and returns what is to be done about schedules.
     pub fn turn(&mut self, now: u64) -> Vec<exchange::Action> {
-        self.vote(Event::Timer, now);
-        self.lost = (!self.status().is_stable).then(|| self.lost.unwrap_or(now));
-        self.trade(exchange::Event::Election(&self.election.status()), now);
-        self.trade(exchange::Event::Timer, now);
+        self.standing = self.tick(now);
         std::mem::take(&mut self.actions)
+    }
+
+    /// Lets time pass between two turns. True: there is a leader, and nothing that others would want to know has changed since the last.
+    pub fn beat(&mut self, now: u64) -> bool {
+        let is_same = self
+            .tick(now)
+            .is_some_and(|standing| Some(standing) == self.standing);
+        is_same && self.actions.is_empty() && self.news.is_empty() && !self.progressed
+    }
+
+    /// `None`: no machine leads.
+    fn tick(&mut self, now: u64) -> Option<Standing> {
+        self.vote(Event::Timer, now);
+        let status = self.status();
+        self.lost = (!status.is_stable).then(|| self.lost.unwrap_or(now));
+        self.trade(exchange::Event::Election(&status), now);
+        self.trade(exchange::Event::Timer, now);
+        let standing = (status.epoch, status.leader, status.minority, status.partition);
+        status.is_stable.then_some(standing)
     }
 
     /// The present state of the election.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use flate2::read::GzDecoder;
 
-use super::{peers, Daemon, ASK, ASK_SOON};
+use super::{peers, Daemon, ASK, ASK_SOON, EARLY};
 use crate::cluster::{pass, remote, MachineId, Now};
 use crate::http::{self, Answer, Call, CallId, Id, Method};
 use crate::verwalter::schedule::{Schedule, MAX_SIZE};
@@ -27,7 +27,7 @@ pub(super) enum Question {
 impl Daemon {
     /// Asks cantal for the machines when it is time.
     pub(super) fn ask(&mut self, now: Now) {
-        if now.steady < self.ask_at {
+        if now.steady + EARLY < self.ask_at {
             return;
         }
         let pause = match self.cantal.is_ok() && self.network.status().is_stable {

@@ -78,7 +78,7 @@ pub use members::{majority, Member};
 pub use message::{Body, Message};
 pub use packet::{Codec, Packet, LONGEST, LONGEST_NAME};
 pub use rules::{Action, Durable, Election, Event, Settings};
-pub use status::Status;
+pub use status::{Partition, Status};
 
 #[cfg(test)]
 mod tests;
