@@ -25,7 +25,7 @@ use crate::daemon::signals::Signals;
 use crate::graphql::{News, Subscriptions};
 use crate::http::{self, Limits, Server};
 use crate::sys::poller::{Events, Interest, Poller};
-use crate::sys::{monotonic, names, random};
+use crate::sys::{memory, monotonic, names, random};
 
 /// Tokens of the UDP socket and of signals in the poller.
 const PACKETS: u64 = 1;
@@ -47,6 +47,8 @@ const DAY: usize = 24 << 20;
 const JUMP: u64 = 5000;
 /// Time between two looks at the addresses of this machine and the keys of the cluster, milliseconds.
 const LOOK: u64 = 10_000;
+/// After so many scans everything has been found once: the code and the memory that only the start has needed are given back.
+const SETTLED: u64 = 5;
 
 /// Everything with a descriptor.
 pub struct Agent {
@@ -66,6 +68,7 @@ pub struct Agent {
     last_scan: Now,
     next_scan: u64,
     next_look: u64,
+    scans: u64,
 }
 
 impl Agent {
@@ -126,6 +129,7 @@ impl Agent {
             last_scan: now,
             next_scan: now.steady,
             next_look: now.steady + LOOK,
+            scans: 0,
             options,
         };
         agent.reload();
@@ -400,6 +404,11 @@ impl Agent {
         };
         self.subscriptions.tell(&mut self.server, News::All, &source);
         self.next_scan = after.next_multiple(self.options.interval);
+        self.scans += 1;
+        if self.scans == SETTLED {
+            // Failing, it only stays larger.
+            let _ = memory::give_back();
+        }
     }
 
     fn receive(&mut self, now: Now) {

@@ -105,21 +105,31 @@ impl Families {
                     continue;
                 }
                 [name, end, own].iter().for_each(|part| text.push_str(part));
-                let _ = match line.value {
-                    f64::INFINITY => writeln!(text, " +Inf"),
-                    f64::NEG_INFINITY => writeln!(text, " -Inf"),
-                    value => writeln!(text, " {value}"),
-                };
+                write_value(&mut text, line.value);
             }
         }
         text
     }
 }
 
+/// Ends a line.
+fn write_value(text: &mut String, value: f64) {
+    /// Up to here a float has every whole number.
+    const EXACT: i64 = 1 << 53;
+    let whole = value as i64;
+    let _ = match value {
+        f64::INFINITY => writeln!(text, " +Inf"),
+        f64::NEG_INFINITY => writeln!(text, " -Inf"),
+        // Most are, and the search for the shortest digits of a float takes several times as long.
+        _ if whole as f64 == value && (-EXACT..EXACT).contains(&whole) => writeln!(text, " {whole}"),
+        _ => writeln!(text, " {value}"),
+    };
+}
+
 /// A name of letters, digits and underscores: `Active(anon)` is `Active_anon`.
 pub fn clean(name: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    if name.chars().all(is_plain) {
+    if name.bytes().all(|byte| is_plain(byte.into())) {
         return name.trim_end_matches('_').into();
     }
     let all = name.replace(|c| !is_plain(c), "_");
@@ -138,13 +148,14 @@ pub fn write_labels<'a>(text: &mut String, labels: impl IntoIterator<Item = (&'a
         text.push(if known.is_empty() { '{' } else { ',' });
         text.push_str(&name);
         text.push_str("=\"");
-        for c in value.chars() {
-            match c {
-                '\\' => text.push_str("\\\\"),
-                '"' => text.push_str("\\\""),
-                '\n' => text.push_str("\\n"),
-                c => text.push(c),
-            }
+        match value.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+            true => text.push_str(
+                &value
+                    .replace('\\', "\\\\")
+                    .replace('"', "\\\"")
+                    .replace('\n', "\\n"),
+            ),
+            false => text.push_str(value),
         }
         text.push('"');
         known.push(name);
