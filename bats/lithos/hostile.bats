@@ -180,6 +180,24 @@ failed() { grep -q "ERROR.*app/$1" "$L/log/master.log"; }
 }
 
 # bats test_tags=root
+@test "a disk with the output of containers that ceases to answer holds up only the look at their logs" {
+    shell web 'while sleep 0.2; do echo beat; done' 'kill-timeout: 0.1'
+    entry web | processes
+    start_tree
+    eventually grep -q beat "$L/log/stderr/app.log"
+    knot=$(knot_of app/web.0)
+    python3 "$VAGGA_BATS/fixtures/hung.py" "$L/log/stderr" > "$L/fuse" 2>&1 3>&- & hung=$!
+    eventually test -s "$L/fuse"
+    grep -q up "$L/fuse" || skip 'no FUSE here'
+    waits() { helper=$(pgrep -x lithos_helper -P "$TREE") && sleep 0.5 && kill -0 "$helper"; }
+    status=0
+    { eventually waits && kill "$TREE" && eventually test ! -e "/proc/$knot"; } || status=$?
+    kill -9 "$hung"
+    umount -l "$L/log/stderr"
+    return "$status"
+}
+
+# bats test_tags=root
 @test "a full /run is no fault: the tree reads, answers and ends" {
     sleeper web 'restart-timeout: 0'
     entry web | processes

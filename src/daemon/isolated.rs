@@ -32,12 +32,22 @@ impl Isolated {
     ///
     /// Errors: no processes or descriptors left.
     pub fn start(name: &CStr, work: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<Isolated> {
+        Isolated::sharing(None, name, work)
+    }
+
+    /// The same with one more descriptor.
+    pub fn sharing(
+        fd: Option<BorrowedFd<'_>>,
+        name: &CStr,
+        work: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<Isolated> {
         let (read, write) = process::pipe()?;
         let Fork::Parent(child) = process::fork(Namespaces::empty())? else {
             let _ = nix::sys::prctl::set_name(name);
             hold_signals();
             // Above all the lock of the daemon: this process may outlive it.
-            let done = close_all_but(3, &[write.as_fd()]).and_then(|()| work(&mut File::from(write)));
+            let kept: Vec<_> = fd.into_iter().chain([write.as_fd()]).collect();
+            let done = close_all_but(3, &kept).and_then(|()| work(&mut File::from(write)));
             process::exit_now(i32::from(done.is_err()));
         };
         fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;

@@ -53,7 +53,7 @@ impl Watch {
 
     /// Watches one more directory; links are followed. Errors: ENOENT, ENOTDIR, EACCES, ENOSPC
     /// (`fs.inotify.max_user_watches`).
-    pub fn add(&mut self, dir: &Path) -> io::Result<()> {
+    pub fn add(&self, dir: &Path) -> io::Result<()> {
         let path = CString::new(dir.as_os_str().as_bytes())?;
         // SAFETY: the path is alive and ends in NUL.
         check(unsafe { libc::inotify_add_watch(self.fd.as_raw_fd(), path.as_ptr(), self.events) })

@@ -15,7 +15,6 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// The directories of logs.
 #[derive(Debug, Default)]
 pub struct Growth {
-    directories: BTreeSet<PathBuf>,
     /// `None`: the kernel has none for us, so something may have been written at any time.
     watch: Option<Watch>,
     /// `None`: when the watch tells.
@@ -23,11 +22,10 @@ pub struct Growth {
 }
 
 impl Growth {
-    /// The directories there are now; what is in them may have grown.
-    pub fn set(&mut self, directories: BTreeSet<PathBuf>) {
+    /// There may be other logs now, and they may have grown.
+    pub fn renew(&mut self) {
         let watch = self.watch.take().or_else(|| Watch::new().ok());
         *self = Growth {
-            directories,
             watch: watch.map(Watch::for_next_write),
             looks_at: Some(Instant::now()),
         };
@@ -36,7 +34,7 @@ impl Growth {
     /// Marks the watch for the next program (or takes that back); its number. Closing it would hold up each
     /// reload for some 20 ms, in which the kernel waits for its readers.
     pub fn pass(&self, on: bool) -> Option<i32> {
-        pass(self.watch.as_ref()?.as_fd(), on)
+        pass(self.watch()?, on)
     }
 
     /// Takes over that of the former program.
@@ -51,11 +49,15 @@ impl Growth {
 
     /// Without a deadline: readable when to ask again.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
-        let watch = self.watch.as_ref().filter(|_| self.looks_at.is_none());
-        watch.map(AsFd::as_fd)
+        self.watch().filter(|_| self.looks_at.is_none())
     }
 
-    /// Whether logs are to be looked at now. What is written after this call leads to another look.
+    /// What a copy of this process needs to [`arm`](Growth::arm) it.
+    pub fn watch(&self) -> Option<BorrowedFd<'_>> {
+        self.watch.as_ref().map(AsFd::as_fd)
+    }
+
+    /// Whether logs are to be looked at now. No disk is asked for this.
     pub fn is_possible(&mut self, now: Instant) -> bool {
         if self.looks_at.is_some_and(|at| now < at) {
             return false;
@@ -69,11 +71,22 @@ impl Growth {
         if !is_time && !was_written {
             return false;
         }
-        // Nothing grows in a directory that is missing: a reload makes it.
-        let blind = |dir: &&PathBuf| watch.add(dir).is_err() && dir.exists();
-        let is_blind = self.directories.iter().filter(blind).count() > 0;
-        self.looks_at = now.checked_add(PAUSE).filter(|_| was_written || is_blind);
+        self.looks_at = now.checked_add(PAUSE).filter(|_| was_written);
         true
+    }
+
+    /// Before each look: what is written in these from now on leads to another one. `false`: not in all, so
+    /// [`look_again`](Growth::look_again).
+    pub fn arm(&self, directories: &BTreeSet<PathBuf>) -> bool {
+        // Nothing grows in a directory that is missing: a reload makes it.
+        let is_blind =
+            |dir: &&PathBuf| self.watch.as_ref().is_none_or(|watch| watch.add(dir).is_err()) && dir.exists();
+        directories.iter().filter(is_blind).count() == 0
+    }
+
+    /// Whether something is written or not.
+    pub fn look_again(&mut self, now: Instant) {
+        self.looks_at = self.looks_at.or(now.checked_add(PAUSE));
     }
 }
 
@@ -87,12 +100,15 @@ mod tests {
         let dir = Temp::new();
         let write = || std::fs::write(dir.0.join("log"), "x").unwrap();
         let mut growth = Growth::default();
-        growth.set([dir.0.clone()].into());
+        growth.renew();
+        let arm = |growth: &Growth| assert!(growth.arm(&[dir.0.clone()].into()));
         let now = Instant::now();
         assert!(growth.is_possible(now) && !growth.is_possible(now));
         assert!(growth.deadline().is_none() && growth.fd().is_some());
+        arm(&growth);
         write();
         assert!(growth.is_possible(now));
+        arm(&growth);
         write();
         assert!(!growth.is_possible(now) && growth.fd().is_none());
         assert!(growth.is_possible(now + PAUSE) && growth.is_possible(now + 2 * PAUSE));

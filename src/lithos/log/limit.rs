@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
+use serde_derive::{Deserialize, Serialize};
 
 /// A log may take one of so many parts of its file system…
 const SHARE: u64 = 20;
@@ -23,14 +24,14 @@ const MOST: u64 = 1 << 30;
 const ROTATED_WITHIN: Duration = Duration::from_secs(40 * 86_400);
 
 /// The logs that have the limit.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Limits {
     /// `None`: not looked at yet.
     logs: BTreeMap<PathBuf, Option<Seen>>,
 }
 
 /// A log at the last look.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Seen {
     inode: u64,
     size: u64,
@@ -55,6 +56,13 @@ impl Limits {
         let seen = |path: PathBuf| (self.logs.get(&path).copied().flatten(), path);
         let logs = paths.into_iter().map(seen).map(|(seen, path)| (path, seen));
         self.logs = logs.collect();
+    }
+
+    /// Takes over what a copy has seen, which may have had other logs.
+    pub fn learn(&mut self, copy: &Limits) {
+        for (path, seen) in &mut self.logs {
+            *seen = copy.logs.get(path).copied().unwrap_or(*seen);
+        }
     }
 
     /// Where they grow. A device in place of a log does not.

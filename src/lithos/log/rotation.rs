@@ -50,8 +50,9 @@ impl Rule {
 }
 
 /// The files of all sandboxes.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Rotation {
+    #[serde(skip)]
     rules: BTreeMap<PathBuf, Rule>,
     /// When the content of each file began to be collected.
     since: BTreeMap<PathBuf, SystemTime>,
@@ -64,6 +65,12 @@ impl Rotation {
     pub fn set(&mut self, rules: BTreeMap<PathBuf, Rule>) {
         self.since.retain(|path, _| rules.contains_key(path));
         self.rules = rules;
+    }
+
+    /// Takes over what a copy has seen, which may have had other files.
+    pub fn learn(&mut self, copy: Rotation) {
+        (self.since, self.there) = (copy.since, copy.there);
+        self.since.retain(|path, _| self.rules.contains_key(path));
     }
 
     /// Nothing has to be looked at, now or later.

@@ -1,5 +1,5 @@
 //! Logs of containers and of the tree: large and old ones are put aside, and those made again that are gone. A
-//! copy of this process does both, since a disk may not answer.
+//! copy of this process does both, and looks whether they are needed, since a disk may not answer.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -38,13 +38,23 @@ pub struct OutputLogs {
     renews: bool,
     /// The process that looks after logs at the moment.
     work: Option<Isolated>,
+    /// It has written all that it has to say.
+    has_said: bool,
 }
 
-/// What that process has to say, a line for each.
+/// What that process has to say.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Said {
+    /// For the log, a line for each.
     problems: Vec<String>,
     remarks: Vec<String>,
+    /// What it has seen.
+    rotation: Rotation,
+    limits: Limits,
+    /// Some logs may grow unnoticed.
+    is_blind: bool,
+    /// The log of the tree is among those that were put aside.
+    own_is_gone: bool,
 }
 
 impl OutputLogs {
@@ -54,7 +64,7 @@ impl OutputLogs {
             (rules.into_values().flatten()).partition(|(_, rule)| *rule == Rule::NONE);
         let limited = limited.into_keys().chain([master.log_file()]);
         self.limits.set(limited.filter(|log| !rotated.contains_key(log)));
-        self.growth.set(self.limits.directories());
+        self.growth.renew();
         self.rotation.set(rotated);
         self.looks_at = (!self.rotation.is_empty()).then(Instant::now);
         self.renews = true;
@@ -68,7 +78,10 @@ impl OutputLogs {
 
     /// Readable when to [`look`](OutputLogs::look) before that.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
-        self.growth.fd().filter(|_| self.work.is_none())
+        match &self.work {
+            Some(work) => (!self.has_said).then(|| work.fd()),
+            None => self.growth.fd(),
+        }
     }
 
     /// Begins what is due.
@@ -78,19 +91,13 @@ impl OutputLogs {
         if is_time {
             self.looks_at = now.checked_add(PAUSE);
         }
-        if self.work.is_some() {
+        if let Some(work) = &mut self.work {
+            self.has_said = work.take();
             return;
         }
-        let (mut due, mut large) = (Vec::new(), Vec::new());
-        if is_time {
-            self.renews |= self.rotation.has_lost();
-            due = self.rotation.due(SystemTime::now());
-        }
-        if self.growth.is_possible(now) {
-            large = self.limits.due();
-        }
-        let renews = std::mem::take(&mut self.renews) && containers.running().next().is_some();
-        if due.is_empty() && large.is_empty() && !renews {
+        let may_have_grown = self.growth.is_possible(now);
+        let mut renews = std::mem::take(&mut self.renews);
+        if !is_time && !may_have_grown && !renews {
             return;
         }
         let renew_all = || {
@@ -98,10 +105,28 @@ impl OutputLogs {
             let one = |(name, pid)| renew(name, pid, containers.living(name), dir);
             containers.running().filter_map(one).collect()
         };
-        let work = |output: &mut File| isolated::say(output, &work(&due, &large, renews, &renew_all));
-        match Isolated::start(HELPER, work) {
-            Ok(work) => self.work = Some(work),
-            Err(e) => self.failed(&[format!("rotation of logs: {e}")], journal),
+        let (rotation, limits, growth) = (&mut self.rotation, &mut self.limits, &self.growth);
+        let work = |output: &mut File| {
+            let (mut due, mut large, mut is_blind) = (Vec::new(), Vec::new(), false);
+            if is_time {
+                renews |= rotation.has_lost();
+                due = rotation.due(SystemTime::now());
+            }
+            if may_have_grown {
+                is_blind = !growth.arm(&limits.directories());
+                large = limits.due();
+            }
+            let said = Said {
+                rotation: std::mem::take(rotation),
+                limits: std::mem::take(limits),
+                is_blind,
+                ..work(&due, &large, renews, &renew_all, &master.log_file())
+            };
+            isolated::say(output, &said)
+        };
+        match Isolated::sharing(growth.watch(), HELPER, work) {
+            Ok(work) => (self.work, self.has_said) = (Some(work), false),
+            Err(e) => self.lost(&e.to_string(), journal),
         }
     }
 
@@ -111,30 +136,38 @@ impl OutputLogs {
             return false;
         };
         work.take();
-        // Our own log may be among those that were put aside.
-        let own = master.log_file();
-        if let Some(Ok(file)) = (!own.exists()).then(|| renewal::append(&own)) {
+        let said = serde_json::from_slice::<Said>(&work.text);
+        let own_is_gone = said.as_ref().map_or(true, |said| said.own_is_gone);
+        if let Some(Ok(file)) = own_is_gone.then(|| renewal::append(&master.log_file())) {
             journal.replace(file);
         }
-        let said = serde_json::from_slice(&work.text).unwrap_or_else(|_| Said {
-            problems: vec!["rotation of logs: the process that does it was killed".to_string()],
-            ..Said::default()
-        });
+        let Ok(said) = said else {
+            self.lost("the process that does it was killed", journal);
+            return true;
+        };
+        self.limits.learn(&said.limits);
+        self.rotation.learn(said.rotation);
+        if said.is_blind {
+            self.growth.look_again(Instant::now());
+        }
         said.remarks.iter().for_each(|remark| journal.warn(remark));
-        self.failed(&said.problems, journal);
+        said.problems.iter().for_each(|problem| journal.error(problem));
+        if !said.problems.is_empty() {
+            self.rotation.forget();
+        }
         true
     }
 
-    fn failed(&mut self, problems: &[String], journal: &Journal) {
-        problems.iter().for_each(|problem| journal.error(problem));
-        if !problems.is_empty() {
-            self.rotation.forget();
-        }
+    /// A look has come to nothing.
+    fn lost(&mut self, why: &str, journal: &Journal) {
+        journal.error(&format!("rotation of logs: {why}"));
+        self.rotation.forget();
+        self.growth.look_again(Instant::now());
     }
 }
 
 /// In the copy of this process.
-fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<String>) -> Said {
+fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<String>, own: &Path) -> Said {
     let (mut problems, mut aside) = (Vec::new(), Vec::new());
     for log in large {
         match limit::put_aside(log) {
@@ -147,7 +180,12 @@ fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<
     }
     let remarks = aside.iter().filter_map(Aside::finish).collect();
     problems.extend(rotation::put_aside(due));
-    Said { problems, remarks }
+    Said {
+        problems,
+        remarks,
+        own_is_gone: (renews || !aside.is_empty()) && !own.exists(),
+        ..Said::default()
+    }
 }
 
 /// Gives a container its logs anew if they are gone; what could not be done.

@@ -55,7 +55,7 @@ impl TemplateWatch {
 
     fn watch(&self, root: &Path, templates: &BTreeSet<&str>) -> io::Result<Watch> {
         // One made from a descriptor tells about the content of files too.
-        let mut watch = Watch::from(Watch::new()?.as_fd().try_clone_to_owned()?);
+        let watch = Watch::from(Watch::new()?.as_fd().try_clone_to_owned()?);
         let mut folders = BTreeSet::from([root.to_path_buf()]);
         for template in templates.iter().filter_map(|t| plain_relative(Path::new(t))) {
             let below: Vec<PathBuf> = template.ancestors().map(|part| root.join(part)).collect();

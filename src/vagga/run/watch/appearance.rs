@@ -46,7 +46,7 @@ pub fn wait(path: &Path, exists: &dyn Fn() -> bool) -> io::Result<bool> {
 
 /// Watches the directories above; `None` where that tells nothing.
 fn watch_above(path: &Path) -> io::Result<Option<Watch>> {
-    let mut watch = Watch::new()?;
+    let watch = Watch::new()?;
     let plain = |c: &Component<'_>| matches!(c, Component::RootDir | Component::Normal(_));
     if !path.has_root() || !path.components().all(|c| plain(&c)) {
         return Ok(None);
