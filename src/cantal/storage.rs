@@ -42,16 +42,15 @@ struct Peers {
     ip_addresses: Vec<SocketAddr>,
 }
 
-/// Replaces the addresses, and the history if it is given, whose size is returned. An agent that has seen no
-/// other machine yet keeps the addresses from before. Errors are for the log.
+/// Replaces the addresses and the history, each if it is given. Returns the size of the history. Errors are for
+/// the log.
 fn save(
     file: &Path,
     history: Option<&History>,
-    peers: &[SocketAddr],
+    peers: Option<&[SocketAddr]>,
     now: Now,
 ) -> Result<Option<u64>, String> {
-    let ip_addresses = peers.to_vec();
-    if !ip_addresses.is_empty() {
+    if let Some(ip_addresses) = peers.map(<[_]>::to_vec) {
         let file = file.with_file_name(PEERS);
         serde_json::to_vec(&Peers { ip_addresses })
             .map_err(io::Error::other)
@@ -75,6 +74,8 @@ pub struct Storage {
     next_look: u64,
     /// Addresses from before the start, as long as it is too early to miss those that do not answer.
     before: Vec<SocketAddr>,
+    /// Another machine has answered since the start.
+    has_met: bool,
     /// What the file of addresses has, sorted.
     peers: Vec<SocketAddr>,
     work: Option<(Isolated, u64)>,
@@ -102,6 +103,7 @@ impl Storage {
             next: now.steady + PAUSE,
             next_look: now.steady + LOOK,
             before,
+            has_met: false,
             peers: Vec::new(),
             work: None,
             last: None,
@@ -116,11 +118,21 @@ impl Storage {
     }
 
     /// What is to be remembered while these machines are known.
-    fn with_those_before(&self, mut peers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    fn with_those_before(&mut self, mut peers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        self.has_met |= !peers.is_empty();
+        if self.has_met && peers.is_empty() {
+            // The last of the others was removed.
+            self.before.clear();
+        }
         peers.extend(&self.before);
         peers.sort_unstable();
         peers.dedup();
         peers
+    }
+
+    /// What to write. An agent that has seen no other machine yet keeps the addresses from before.
+    fn addresses(&self) -> Option<&[SocketAddr]> {
+        (self.has_met || !self.peers.is_empty()).then_some(&self.peers)
     }
 
     /// When to call [`Storage::turn`] though nothing happened.
@@ -176,7 +188,7 @@ impl Storage {
         }
         self.peers = peers;
         let work = Isolated::start(c"cantal_storage", |output| {
-            say(output, &save(&self.file, history, &self.peers, now))
+            say(output, &save(&self.file, history, self.addresses(), now))
         });
         let work = work.and_then(|work| poller.add(work.fd(), self.token, Interest::Read).map(|()| work));
         match work {
@@ -196,8 +208,8 @@ impl Storage {
         if let Some((work, _)) = self.work.take() {
             work.end();
         }
-        let peers = self.with_those_before(peers);
-        save(&self.file, Some(history), &peers, now).err()
+        self.peers = self.with_those_before(peers);
+        save(&self.file, Some(history), self.addresses(), now).err()
     }
 }
 
@@ -298,6 +310,13 @@ mod tests {
         assert_eq!(storage.known_before(), [a, b, c]);
         // One that does not come back is forgotten at last.
         assert_eq!(machine.pass(&mut storage, 300, &[a, c]), 1);
-        assert_eq!(machine.start().known_before(), [a, c]);
+        let mut storage = machine.start();
+        machine.pass(&mut storage, 310, &[]);
+        let mut storage = machine.start();
+        assert_eq!(storage.known_before(), [a, c], "they may only be cut off");
+        // An operator removes them all.
+        machine.pass(&mut storage, 10, &[a, c]);
+        machine.pass(&mut storage, 10, &[]);
+        assert_eq!(machine.start().known_before(), []);
     }
 }

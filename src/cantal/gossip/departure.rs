@@ -29,13 +29,19 @@ impl Gossip {
             let names = [&*id.to_string(), &peer.name, &peer.host];
             names.contains(&host) || address.is_some_and(|address| peer.addresses.contains(&address))
         };
-        let found: Vec<_> = self.peers.iter().filter(|(id, peer)| is_it(id, peer)).collect();
+        let mut found: Vec<_> = self.peers.iter().filter(|(id, peer)| is_it(id, peer)).collect();
+        // A machine that was installed anew has the name and the address of its former self.
+        if found.iter().any(|(_, peer)| !peer.is_alive(now.steady)) {
+            found.retain(|(_, peer)| !peer.is_alive(now.steady));
+        }
         match found[..] {
             [] if address.is_some_and(|address| self.hosts.remove(&address)) => Ok(host.into()),
             [] => Err(format!("no machine has the name, identity or address {host:?}")),
             [(_, peer)] if peer.is_alive(now.steady) => Err(format!(
-                "{:?} is alive: it leaves the cluster when its cantal-agent is stopped",
-                peer.name
+                "{:?} is alive: it was heard {} s ago, and can be removed when its cantal-agent is stopped, or has been silent for {} s",
+                peer.name,
+                peer.silence(now.steady) / 1000,
+                DOUBT / 1000
             )),
             [(id, peer)] => {
                 let (id, name) = (*id, peer.name.clone());
