@@ -106,9 +106,12 @@ function Plan:meet()
     if self.machines then return end
     self.machines, self.silent = {}, {}
     for _, peer in pairs(self.state.peers) do
-        self.machines[peer.hostname] = peer
-        -- That a drained machine is switched off is no fault of a version.
-        self.silent[peer.hostname] = not peer.alive and not self.drained[peer.hostname] or nil
+        -- A machine that was installed anew is there twice, and silent by its former id.
+        if peer.alive or not self.nodes[peer.hostname] then
+            self.machines[peer.hostname] = peer
+            -- That a drained machine is switched off is no fault of a version.
+            self.silent[peer.hostname] = not peer.alive and not self.drained[peer.hostname] or nil
+        end
     end
     self.machines[self.state.current_host], self.silent[self.state.current_host] = self.state, nil
     self.unused = func.keys(func.merge_tables(self.silent, self.drained))
@@ -375,7 +378,9 @@ end
 -- how many seconds its instances have to be ready before that.
 function Plan:upgrade(role, versions, options)
     options, versions = options or {}, versions or {}
-    local wanted = options.version or version.newest(versions)
+    local wanted, misnamed = options.version, nil
+    if not wanted then wanted, misnamed = version.newest(versions) end
+    if misnamed then self.problems[role] = misnamed .. " is no name of a version, so it is not used: call it v" .. misnamed:gsub("^V", "") end
     local before, is_foreign = upgrade_before(self.state, role)
     -- The file of a new version may have taken the place of the one before it.
     local is_replaced = before and not versions[before.from] and version.compare(before.from, wanted)
@@ -394,7 +399,7 @@ function Plan:upgrade(role, versions, options)
     local machines, silent = self:conditions(role)
     local now, change = upgrade.step(before, {
         wanted = wanted, machines = machines, silent = silent, now = self.state.now, pause = options.pause or 0, healthy = options.healthy or HEALTHY,
-        hosts = function() return self:hosts_of(role) end, retry = is_asked_for(self.state, role, wanted),
+        role = role, hosts = function() return self:hosts_of(role) end, retry = is_asked_for(self.state, role, wanted),
         lacks = function(host, name) return lacking_image(self.state.images or {}, host, versions[name]) end,
     })
     if lacking and before.lacking ~= lacking then

@@ -24,6 +24,10 @@ local function machines(state)
     for _, peer in pairs(state.peers) do
         if peer.hostname ~= state.current_host then (peer.alive and alive or silent)[peer.hostname] = peer end
     end
+    -- A machine that was installed anew is silent by its former id, and not off.
+    for host in pairs(func.copy(silent)) do
+        if alive[host] then silent[host] = nil end
+    end
     return alive, silent
 end
 

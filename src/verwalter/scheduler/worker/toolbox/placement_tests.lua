@@ -312,4 +312,28 @@ function tests.each_day_has_each_time_once()
     assert(not pcall(time.last, 0, "24:00") and not pcall(time.last, 0, "someday 03:00"))
 end
 
+-- Its former id is silent, and comes before or after the new one.
+function tests.a_machine_that_was_installed_anew_is_neither_silent_nor_off()
+    for _, former in ipairs { "a", "z" } do
+        local peers = {
+            new = { hostname = "beta", alive = true, since = 0, applied = false, errors = 0 },
+            [former] = { hostname = "beta", alive = false, since = 0, applied = false, errors = 0 },
+        }
+        local plan = cluster.plan {
+            current_host = "alpha", peers = peers, now = 900000, applied = true, errors = 0, actions = {},
+            parents = { {
+                nodes = { alpha = { roles = {} }, beta = { roles = { shop = { daemons = { web = { instances = 1 } } } } } },
+                once = { ["shop/db"] = { on = { beta = 1 }, at = { alpha = 1 } } },
+                upgrades = { shop = { from = "v1", to = "v2", done = { beta = 0 }, at = { beta = 899000 }, since = 899000 } },
+            } },
+        }
+        plan:spread("shop", "web", 1)
+        plan:spread("shop", "db", 1, {}, { once = true, off_after = 60, hosts = { "alpha" } })
+        plan:upgrade("shop", { v1 = {}, v2 = {} })
+        local schedule = plan:schedule()
+        same(schedule.upgrades.shop.failing, nil)
+        same(schedule.once["shop/db"].on, { beta = 1 })
+    end
+end
+
 return tests

@@ -309,10 +309,17 @@ function tests.versions_that_are_none_are_named_and_releases_follow_their_candid
     same(shop()(0, { ["1.2.0"] = {} }).problems, { shop = "1.2.0 is no name of a version, so the role runs nowhere: call it v1.2.0" })
     local run = shop()
     run(0, V1)
+    same(shop()(0, { ["0.9"] = {}, v1 = {} }).problems, nil)
+    same(shop()(0, { ["0.9"] = {}, v1 = {}, ["1.2"] = {} }).problems, { shop = "1.2 is no name of a version, so it is not used: call it v1.2" })
     local pinned = run(1, V2, { version = "v7" })
     same({ images(pinned), pinned.problems }, { { "i1", "i1", "i1" }, { shop = "there is no version v7, which the scheduler asks for" } })
     for _, names in ipairs { { "v7.8-rc9", "v7.8-rc10" }, { "v7.8-rc.2", "v7.8" }, { "v2.8", "v2.8-9-gf", "v2.8-11-ga" }, { "v1.9", "v2-beta" } } do
         same(require("toolbox/version").newest(func.list_to_set(names)), names[#names])
+    end
+    local rising = { "v0.9.3f9a12c", "v0.9.0", "v0.9.0.7", "v0.9.1a2", "v0.9.1rc9", "v0.9.1rc10", "v0.9.1", "v0.9.10b1", "v1rc1", "v1" }
+    for last = 1, #rising do
+        local names = func.list_to_set { table.unpack(rising, 1, last) }
+        same({ require("toolbox/version").newest(names), (require("toolbox/version").version_numbers(names)) }, { rising[last], { table.unpack(rising, 1, last) } })
     end
 end
 

@@ -89,7 +89,8 @@ local function go_back(state, host, options)
     if not options.silent[host] then
         local there = options.machines[host].instances
         local crashes = there and there.crashing > 0
-        result.why = crashes and "its instances crash on " .. host or "more is wrong on " .. host .. " than before"
+        result.why = crashes and "its instances crash on " .. host
+            or ("more was wrong on %s than before, see verwalter_ctl logs --node %s %s"):format(host, host, options.role)
         return result, state.to .. " fails on " .. host .. ", back to " .. state.from .. (crashes and ": " .. result.why or "")
     end
     result.why = host .. " was silent after it had got it"
@@ -110,6 +111,7 @@ end
 
 -- The next state; state is nil at first. Options:
 --
+--     role      its name
 --     wanted    the version that shall run
 --     machines  { host = { errors = number, applied = boolean, instances = { total, ready, crashing } } }: those that live, how much is wrong
 --               there, whether all is in force, and how the instances of the role fare; nil: there are none, or the machine does not tell

@@ -7,11 +7,20 @@ local function padded(text)
     return (text:gsub("%d+", function(digits) return ("0"):rep(20 - #digits) .. digits end))
 end
 
--- Letters and digits between other signs: v1.2-rc is 1, 2, rc.
+-- Letters and digits between other signs: v1.2-rc is 1, 2, rc. With a word right behind it a number is half a step less: v1.2rc1 is between v1.1
+-- and v1.2. The hash of a commit has no number in it.
 local function parts(text)
     local result = {}
     for part in text:gsub("^v", ""):gmatch "%w+" do
-        result[#result + 1] = part:find "^%d+$" and tonumber(part) or padded(part)
+        local number, word = part:match "^(%d+)(.*)$"
+        if word == "" then
+            result[#result + 1] = tonumber(number)
+        elseif number and not (#part >= 7 and part:find "^%x+$") then
+            result[#result + 1] = tonumber(number) - 0.5
+            result[#result + 1] = padded(word)
+        else
+            result[#result + 1] = padded(part)
+        end
     end
     return result
 end
@@ -49,19 +58,23 @@ end
 local EARLY = { alpha = true, beta = true, dev = true, pre = true, rc = true }
 
 -- The newest version among the keys of a table, or nil. A release takes the place of its candidates, although v2-rc1 is sorted behind v2, as
--- v2-5-g3f9a12c is.
+-- v2-5-g3f9a12c is. A second value is a name like 2.1 or V2.1 that would be newer if it were a version.
 function version.newest(runtime)
-    local best, best_parts
+    local best, best_parts, misnamed
     for name in pairs(runtime) do
         local first = type(name) == "string" and name:match "^v(%d+)"
         -- There may be thousands, and most are old by their first number.
         if first and not (best and type(best_parts[1]) == "number" and tonumber(first) < best_parts[1]) then
             local own = parts(name)
             if not best or not is_older(own, best_parts) then best, best_parts = name, own end
+        elseif not first and type(name) == "string" and name:find "^V?%d+%.%d" then
+            if not misnamed or version.compare(misnamed:lower(), name:lower()) then misnamed = name end
         end
     end
     local release, word = (best or ""):match "^(v[%d.]*%d)[-._~]?(%a+)"
-    return release and EARLY[word:lower()] and runtime[release] ~= nil and release or best
+    local newest = release and EARLY[word:lower()] and runtime[release] ~= nil and release or best
+    if misnamed and version.compare(newest, misnamed:lower()) then return newest, misnamed end
+    return newest
 end
 
 -- The versions of a table, the newest first; the versions with their values; everything else.
