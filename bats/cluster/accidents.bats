@@ -48,6 +48,7 @@ off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
     machine_start delta epsilon
     took 40 says "Error: $FOLLOWER has a copy at 10.77.0.14, .* own /etc/machine-id"
     took 40 says "Error: $LEADER has a copy at 10.77.0.15, " "$FOLLOWER"
+    took 40 says "this machine is a copy of $FOLLOWER, .* own /etc/machine-id" delta
     [ "$(leader "${NAMES[@]}")" = "$LEADER" ]
     [ "$(status "$LEADER" schedule_id)" = "$before" ]
     [ "$(instances delta epsilon)" = 0 ]

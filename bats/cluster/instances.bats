@@ -89,3 +89,12 @@ LUA
     IMAGE=plain announce v3
     took 90 event gamma 'site: v3 is on all machines'
 }
+
+@test "an instance that is not ready in its time is an alert, and an error in the status" {
+    echo 'ready: {tcp: "8000", timeout: 1}' >> "$BATS_TEST_TMPDIR/image/export/images/plain/config/web.yaml"
+    machine_start alpha
+    announce v1
+    alert() { on alpha cantal alerts | grep "$1"; }
+    took 30 alert '^warning: not-ready: site/web is not ready in its time'
+    took 10 says 'Error: site/web on alpha .*not ready' alpha
+}

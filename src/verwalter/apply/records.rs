@@ -52,7 +52,12 @@ impl Memory {
     pub fn variables(&self, role: &str) -> Result<Variables, String> {
         let file = self.file(role);
         let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
-        serde_json::from_slice(&text).map_err(|e| format!("{}: {e}", file.display()))
+        serde_json::from_slice(&text).map_err(|e| {
+            format!(
+                "{} is damaged ({e}), so the role cannot be taken down: end what still runs of it here, and remove that file",
+                file.display()
+            )
+        })
     }
 
     /// Whether something is known of a role.

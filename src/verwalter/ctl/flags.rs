@@ -328,7 +328,7 @@ pub const TOOL: Tool<Opt> = Tool {
                 ("0", "Done."),
                 ("1", "No answer, or a refusal."),
                 ("2", "Wrong usage."),
-                ("10", "status: something is wrong. diff: something is different. --dry-run: something would change. drain: something has no other place. deploy: it went back to the former version."),
+                ("10", "status: something is wrong. diff, files: something is different. --dry-run: something would change. drain: something has no other place. deploy: it went back to the former version."),
                 ("11", "deploy: the time is up, something is wrong and nothing has changed for a minute, or a newer version has taken its place."),
             ],
         )],

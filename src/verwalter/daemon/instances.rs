@@ -32,6 +32,9 @@ const MOST_TROUBLES: usize = 100;
 /// An answer takes no longer, ms.
 const TIME: u64 = 3000;
 
+/// lithos has ended what it was told to end after this time, or says that it is at it, ms.
+const LEFT_OVER: u64 = 10_000;
+
 /// What this machine knows.
 pub struct Instances {
     hostname: String,
@@ -55,6 +58,8 @@ pub struct Instances {
     ailing: BTreeSet<String>,
     /// Machines with a copy, as far as their packets come here.
     twins: Vec<(String, String)>,
+    /// What runs here against the schedule, and since when, ms.
+    unwanted: Option<(String, u64)>,
     troubles: Vec<Trouble>,
     /// What others fetch, and its number.
     told: (u64, Ready),
@@ -80,6 +85,7 @@ impl Instances {
             ails: false,
             ailing: BTreeSet::new(),
             twins: Vec::new(),
+            unwanted: None,
             troubles: Vec::new(),
             told: (0, Ready::new("application/json", Vec::new())),
             told_at: 0,
@@ -148,6 +154,11 @@ impl Instances {
         let roles = schedule.and_then(|data| data.get("nodes")?.get(&self.hostname)?.get("roles"));
         let is_wanted = |role: &str| roles.is_some_and(|roles| roles.get(role).is_some());
         let own = self.lithos.look(is_wanted, now);
+        let in_force = network.exchange().stable().filter(|_| self.was_in_force);
+        let unwanted =
+            in_force.and_then(|schedule| instances::unwanted(&own, schedule.data(), &self.hostname));
+        let since = self.unwanted.take().map_or(now.steady, |(_, since)| since);
+        self.unwanted = unwanted.map(|text| (text, since));
         let twins = network.twins(now.steady);
         let members = network.election().members().iter();
         let silent = members.filter(|member| self.part.0 && !member.answers);
@@ -207,17 +218,15 @@ impl Instances {
         match self.part {
             (true, _) => {
                 all.extend(self.ailing.iter().map(|node| ailing(node)));
+                let answering = members.iter().filter(|member| member.answers);
+                let names = answering.filter_map(|member| Some(&*network.peers().get(&member.id)?.hostname));
+                let living: BTreeSet<&str> = names.chain([&*self.hostname]).collect();
                 for (member, peer) in members
                     .iter()
                     .filter_map(|m| Some((m, network.peers().get(&m.id)?)))
                 {
                     match (member.answers, self.heard.get(&member.id)) {
-                        (false, _) => all.push(Trouble {
-                            node: peer.hostname.clone(),
-                            text: instances::SILENT.into(),
-                            kind: Kind::Silent,
-                            ..Trouble::default()
-                        }),
+                        (false, _) => all.push(silent(&peer.hostname, &living)),
                         (true, Some((_, said))) => {
                             all.extend(instances::troubles(&peer.hostname, &said.instances));
                         }
@@ -227,11 +236,10 @@ impl Instances {
             }
             (false, Some(leader)) => {
                 let told = self.heard.get(&leader).map(|(_, said)| said.troubles.iter());
-                // How instances fare here is known best here.
-                let others = told
-                    .into_iter()
-                    .flatten()
-                    .filter(|trouble| trouble.node != self.hostname || trouble.kind == Kind::Copy);
+                // How instances fare here is known best here, but not whether packets from here arrive.
+                let others = told.into_iter().flatten().filter(|trouble| {
+                    trouble.node != self.hostname || matches!(trouble.kind, Kind::Copy | Kind::Silent)
+                });
                 all.extend(others.cloned());
             }
             (false, None) => {}
@@ -276,6 +284,21 @@ impl Instances {
             }
             None => drop(self.wanted.insert(id, now.steady + AGAIN)),
         }
+    }
+
+    /// What has been running here for a while although the schedule has it elsewhere.
+    pub fn unwanted(&self, now: u64) -> Option<String> {
+        let (text, _) = self
+            .unwanted
+            .as_ref()
+            .filter(|(_, since)| now >= since + LEFT_OVER)?;
+        Some(text.clone())
+    }
+
+    /// Why nothing is known of the containers that run here.
+    pub fn unseen(&self) -> Option<String> {
+        let why = "is older than 0.10 and does not tell how containers fare: crashes here are not noticed, and stop no upgrade";
+        self.lithos.is_old().then(|| why.into())
     }
 
     /// For packets: another number than before says that there is something new.
@@ -333,6 +356,20 @@ impl Instances {
             Some(id) => &self.heard.get(&id)?.1.instances,
         };
         (!services.is_empty()).then(|| instances::counts(services))
+    }
+}
+
+/// What there is to say of a machine that the leader does not hear. If one of that name is `living`, it was installed anew.
+fn silent(node: &str, living: &BTreeSet<&str>) -> Trouble {
+    let (kind, text) = match living.contains(node) {
+        true => (Kind::Other, format!("has a new id, and its former one still counts in elections: say on another machine \"cantal remove-host {node}\"")),
+        false => (Kind::Silent, instances::SILENT.into()),
+    };
+    Trouble {
+        node: node.into(),
+        text,
+        kind,
+        ..Trouble::default()
     }
 }
 

@@ -30,6 +30,8 @@ mod graphql;
 mod history;
 mod in_force;
 mod instances;
+mod last_vote;
+mod left_out;
 mod metrics;
 mod network;
 mod own_metrics;
@@ -51,6 +53,7 @@ use self::flags::{Opt, Options, TOOL};
 use self::history::History;
 use self::in_force::InForce;
 use self::instances::Instances;
+use self::left_out::LeftOut;
 use self::metrics::Metrics;
 use self::network::{Network, Own};
 use self::own_metrics::OwnMetrics;
@@ -107,6 +110,7 @@ struct Daemon {
     client: Client,
     questions: BTreeMap<CallId, Question>,
     network: Network,
+    left_out: LeftOut,
     scheduling: Scheduling,
     metrics: Metrics,
     in_force: InForce,
@@ -212,6 +216,7 @@ impl Daemon {
             server,
             questions: BTreeMap::new(),
             network,
+            left_out: LeftOut::default(),
             in_force,
             instances,
             ask_at: now.steady,
@@ -351,6 +356,7 @@ impl Daemon {
         errors.extend(self.network.alone().map(|e| ("alone", e)));
         let own = (&*self.options.hostname, self.options.address);
         errors.extend(peers::one_name(self.network.peers(), own, now.wall).map(|e| ("hostname", e)));
+        errors.extend(self.instances.unwanted(now.steady).map(|e| ("unwanted", e)));
         errors.extend(self.in_force.log_error().map(|e| ("logs", e.to_string())));
         errors.extend(self.in_force.error().map(|e| ("storage", e.to_string())));
         errors.extend(self.carrier.error().map(|e| ("carrier", e)));

@@ -4,15 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use nix::sys::socket::{setsockopt, sockopt};
 
 use super::flags::Options;
+use super::last_vote::LastVote;
 use super::peers::{List, Peer, Peers};
 use crate::cluster::{Keys, MachineId, Random};
-use crate::sys::fs::replace;
 use crate::sys::poller::{Interest, Poller};
 use crate::sys::random;
 use crate::verwalter::election::{
@@ -66,9 +65,7 @@ pub struct Network {
     sources: BTreeMap<MachineId, SocketAddr>,
     /// Machines with a release that fetches schedules without a pass.
     older: BTreeSet<MachineId>,
-    file: PathBuf,
-    /// Why the last vote is not on the disk.
-    error: Option<String>,
+    last_vote: LastVote,
     own: Own,
     /// When each machine was heard last, and since when there is no leader, ms.
     heard_at: BTreeMap<MachineId, u64>,
@@ -100,8 +97,8 @@ impl Network {
         let taken = |e: io::Error| format!("{} (UDP): {e}", options.address);
         let socket = listen(options.address).map_err(taken)?;
         poller.add(&socket, token, Interest::Read).map_err(taken)?;
-        let file = options.storage.join("election.json");
-        let durable = load(&file).unwrap_or_else(|e| {
+        let last_vote = LastVote::new(&options.storage);
+        let durable = last_vote.load().unwrap_or_else(|e| {
             log::error!("{e}: starting as one that has never voted");
             Durable::default()
         });
@@ -128,8 +125,7 @@ impl Network {
             facts: BTreeMap::from([(options.id, Facts::own(options.zone.clone()))]),
             sources: BTreeMap::new(),
             older: BTreeSet::new(),
-            file,
-            error: None,
+            last_vote,
             own: Own::default(),
             heard_at: BTreeMap::new(),
             lost: Some(now),
@@ -173,7 +169,7 @@ impl Network {
 
     /// Why this machine may be alone by mistake.
     pub fn alone(&self) -> Option<String> {
-        self.peers.alone()
+        self.peers.alone(|| self.status().is_leader)
     }
 
     /// Whether the agent has a key; `None`: it does not say.
@@ -183,7 +179,7 @@ impl Network {
 
     /// Why this machine cannot vote.
     pub fn error(&self) -> Option<&str> {
-        self.error.as_deref()
+        self.last_vote.error()
     }
 
     /// The machines that have a copy, by name, with what to say about that.
@@ -227,11 +223,18 @@ impl Network {
     pub fn lacks_leader(&self, now: u64) -> Option<String> {
         let silent = self.unheard(now)?;
         let known = self.peers().len() + 1;
-        Some(match silent.is_empty() {
-            true => "no machine has been elected: nothing is decided, what runs goes on".into(),
+        let answer = known - silent.len();
+        let before = self.election.known() as usize;
+        if before > known && 2 * answer <= before {
+            return Some(format!(
+                "no machine leads: {answer} of the {before} that there were before the start of verwalter answer, more than half are needed. If the others are gone for good, and not only cut off: remove {}, and restart verwalter",
+                self.last_vote.file().display()
+            ));
+        }
+        Some(match 2 * answer > known {
+            true => "no machine has been elected: nothing is decided, what runs goes on. The status of each machine tells if it cannot vote".into(),
             false => format!(
-                "no machine leads: {} of {known} answer, more than half are needed. Silent: {}. What is gone for good is removed with \"cantal remove-host NAME\"",
-                known - silent.len(),
+                "no machine leads: {answer} of {known} answer, more than half are needed. Silent: {}. What is gone for good, and not only cut off, is removed with \"cantal remove-host NAME\"",
                 silent.join(", ")
             ),
         })
@@ -320,6 +323,7 @@ impl Network {
 
     /// Takes a list of peers from cantal over.
     pub fn meet(&mut self, list: List, now: u64) {
+        self.last_vote.retry();
         self.peers.renew(list, now);
         let peers = self.peers.all();
         let ids: Vec<MachineId> = peers.keys().copied().collect();
@@ -407,9 +411,9 @@ impl Network {
         for action in actions {
             match action {
                 Action::Persist(durable) => {
-                    self.error = store(&self.file, durable).err();
+                    self.last_vote.store(durable);
                     // What follows may only be said when it cannot be forgotten.
-                    if let Some(e) = &self.error {
+                    if let Some(e) = self.last_vote.error() {
                         return log::error!("{e}");
                     }
                 }
@@ -451,23 +455,6 @@ fn listen(address: SocketAddr) -> io::Result<UdpSocket> {
         setsockopt(&socket, sockopt::RcvBuf, &WAITING)?;
     }
     Ok(socket)
-}
-
-/// The last vote; that of a machine that never voted if there is no file.
-fn load(file: &Path) -> Result<Durable, String> {
-    let wrong = |e: &dyn std::fmt::Display| format!("{}: {e}", file.display());
-    match std::fs::read(file) {
-        Ok(text) => serde_json::from_slice(&text).map_err(|e| wrong(&e)),
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Durable::default()),
-        Err(e) => Err(wrong(&e)),
-    }
-}
-
-fn store(file: &Path, durable: Durable) -> Result<(), String> {
-    let written = serde_json::to_vec(&durable)
-        .map_err(io::Error::other)
-        .and_then(|text| replace(file, &text, 0o600));
-    written.map_err(|e| format!("{}: {e}: this machine cannot vote", file.display()))
 }
 
 #[cfg(test)]

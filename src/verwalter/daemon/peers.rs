@@ -88,13 +88,14 @@ impl Peers {
         }
     }
 
-    /// Why this machine may be alone by mistake.
-    pub fn alone(&self) -> Option<String> {
+    /// Why this machine may be alone by mistake. One that has known others does not lead.
+    pub fn alone(&self, leads: impl FnOnce() -> bool) -> Option<String> {
         (self.unanswered() > 0).then(|| {
-            format!(
-                "this machine decides alone: no cantal-agent answers at {}, where --join says that there are others; if there are none, start it without",
-                self.unanswered.join(", ")
-            )
+            let addresses = self.unanswered.join(", ");
+            match leads() {
+                true => format!("this machine decides alone: no cantal-agent answers at {addresses}, where --join says that there are others; if there are none, start it without"),
+                false => format!("no cantal-agent answers at {addresses}; \"cantal add-host IP:PORT\" tells a new address, \"cantal remove-host IP:PORT\" forgets one"),
+            }
         })
     }
 
@@ -256,7 +257,7 @@ mod tests {
         let mut peers = Peers::default();
         let mut alone = |answer: &str| {
             peers.renew(list(answer), 0);
-            peers.alone()
+            peers.alone(|| true)
         };
         let pending = r#""pending": [{"addr": "10.1.0.2:22682", "attempts": 5}]"#;
         let why = alone(&format!("{{\"peers\": [], {pending}}}")).unwrap();

@@ -20,6 +20,8 @@ pub(super) enum Question {
     Schedule(MachineId),
     Metrics(MachineId),
     Instances(MachineId),
+    /// The status of a machine whose packets do not come.
+    Unheard(SocketAddr),
     /// A client waits for it.
     Relay(Id),
 }
@@ -37,6 +39,10 @@ impl Daemon {
         self.ask_at = now.steady + pause;
         self.renew_keys();
         self.carrier.look(&self.options, now.steady);
+        if let Some((other, call)) = self.left_out.call(&self.network, now.steady) {
+            self.questions
+                .insert(self.client.send(call), Question::Unheard(other));
+        }
         if !self.questions.values().any(|q| matches!(q, Question::Peers)) {
             let call = Call::new(Method::Get, self.options.cantal, "/all_peers.json").limit(MAX_SIZE);
             self.questions.insert(self.client.send(call), Question::Peers);
@@ -81,6 +87,12 @@ impl Daemon {
             }
             Some(Question::Instances(of)) => self.instances.answered(of, answer, &self.network, now),
             Some(Question::Metrics(of)) => self.metrics.answered(of, answer, now),
+            Some(Question::Unheard(other)) => {
+                if let Ok(status) = answer {
+                    self.left_out
+                        .answered(&status, other, self.options.address.ip(), now.steady);
+                }
+            }
             Some(Question::Relay(client)) => {
                 let answer = match answer {
                     Ok(body) => http::Response::bytes(200, "application/json", body),

@@ -26,7 +26,8 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
     let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
     errors.extend(problems.clone());
     errors.extend(last.and_then(roles::misfit).map(|why| ("schedule".into(), why)));
-    errors.extend(network.lacks_leader(now.steady).map(|why| ("leader".into(), why)));
+    let no_leader = |why| ("leader".into(), daemon.left_out.why(now.steady).unwrap_or(why));
+    errors.extend(network.lacks_leader(now.steady).map(no_leader));
     errors.extend(silent_zones(daemon, now));
     let troubles = daemon.instances.troubles();
     errors.extend(
@@ -53,7 +54,7 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "last_stable_timestamp": election.last_stable_timestamp.map(|at| now.date(at)),
         "num_errors": errors.len() + failed.len(),
         "errors": errors,
-        "warnings": access::forgotten(daemon).map_or(json!({}), |why| json!({ "cluster-key": why })),
+        "warnings": warnings(daemon),
         "failed_roles": failed,
         "own_roles": in_force.status(now.steady),
         "problems": problems,
@@ -71,6 +72,17 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "schedule_id": exchange.stable().map(|schedule| &schedule.stamp().hash),
         "schedule_status": schedule_status(&election, exchange),
     })
+}
+
+/// What works, but not as well as an operator may think; by subject.
+fn warnings(daemon: &Daemon) -> BTreeMap<&'static str, String> {
+    let all = [
+        ("cluster-key", access::forgotten(daemon)),
+        ("lithos", daemon.instances.unseen()),
+    ];
+    all.into_iter()
+        .filter_map(|(subject, why)| Some((subject, why?)))
+        .collect()
 }
 
 /// Other zones of which no machine answers, by subject: it is more likely the link than each of them.

@@ -89,6 +89,11 @@ impl Election {
         status
     }
 
+    /// Machines that count, this one included: after a start also those that cantal has not found again.
+    pub fn known(&self) -> u32 {
+        self.members.known()
+    }
+
     /// The other machines. Whether they answer is known to a leader only, within about 2 s.
     pub fn members(&self) -> &[Member] {
         self.members.list()

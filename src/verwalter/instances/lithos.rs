@@ -28,6 +28,8 @@ pub struct Lithos {
     known: BTreeMap<String, Seen>,
     /// Since when nothing that it says is new.
     lost: Option<Now>,
+    /// It runs containers, and tells of none.
+    is_old: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +49,7 @@ impl Lithos {
             files: None,
             known: BTreeMap::new(),
             lost: None,
+            is_old: false,
         }
     }
 
@@ -63,6 +66,11 @@ impl Lithos {
             }
         }
         services
+    }
+
+    /// Whether it is of a version that tells nothing of instances.
+    pub fn is_old(&self) -> bool {
+        self.is_old && self.lost.is_none()
     }
 
     fn read(&mut self, now: Now) -> io::Result<()> {
@@ -86,6 +94,11 @@ impl Lithos {
     }
 
     fn take(&mut self, metrics: Vec<(String, Value)>, now: Now) {
+        let has_states = metrics.iter().any(|(_, value)| matches!(value, Value::State(..)));
+        let runs = |(about, value): &(String, Value)| {
+            about.contains("\"running\"") && matches!(value, Value::Integer(1..))
+        };
+        self.is_old = !has_states && metrics.iter().any(runs);
         let states = metrics.into_iter().filter_map(|(about, value)| match value {
             Value::State(since, text) => Some((name(&about)?, since, text)),
             _ => None,
@@ -163,6 +176,18 @@ mod tests {
         Now {
             wall: 1_000_000 + ms,
             steady: ms,
+        }
+    }
+
+    #[test]
+    fn a_lithos_that_runs_containers_and_tells_of_none_is_old() {
+        let t = Temp::new();
+        let mut lithos = Lithos::new(t.0.join("metrics"));
+        let writer = Writer::open(&t.0.join("metrics"), &[Metric::level("containers", "running")]).unwrap();
+        for running in [0, 2] {
+            writer.set(0, running);
+            assert!(lithos.look(|_| true, at(0)).is_empty());
+            assert_eq!(lithos.is_old(), running > 0);
         }
     }
 

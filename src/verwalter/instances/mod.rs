@@ -5,9 +5,10 @@ pub mod lithos;
 pub mod log;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Value};
+use serde_json::{json, Map, Value};
 
 /// The state of an instance of which lithos has told once, and tells no more.
 pub const UNKNOWN: &str = "unknown";
@@ -71,13 +72,23 @@ pub enum Kind {
     Errors,
     /// Another machine has its id, which only others can notice.
     Copy,
-    /// Something that only a later version knows.
+    /// Something else, perhaps known only to a later version.
     #[default]
     #[serde(other)]
     Other,
 }
 
 impl Trouble {
+    /// Where the copy is, if it tells of one.
+    pub fn address_of_copy(&self) -> Option<IpAddr> {
+        let rest = self
+            .text
+            .split(" at ")
+            .nth(1)
+            .filter(|_| self.kind == Kind::Copy)?;
+        rest.split(',').next()?.parse().ok()
+    }
+
     /// What it is about: `shop/web on beta`, `beta`.
     pub fn subject(&self) -> String {
         match self.role.is_empty() {
@@ -110,6 +121,23 @@ pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item
             text: trouble(all)?,
             kind: Kind::Instances,
         })
+    })
+}
+
+/// What is wrong when a daemon serves on `node` whose role the schedule has only on other machines. verwalter takes down only what it
+/// remembers to have applied, so this stays after its storage was lost.
+pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) -> Option<String> {
+    let nodes = schedule.get("nodes")?.as_object()?;
+    let own = nodes.get(node)?.get("roles");
+    let mut foreign = services
+        .iter()
+        .filter(|(role, _)| own.and_then(|own| own.get(role)).is_none());
+    foreign.find_map(|(role, daemons)| {
+        let is_elsewhere = |daemon: &str| nodes.values().any(|node| node["roles"][role]["daemons"][daemon].is_object());
+        let (daemon, _) = daemons.iter().find(|(daemon, all)| all.iter().any(Instance::is_ready) && is_elsewhere(daemon))?;
+        Some(format!(
+            "{role}/{daemon} runs here, but the schedule has it only on other machines; to end it, give \"lithos_switch {role}\" an empty file"
+        ))
     })
 }
 

@@ -402,6 +402,8 @@ impl Scheduler {
 
     /// Loading has failed in a way that may be gone the next time.
     fn refused(&mut self, now: u64, why: String) {
+        // The files are not to blame, so no change of them will come; and a follower has no run that would try again.
+        self.timing.read_later(now);
         self.loading = None;
         self.shown.set("scheduler_load", Some(why));
         self.timing.failed(now);

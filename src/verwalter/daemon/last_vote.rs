@@ -1,0 +1,101 @@
+//! The last vote of this machine on its disk, `election.json`.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use crate::sys::fs::replace;
+use crate::verwalter::election::Durable;
+
+/// The file, and what it lacks.
+#[derive(Debug)]
+pub struct LastVote {
+    file: PathBuf,
+    /// What could not be stored, and why.
+    unsaved: Option<(Durable, String)>,
+}
+
+impl LastVote {
+    /// In the storage folder.
+    pub fn new(storage: &Path) -> LastVote {
+        LastVote {
+            file: storage.join("election.json"),
+            unsaved: None,
+        }
+    }
+
+    /// Where it is.
+    pub fn file(&self) -> &Path {
+        &self.file
+    }
+
+    /// That of a machine that never voted if there is no file. Errors name the file.
+    pub fn load(&self) -> Result<Durable, String> {
+        let wrong = |e: &dyn std::fmt::Display| format!("{}: {e}", self.file.display());
+        match fs::read(&self.file) {
+            Ok(text) => serde_json::from_slice(&text).map_err(|e| wrong(&e)),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(Durable::default()),
+            Err(e) => Err(wrong(&e)),
+        }
+    }
+
+    /// Durably, unless there is an [`error`](LastVote::error) afterwards.
+    pub fn store(&mut self, durable: Durable) {
+        let why = |e| format!("{}: {e}: this machine cannot vote", self.file.display());
+        self.unsaved = self.write(durable).err().map(|e| (durable, why(e)));
+    }
+
+    /// Tries again what has failed: the next vote may be months away.
+    pub fn retry(&mut self) {
+        if let Some((durable, _)) = self.unsaved {
+            self.store(durable);
+        }
+    }
+
+    /// Why the last vote is not on the disk.
+    pub fn error(&self) -> Option<&str> {
+        self.unsaved.as_ref().map(|(_, why)| why.as_str())
+    }
+
+    fn write(&self, durable: Durable) -> io::Result<()> {
+        let text = serde_json::to_string(&durable)?;
+        replace(&self.file, text.as_bytes(), 0o600).or_else(|e| match e.raw_os_error() {
+            Some(libc::ENOSPC | libc::EDQUOT) => self.overwrite(&text).or(Err(e)),
+            _ => Err(e),
+        })
+    }
+
+    /// A full disk has no room for a new file, but the old one has its block. The text is less than a sector, which is written whole or
+    /// not at all.
+    fn overwrite(&self, text: &str) -> io::Result<()> {
+        let mut file = OpenOptions::new().write(true).open(&self.file)?;
+        let rest = (file.metadata()?.len() as usize).saturating_sub(text.len());
+        file.write_all([text, &" ".repeat(rest)].concat().as_bytes())?;
+        file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::Temp;
+
+    #[test]
+    fn a_vote_is_stored_when_the_disk_takes_it_again_and_can_be_written_over() {
+        let dir = Temp::new();
+        let storage = dir.0.join("storage");
+        let mut last = LastVote::new(&storage);
+        let durable = Durable {
+            epoch: 1000,
+            ..Durable::default()
+        };
+        last.store(durable);
+        assert!(last.error().unwrap().ends_with("this machine cannot vote"));
+        fs::create_dir(&storage).unwrap();
+        last.retry();
+        assert_eq!((last.error(), last.load()), (None, Ok(durable)));
+        let shorter = serde_json::to_string(&Durable::default()).unwrap();
+        last.overwrite(&shorter).unwrap();
+        assert_eq!(last.load(), Ok(Durable::default()));
+    }
+}
