@@ -24,18 +24,24 @@ const WITHOUT_DEVICE: [&str; 5] = ["bcachefs", "jffs2", "tmpfs", "ubifs", "zfs"]
 const ROOTS: [&str; 4] = ["lxfs", "overlay", "simfs", "wslfs"];
 /// Images are always full.
 const IMAGES: [&str; 5] = ["cramfs", "erofs", "iso9660", "romfs", "squashfs"];
-/// How the names of those begin that ask another machine or program. What is mounted below them is reached through them.
-const ASKING: [&str; 12] = [
+/// How the names of those begin that ask another machine or program; those of clusters do for their locks, though they have a device.
+/// What is mounted below them is reached through them.
+const ASKING: [&str; 17] = [
     "9p",
+    "acfs",
     "afs",
     "beegfs",
     "ceph",
     "cifs",
+    "cvfs",
+    "cxfs",
     "fuse",
+    "gfs",
     "glusterfs",
     "gpfs",
     "lustre",
     "nfs",
+    "ocfs",
     "smb",
     "virtiofs",
 ];
@@ -211,7 +217,8 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
             place: unescape(place).into(),
             kind: text(kind),
         };
-        let has_device = disk.device.starts_with("/dev/") && !disk.kind.starts_with("fuse");
+        let is_asking = ASKING.iter().any(|kind| disk.kind.starts_with(kind));
+        let has_device = disk.device.starts_with("/dev/") && !is_asking;
         // In containers, on routers and in WSL 1 the root is of a kind that is no disk elsewhere.
         let is_root = disk.place == Path::new("/") && ROOTS.contains(&&*disk.kind);
         let is_local = has_device || is_root || WITHOUT_DEVICE.contains(&&*disk.kind);
@@ -221,7 +228,7 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
         all.retain(|below| below.place != disk.place);
         if is_local && !is_small && !IMAGES.contains(&&*disk.kind) {
             all.push(disk);
-        } else if ASKING.iter().any(|kind| disk.kind.starts_with(kind)) && disk.place != Path::new("/") {
+        } else if is_asking && disk.place != Path::new("/") {
             asking.push(disk.place);
         }
     }
