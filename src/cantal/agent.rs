@@ -359,7 +359,7 @@ impl Agent {
             Reply::Everywhere(form, own) => {
                 let own = (self.known.id(), self.known.names[1].clone(), own);
                 self.fan_out
-                    .ask(client, form, self.known.machines(now), own, &request.body)
+                    .ask(client, form, self.known.machines(now), own, request)
             }
         };
         if let Some(answer) = answer {

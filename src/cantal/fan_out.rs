@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use serde_json::{json, Value as Json};
 
-use crate::http::{Call, CallId, Client, Id, Method, Response};
+use crate::http::{Call, CallId, Client, Id, Method, Request, Response};
 use crate::sys::poller::{Events, Poller};
 
 /// Longest wait for a machine, milliseconds.
@@ -18,6 +18,21 @@ const LARGEST: usize = 4 << 20;
 const ALL: usize = 64 << 20;
 /// Questions of clients at a time.
 const MOST: usize = 20;
+
+/// How long a client wants to wait for each machine, milliseconds, by what follows the `?` of its request. Errors: the answer.
+fn patience(query: &str) -> Result<u64, Response> {
+    let Some(wait) = query.split('&').find_map(|pair| pair.strip_prefix("wait=")) else {
+        return Ok(PATIENCE);
+    };
+    let wrong = || {
+        Response::error(
+            400,
+            &format!("wait: milliseconds from 1 to {PATIENCE} are expected"),
+        )
+    };
+    let wait = wait.parse().ok().filter(|wait| (1..=PATIENCE).contains(wait));
+    wait.ok_or_else(wrong)
+}
 
 /// How the answers are put together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,19 +79,24 @@ impl FanOut {
         }
     }
 
-    /// Asks all machines; `own` is what this one says to the same body. Errors: the answer at once.
+    /// Asks all machines; `own` is what this one says to the same request. Errors: the answer at once.
     pub fn ask(
         &mut self,
         client: Id,
         form: Form,
         machines: Vec<Machine>,
         own: (String, String, Response),
-        body: &[u8],
+        request: &Request,
     ) -> Option<Response> {
         let (id, name, response) = own;
         if response.status() != 200 {
             return Some(response);
         }
+        let wait = match patience(&request.query) {
+            Ok(wait) => wait,
+            Err(answer) => return Some(answer),
+        };
+        let body = &request.body[..];
         if self.questions.len() >= MOST {
             return Some(Response::error(
                 503,
@@ -90,7 +110,7 @@ impl FanOut {
         };
         let ask = |machine: Machine| {
             let call = Call::new(Method::Post, machine.address, path).header("Connection", "close");
-            let call = call.body("application/json", body).limit(LARGEST).time(PATIENCE);
+            let call = call.body("application/json", body).limit(LARGEST).time(wait);
             (self.client.send(call), machine)
         };
         let waiting = machines.into_iter().map(ask).collect();

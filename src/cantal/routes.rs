@@ -169,7 +169,7 @@ pub const ROUTES: Routes<Call> = Routes(&[
     ),
     Route::post(
         "/v2/cluster/query",
-        "The same of all machines of the cluster, by their identities.",
+        "The same of all machines of the cluster, by their identities. With ?wait=MILLISECONDS none is waited for longer.",
         QUESTION,
         "json",
         Call::Everywhere(Form::Json),

@@ -7,10 +7,28 @@ const LINES = 5;
 /** Seconds between two questions. An agent notices within two more what is wrong, and the page has to know within five. */
 export const PAUSE = 2;
 
+/** Milliseconds that a round waits for a machine: one that hangs must not keep back what the others say. */
+const WAIT = 400;
+
+const round = async query => (await post(`/v2/cluster/query${query}`, { rules: { alert: WORST } })).machines;
+/** What the machines have said last, by identities, and the round that waits for the slow ones. */
+let said = null, patient = null;
+
+/** What all say. One that is late keeps its last word until a round with all the patience of the agent, beside the quick ones, has another. */
+async function askAll() {
+  if (!said) return (said = await round(""));
+  const quick = Object.entries(await round(`?wait=${WAIT}`));
+  const late = quick.filter(([, { error }]) => error).map(([id]) => id);
+  said = Object.fromEntries(quick.map(([id, one]) => [id, one.error ? said[id] ?? one : one]));
+  const take = slow => late.filter(id => slow[id]).forEach(id => (said[id] = slow[id]));
+  // That the agent does not answer is told by the next quick round.
+  if (late.length) patient ??= round("").then(take, () => {}).finally(() => (patient = null));
+  return said;
+}
+
 /** The machines that live, each with the worst that it knows of itself: `[{id, name, mark, text}]`; without a text it is well. */
 export async function worstOfAll() {
-  const { machines } = await post("/v2/cluster/query", { rules: { alert: WORST } });
-  return Object.entries(machines).map(([id, { name, values, error }]) => {
+  return Object.entries(await askAll()).map(([id, { name, values, error }]) => {
     const unknown = { mark: "warn", text: `nothing is known of it (${error ?? "its agent is too old to tell"})` };
     return { id, name, ...(values?.alert.states.length ? worst(values.alert) : unknown) };
   });
