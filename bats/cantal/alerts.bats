@@ -45,6 +45,17 @@ Y
     grep -q 'WARN.*Alert long-queue: group=web metric=queue' 1.log
 }
 
+@test "the command of the manual hands its letter to mail, outside of the rights of the agent" {
+    mkdir config bin
+    grep '^run: .* mail ' "$BATS_TEST_DIRNAME/../../docs/cantal.md" > config/alerts.yaml
+    printf 'built-in: false\nrules: {old: {metric: uptime, above: 0}}\n' >> config/alerts.yaml
+    printf '#!/bin/sh\n{ printf "%%s|" "$@"; cat; } > draft; mv draft letter\n' > bin/systemd-run
+    chmod +x bin/systemd-run
+    PATH=$PWD/bin:$PATH agent 1 --interval 200 --config-dir "$PWD/config"
+    within 15 test -s letter
+    [[ $(< letter) == "--quiet|--pipe|mail|-s|old on $(hostname) is critical|root|"*metric=uptime* ]]
+}
+
 @test "without an agent checkers learn that nothing is known" {
     run -3 --separate-stderr cantal alerts --agent "$NET.1:1"
     [[ $stderr == "cantal: no answer from cantal-agent at $NET.1:1: Connection refused"* ]]

@@ -268,13 +268,64 @@ page.wait(".verdict b", "299 things are wrong")
 assert page.run("[...document.querySelectorAll('.verdict a')].map(a => a.textContent.split(': metric')[0])") == [
     "m1: ancient", "likewise 297 other machines", "n2: old"]
 assert page.run("document.documentElement.scrollWidth") == 360
-rounds = page.run(asked % "/v2/cluster/query" + ".map(one => [one.startTime, one.responseEnd])")
+page.until(asked % "/v2/cluster/query?wait=400" + ".length > 1")
+rounds = page.run(asked % "/v2/cluster/query?wait=400" + ".map(one => [one.startTime, one.responseEnd])")
 pauses = [after[0] - before[1] for before, after in zip(rounds, rounds[1:])]
 assert 1900 < min(pauses) < 2900, pauses
 assert page.run(asked % "/v2/peers" + ".length") == 1
 page.click(".verdict a", "n2: old")
 page.wait("h1", "n2")
 PY
+}
+
+@test "a machine that hangs does not keep the first page from telling of the others" {
+    crowd 20
+    export SECOND=${AGENTS[1]}
+    see <<'PY'
+import os, signal
+page = browser.open(home)
+page.wait(".verdict.good", "All is well on this machine and the 19 others.")
+with open("hung", "w") as file:
+    file.write("m10")
+page.wait(".verdict.warn a", "m10: nothing is known of it")
+page.run("performance.clearResourceTimings()")
+with open("2/alerts.yaml", "a") as file:
+    file.write("rules: {old: {metric: uptime, above: 0}}\n")
+os.kill(int(os.environ["SECOND"]), signal.SIGHUP)
+page.wait(".verdict.bad a", "n2: old: metric=uptime is")
+ends = "performance.getEntriesByType('resource').filter(one => one.name.includes('/v2/cluster/query?')).map(one => one.responseEnd)"
+page.until(ends + ".length > 2")
+ends = page.run(ends)
+assert min(after - before for before, after in zip(ends, ends[1:])) < 3000, ends
+os.remove("hung")
+page.wait(".verdict b", "One thing is wrong")
+PY
+    run -22 get 1 '/v2/cluster/query?wait=soon' -d '{"rules": {}}'
+}
+
+@test "compilers that live for less than a scan are the first line of the busiest" {
+    command -v gcc > /dev/null || skip 'no gcc here'
+    printf '#include <stdio.h>\nint main(void) { return puts("x"); }\n' > x.c
+    cat > see.py <<'PY'
+from browser import Browser
+with Browser() as browser:
+    page = browser.open("http://127.0.0.1:22682")
+    page.until("/^(cc1|as|gcc)\\b.* ended/.test(document.querySelector('.columns td')?.textContent)")
+PY
+    # The agent sees nothing but the compilers: the browser is outside of its namespace of processes.
+    cat > inside <<'B'
+cantal-agent -c none -i 500 2> agent.log &
+timeout 50 sh -c 'while :; do gcc -O2 -c x.c; done'
+B
+    cat > alone <<'B'
+ip link set lo up
+unshare -mpf --mount-proc --kill-child sh inside &
+trap "kill -KILL $!" EXIT
+is_first() { cantal top | grep -A 1 COMMAND | grep -E ' (cc1|as|gcc)\b.* \(ended\)$'; }
+within 20 is_first
+python3 see.py
+B
+    PYTHONPATH=$BATS_TEST_DIRNAME/../fixtures unshare -n bash -e -c 'source "$1"; source ./alone' - "$BATS_TEST_DIRNAME/../wait.bash" 3>&-
 }
 
 @test "the first page does not say that all is well before all machines have answered" {

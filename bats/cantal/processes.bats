@@ -36,3 +36,43 @@ B
 print(*[one["percent"] for one in json.load(open("top"))["processes"] if one["process"]["pid"] == int(sys.argv[1])])' "${AGENTS[1]}" > percent
     awk '{ exit !($1 >= 1 && $1 <= 100) }' percent
 }
+
+@test "what a job has written is not added to those who have started it" {
+    [ -e /proc/self/io ] && [ "$(stat -f -c %T .)" != tmpfs ] || skip "no bytes are counted here"
+    mkfifo go
+    echo 'import os; os.write(os.open("file", os.O_CREAT | os.O_WRONLY), bytes(20 << 20)); open("go").read()' > job.py
+    # As cron does it: the job and its shell end together.
+    sh -c 'sh -c "python3 job.py; true"; exec sleep 100' 3>&- &
+    AGENTS+=($!)
+    local cron=$!
+    agent 1 --interval 200
+    within 30 holds 1 /v2/processes '[p for p in a["all"] if p["cmdline"].endswith("job.py\0") and (p["write_bytes"] or 0) > 20e6]'
+    # No scan sees one of them without the other.
+    kill -STOP "${AGENTS[1]}"
+    echo > go
+    eventually grep -qx sleep "/proc/$cron/comm" || true
+    kill -CONT "${AGENTS[1]}"
+    eventually holds 1 /v2/processes "[p for p in a['all'] if p['pid'] == $cron and p['name'] == 'sleep']"
+    awk '$1 == "write_bytes:" { exit $2 < 20e6 }' "/proc/$cron/io"
+    holds 1 /v2/processes "[p for p in a['all'] if p['pid'] == $cron and p['write_bytes'] < 1e6]"
+}
+
+@test "the start of the machine and of its processes move when the clock is set" {
+    cat > alone <<'B'
+ip link set lo up
+sed 's/^btime.*/btime 1000000000/' /proc/stat > stat
+mount --bind stat /proc/stat
+cantal-agent -c none -i 100 2> agent.log &
+get() { curl -fsS "http://127.0.0.1:22682$1"; }
+began() {
+    get /metrics | awk -v at="$1" '$1 == "node_boot_time_seconds" && $2 == at { found = 1 } END { exit !found }' &&
+        get /v2/processes | python3 -c 'import json, sys; a = json.load(sys.stdin)
+assert {p["start_timestamp"] - p["start_time"] for p in a["all"]} == {a["boot_time"] * 1000} == {int(sys.argv[1]) * 1000}' "$1"
+}
+eventually began 1000000000
+sed 's/^btime.*/btime 1800000000/' stat > later
+cat later 1<> stat
+eventually began 1800000000
+B
+    timeout 100 unshare -nmpf --mount-proc --kill-child bash -e -c 'source "$1"; source ./alone' - "$BATS_TEST_DIRNAME/../wait.bash"
+}

@@ -16,7 +16,7 @@ use super::page::page;
 use super::prometheus::{self, Format};
 use super::query::{metrics, tip, Budget, Rule, StateTip, Tip};
 use super::routes::{Call, ROUTES};
-use super::scan::Process;
+use super::scan::{Ended, Process};
 use super::storage::Written;
 use crate::cluster::{MachineId, Now};
 use crate::http::{protect, Request, Response};
@@ -194,10 +194,13 @@ impl Known {
         struct All<'a> {
             boot_time: u64,
             all: Vec<&'a Process>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            ended: Option<Ended<'a>>,
         }
         let all = All {
             boot_time: self.scan.boot_time(),
             all: self.scan.processes().collect(),
+            ended: self.scan.ended(),
         };
         Response::value(&all, ending)
     }

@@ -63,7 +63,7 @@ const LISTS = {
   systems: newest(named("^filesystem\\.(size|free|available)$")),
 };
 
-const state = { status: null, curves: null, lists: null, alerts: null, others: null, processes: new Map() };
+const state = { status: null, curves: null, lists: null, alerts: null, others: null, processes: new Map(), ended: null };
 
 const tile = (name, value, detail, mark) =>
   el(
@@ -209,11 +209,16 @@ function processes({ processes }) {
     young.set(one.name, known ? { ...known, now: known.now + one.now, rss: known.rss + one.rss, count: known.count + 1 } : { ...one, count: 1 });
   }
   const busy = [...young.values(), ...all.filter(one => !one.young_percent)];
+  if (state.ended) busy.push({ name: state.ended.names.join(", ") || "short processes", now: state.ended.percent, used: [], rss: null });
+  const who = ({ pid, name, count }) => [
+    pid ? el("a", { href: `/processes?pid=${pid}` }, name) : name,
+    el("span", { class: "quiet" }, !pid ? " ended" : count > 1 ? ` × ${count}` : ` ${pid}`),
+  ];
   const row = one =>
     el(
       "tr",
       {},
-      el("td", {}, el("a", { href: `/processes?pid=${one.pid}` }, one.name), el("span", { class: "quiet" }, one.count > 1 ? ` × ${one.count}` : ` ${one.pid}`)),
+      el("td", {}, who(one)),
       number(percent(one.now)),
       curve(one.used, `Processor use of ${one.name}`),
       number(bytes(one.rss)),
@@ -324,7 +329,8 @@ live(others, PAUSE, found => {
   state.others = found;
   drawVerdict();
 });
-live("/v2/processes", 5, ({ all }) => {
+live("/v2/processes", 5, ({ all, ended }) => {
+  state.ended = ended;
   state.processes = new Map(all.map(process => [String(process.pid), process]));
 });
 live("/v2/alerts", PAUSE, alerts => {

@@ -55,7 +55,7 @@ pub use helper::{main as help, NAME as HELPER};
 use helper::{Helper, Question};
 use machine::SOURCES;
 use memory::Memory;
-pub use processes::Process;
+pub use processes::{Ended, Process};
 use processes::{Processes, Units};
 use program::Started;
 use scan_fmt::scan_fmt;
@@ -259,6 +259,11 @@ impl Scan {
     /// All processes of the last pass, by PID.
     pub fn processes(&self) -> impl ExactSizeIterator<Item = &Process> {
         self.processes.tracked.values().map(|tracked| &tracked.process)
+    }
+
+    /// What processes have taken that ended before the last pass could see it.
+    pub fn ended(&self) -> Option<Ended<'_>> {
+        self.processes.missed.ended()
     }
 
     /// Whether a process was there in the last pass.

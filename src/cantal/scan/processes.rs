@@ -7,12 +7,15 @@
 //!
 //! Nothing that is read here needs the lock on the memory of a process; for the rest see `program`.
 
+mod ended;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
 
+pub use ended::Ended;
+use ended::Missed;
 use serde_derive::Serialize;
 
 use super::groups::{self, Groups};
@@ -148,6 +151,7 @@ pub struct Processes {
     /// Processes beyond the limit in the last pass.
     pub unseen: usize,
     pub tracked: BTreeMap<u32, Tracked>,
+    pub missed: Missed,
     buffer: Vec<u8>,
 }
 
@@ -169,6 +173,7 @@ impl Processes {
             is_hidden: false,
             unseen: 0,
             tracked: BTreeMap::new(),
+            missed: Missed::default(),
             buffer: Vec::new(),
         }
     }
@@ -190,17 +195,26 @@ impl Processes {
         let units = self.units;
         let buffer = &mut self.buffer;
         // Also those that the list has missed: it is no picture of one moment.
-        let mut ended = Vec::new();
+        let (mut gone, missed) = (BTreeMap::new(), &mut self.missed);
         self.tracked.retain(|pid, tracked| {
             let is_due = (pass + u64::from(*pid)) % ASLEEP == 0;
             let has_slept = tracked.has_slept(buffer);
             tracked.has_run |= !has_slept;
             tracked.is_same = has_slept && !is_due;
+            let before = ended::of_children(&tracked.process);
             let lives = tracked.is_same || tracked.read(buffer, units).is_some();
-            ended.extend((!lives).then_some((tracked.process.ppid, tracked.with_children)));
+            if lives {
+                missed.lives(&tracked.process, before);
+            } else {
+                missed.ends(&tracked.process);
+                gone.insert(*pid, (tracked.process.ppid, tracked.with_children));
+            }
             lives
         });
-        for (parent, bytes) in ended {
+        for &(parent, bytes) in gone.values() {
+            // A job and its shell end together, and cron gets the bytes of both.
+            let above = std::iter::successors(Some(parent), |pid| Some(gone.get(pid)?.0));
+            let parent = above.take(gone.len() + 1).last().unwrap_or(parent);
             let sums = self
                 .tracked
                 .get_mut(&parent)
@@ -219,6 +233,7 @@ impl Processes {
             } else {
                 let new = Tracked::open(proc, pid);
                 let new = new.and_then(|mut new| new.read(buffer, units).map(|()| new));
+                new.iter().for_each(|new| missed.begins(&new.process));
                 new.map(|new| self.tracked.insert(pid, new));
             }
         }
@@ -277,6 +292,7 @@ impl Processes {
         let mut states: BTreeMap<char, i64> = BTreeMap::new();
         // Not `/proc/uptime`: lxcfs has the age of the container there, while processes count from the start of the machine.
         let uptime = monotonic::millis_with_sleep();
+        self.missed.settle(uptime, self.units.ticks);
         for Tracked { process, passes, .. } in self.tracked.values_mut() {
             *states.entry(process.state).or_default() += 1;
             // The first rate needs two samples.

@@ -54,10 +54,9 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     });
     if as_json {
         let one = |(percent, process): &(f64, &Json)| json!({"percent": percent, "process": process});
-        return Ok(format!(
-            "{}\n",
-            json!({"status": status, "processes": busiest.iter().map(one).collect::<Vec<_>>()})
-        ));
+        let all: Vec<Json> = busiest.iter().map(one).collect();
+        let all = json!({"status": status, "processes": all, "ended": processes["ended"]});
+        return Ok(format!("{all}\n"));
     }
     let (width, height) = size();
     let mut text = machine(&status, &figures);
@@ -65,7 +64,13 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     text.push_str(&groups);
     let _ = writeln!(text, "\n{:>6} {:>8} {:>8}  COMMAND", "CPU %", "MEMORY", "PID");
     let rest = height.saturating_sub(text.lines().count() + 1);
-    for (percent, process) in busiest.into_iter().take(rest) {
+    text.extend(lines(&busiest, &processes["ended"], width).take(rest));
+    Ok(text)
+}
+
+/// A line for each process, and at its place among them one for those that have ended.
+fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json, width: usize) -> impl Iterator<Item = String> + 'a {
+    let one = move |(percent, process): &(f64, &Json)| {
         let line = clean(
             process["cmdline"]
                 .as_str()
@@ -80,13 +85,18 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
         };
         let command: String = command.chars().take(width.saturating_sub(27)).collect();
         let memory = bytes(process["rss"].as_f64().unwrap_or(0.0));
-        let _ = writeln!(
-            text,
-            "{percent:>6.1} {memory:>8} {:>8}  {command}",
-            process["pid"].to_string()
-        );
-    }
-    Ok(text)
+        let pid = process["pid"].to_string();
+        format!("{percent:>6.1} {memory:>8} {pid:>8}  {command}\n")
+    };
+    let percent = ended["percent"].as_f64();
+    let names = list(ended, "names").iter().filter_map(Json::as_str);
+    let names = match names.map(clean).collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => "short processes".into(),
+        names => names,
+    };
+    let line = percent.map(|percent| format!("{percent:>6.1} {:>8} {:>8}  {names} (ended)\n", "-", "-"));
+    let (above, below) = busiest.split_at(busiest.partition_point(|one| Some(one.0) > percent));
+    above.iter().map(one).chain(line).chain(below.iter().map(one))
 }
 
 /// What a process has taken of a processor since it began, percent, where an older agent does not tell.
