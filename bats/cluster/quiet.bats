@@ -59,3 +59,13 @@ traced() {
     grep -q schedule.json changed
     run ! grep -E "clone|fork|exec" changed
 }
+
+@test "a heartbeat without news is no turn of the daemon" {
+    within 60 applied
+    # A turn reads at least what its watch of files has to say.
+    rests() {
+        timeout 3 strace -p "$DAEMON" -o trace 2> /dev/null || true
+        cut -d '(' -f 1 trace | uniq -d | grep -q '^epoll_p\?wait$'
+    }
+    within 30 rests
+}

@@ -101,9 +101,7 @@ impl<F, T> Job<F, T> {
     }
 }
 
-/// # Safety
-///
-/// Stack, job and `cleared` stay alive until the child has its own memory or is gone, and while it works nothing else of this process runs.
+/// SAFETY: the caller keeps stack, job and `cleared` alive until the child has its own memory or is gone, and does nothing while it works.
 unsafe fn clone<F: FnOnce() -> T, T>(
     stack: &Stack,
     job: *mut Job<F, T>,
