@@ -82,3 +82,20 @@ rm silent
 within 40 has /all_processes.json '"cmdline":"late\u0000words\u0000"'
 B
 }
+
+@test "a disk that is reached through the network has numbers, and an error while that does not answer" {
+    mkdir there/below
+    alone <<'B'
+mount -t tmpfs -o size=1m tmpfs disk/below
+cantal-agent -c none -i 200 2> log &
+labels="{device=\"tmpfs\",fstype=\"tmpfs\",mountpoint=\"$PWD/disk/below\"}"
+eventually has /metrics "node_filesystem_size_bytes$labels 1048576"
+touch silent
+goes_on
+within 20 has /metrics "node_filesystem_device_error$labels 1"
+lacks /metrics "node_filesystem_size_bytes$labels"
+grep -q 'disk/below": it does not answer' log
+rm silent
+within 40 has /metrics "node_filesystem_size_bytes$labels 1048576"
+B
+}

@@ -1,14 +1,14 @@
 //! How full the disks are.
 //!
-//! Only file systems of this machine are asked: one of the network may never answer, and the measuring would wait with it.
+//! File systems of the network are left to their servers. Disks that several machines share, and those that are reached through the
+//! network, may never answer: the helper asks them, and their numbers are one pass late.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use nix::sys::statvfs::statvfs;
-
+use super::space::{self, Remote};
 use crate::cantal::history::History;
 use crate::metrics::values::Value;
 use crate::sys::mount::unescape;
@@ -57,6 +57,7 @@ struct Mounted {
     is_readonly: bool,
     /// It is mounted for writing, and yet the kernel refuses that: so it is after errors.
     has_failed: bool,
+    may_hang: bool,
 }
 
 /// How a disk was in the last pass.
@@ -84,6 +85,7 @@ pub struct Filesystems {
     mounted: Vec<Mounted>,
     /// Whether each was read-only when it was seen first, by its number and place.
     at_first: BTreeMap<(String, PathBuf), bool>,
+    pub remote: Remote,
     pub disks: Vec<Disk>,
     /// `/proc` is mounted so that users see only their own processes.
     pub hides_processes: bool,
@@ -97,14 +99,13 @@ impl Filesystems {
             first,
             mounted: Vec::new(),
             at_first: BTreeMap::new(),
+            remote: Remote::default(),
             disks: Vec::new(),
             hides_processes: false,
         }
     }
 
     /// Records sizes, bytes, and numbers of files.
-    // They are other types on machines of 32 bits.
-    #[allow(clippy::unnecessary_cast)]
     pub fn record(&mut self, history: &mut History, pass: u64, buffer: &mut Vec<u8>) {
         // The place of a disk that is gone has the numbers of the one below it.
         let has_changed = |list: &Kept| wait_change(list.as_fd(), Some(Instant::now())).unwrap_or(false);
@@ -123,26 +124,23 @@ impl Filesystems {
                 ];
                 history.record(&key, Value::Integer(i64::try_from(value).unwrap_or(i64::MAX)));
             };
-            let about = statvfs(&disk.place);
-            record("filesystem.error", u64::from(about.is_err()));
-            let Ok(about) = about else { continue };
-            // Nothing that could be full.
-            if about.blocks() == 0 {
+            let space = match disk.may_hang {
+                true => self.remote.take(&disk.place),
+                false => Some(space::of(&disk.place)),
+            };
+            let Some(space) = space else { continue };
+            record("filesystem.error", u64::from(space.is_none()));
+            // Without a size there is nothing that could be full.
+            let Some([size, free, available, files, files_free]) = space.filter(|[size, ..]| *size > 0)
+            else {
                 continue;
-            }
-            let unit = about.fragment_size() as u64;
-            let numbers = [
-                ("filesystem.size", about.blocks() as u64 * unit),
-                ("filesystem.free", about.blocks_free() as u64 * unit),
-                ("filesystem.available", about.blocks_available() as u64 * unit),
-                ("filesystem.files", about.files() as u64),
-                ("filesystem.files_free", about.files_free() as u64),
-                ("filesystem.readonly", u64::from(disk.is_readonly)),
-            ];
-            numbers
-                .into_iter()
-                .for_each(|(metric, value)| record(metric, value));
-            let [size, free, available, files, files_free, _] = numbers.map(|(_, number)| number);
+            };
+            record("filesystem.size", size);
+            record("filesystem.free", free);
+            record("filesystem.available", available);
+            record("filesystem.files", files);
+            record("filesystem.files_free", files_free);
+            record("filesystem.readonly", u64::from(disk.is_readonly));
             self.disks.push(Disk {
                 place: place.into_owned(),
                 used: size.saturating_sub(free),
@@ -162,6 +160,8 @@ impl Filesystems {
         self.hides_processes = super::processes::are_hidden(&text);
         let first = self.first.as_ref().and_then(|first| first.all(buffer).ok());
         self.mounted = disks(&text, first.filter(|first| !first.is_empty()).unwrap_or(&text));
+        let remote = self.mounted.iter().filter(|disk| disk.may_hang);
+        self.remote.set(remote.map(|disk| &*disk.place));
         let at_first = |disk: &Mounted| self.at_first.get(&disk.id()).copied().unwrap_or(disk.is_readonly);
         self.at_first = self
             .mounted
@@ -208,7 +208,8 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
             continue;
         };
         let text = |field: &[u8]| unescape(field).to_string_lossy().into_owned();
-        let disk = Mounted {
+        let mut disk = Mounted {
+            may_hang: false,
             number: text(number),
             // The kernel has made all of it read-only, or this place is mounted so.
             is_readonly: is_readonly(options) || first.get(*place).copied().unwrap_or(false),
@@ -218,7 +219,8 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
             kind: text(kind),
         };
         let is_asking = ASKING.iter().any(|kind| disk.kind.starts_with(kind));
-        let has_device = disk.device.starts_with("/dev/") && !is_asking;
+        let has_device = disk.device.starts_with("/dev/") && !disk.kind.starts_with("fuse");
+        disk.may_hang = is_asking || asking.iter().any(|above| disk.place.starts_with(above));
         // In containers, on routers and in WSL 1 the root is of a kind that is no disk elsewhere.
         let is_root = disk.place == Path::new("/") && ROOTS.contains(&&*disk.kind);
         let is_local = has_device || is_root || WITHOUT_DEVICE.contains(&&*disk.kind);
@@ -226,17 +228,16 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
         let is_small = disk.place.starts_with("/run/credentials");
         // What lies below a later mount cannot be asked.
         all.retain(|below| below.place != disk.place);
+        if is_asking && disk.place != Path::new("/") {
+            all.retain(|below| !below.place.starts_with(&disk.place));
+            asking.push(disk.place.clone());
+        }
         if is_local && !is_small && !IMAGES.contains(&&*disk.kind) {
             all.push(disk);
-        } else if is_asking && disk.place != Path::new("/") {
-            asking.push(disk.place);
         }
     }
     let mut found: Vec<Mounted> = Vec::new();
     for disk in all {
-        if asking.iter().any(|above| disk.place.starts_with(above)) {
-            continue;
-        }
         let length = |place: &Path| place.as_os_str().len();
         match found.iter_mut().find(|known| known.number == disk.number) {
             Some(known) if length(&disk.place) < length(&known.place) => *known = disk,
@@ -274,6 +275,7 @@ mod tests {
         let expected = [
             ("/dev/sda1", "/", false),
             ("/dev/sdb1", "/mnt", false),
+            ("/dev/sdc1", "/nfs/disk", false),
             ("tmpfs", "/run", false),
             ("tmpfs", "/tmp", false),
             ("tank/data", "/tank", true),
@@ -302,6 +304,7 @@ mod tests {
         }
     }
 
+    /// `?` marks those that may hang.
     #[test]
     fn disks_of_machines_of_many_kinds() {
         for machine in include_str!("mounts.txt").split("==> ").skip(1) {
@@ -310,7 +313,7 @@ mod tests {
             let found = disks(mounts.as_bytes(), mounts.as_bytes());
             let found: Vec<String> = found
                 .iter()
-                .map(|disk| disk.place.display().to_string())
+                .map(|disk| disk.place.display().to_string() + if disk.may_hang { "?" } else { "" })
                 .collect();
             assert_eq!(found.join(" "), places.trim(), "{name}");
         }

@@ -1,5 +1,5 @@
 //! The process that reads whatever may never answer: files of programs, whose disk may be dead; command lines and environments,
-//! which lie in memory that their process may have locked; sensors, whose drivers talk to hardware.
+//! which lie in memory that their process may have locked; sensors, whose drivers talk to hardware; disks that wait for other machines.
 //!
 //! The agent asks it one question after another, and never waits long. A process that does not answer is given up, and the next
 //! one goes on with the other questions.
@@ -7,12 +7,14 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::applications::opener::Wanted;
 use super::attributes::Reading;
 use super::program::Program;
+use super::space;
 use crate::sys::passing::{Passage, LONGEST};
 use crate::sys::proc::Proc;
 use crate::sys::process::{wait, Child, WaitOptions};
@@ -43,6 +45,8 @@ pub enum Question {
     Program(Program),
     /// What is in files of a device.
     Device(Reading),
+    /// How full the disk at this place is.
+    Disk(PathBuf),
 }
 
 /// What it has found.
@@ -111,6 +115,7 @@ impl Helper {
         let why = match (is_ready, &question) {
             (true, _) => "the process that reads it has ended",
             (false, Question::Files(_)) => "their file system does not answer",
+            (false, Question::Disk(_)) => "it does not answer",
             (false, _) => "the kernel does not answer",
         };
         Some((question, Err(io::Error::new(io::ErrorKind::TimedOut, why))))
@@ -195,6 +200,7 @@ impl Question {
             Question::Files(wanted) => (b"f", wanted.to_message()),
             Question::Program(program) => (b"p", program.to_message()),
             Question::Device(reading) => (b"d", reading.to_message()),
+            Question::Disk(place) => (b"s", place.as_os_str().as_bytes().to_vec()),
         };
         [&kind[..], &text].concat()
     }
@@ -265,6 +271,7 @@ fn serve(passage: &Passage) -> io::Result<()> {
             Some((b'f', text)) => Wanted::answer(text),
             Some((b'p', text)) => Program::answer(text, &mut proc),
             Some((b'd', text)) => Ok(Reading::answer(text)),
+            Some((b's', place)) => Ok(space::answer(place)),
             _ => Err(io::ErrorKind::InvalidInput.into()),
         };
         let message = found.and_then(|Answer { text, files }| match text.len() < LONGEST {

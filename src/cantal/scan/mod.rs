@@ -9,7 +9,7 @@
 //! | `sockets`, `connections` | `/proc/net/tcp`, `udp` |
 //! | `attributes` | `/sys` and `/proc/sys`: a file for each number |
 //! | `clock` | adjtimex(2) |
-//! | `filesystems` | statvfs(3) |
+//! | `filesystems`, `space` | statvfs(3) |
 //! | `processes` | `/proc/PID` |
 //! | `program` | `/proc/PID/cmdline`, `environ` |
 //! | `groups` | `/sys/fs/cgroup` |
@@ -38,6 +38,7 @@ mod processes;
 mod program;
 mod raid;
 mod sockets;
+mod space;
 
 use std::collections::HashMap;
 use std::io;
@@ -179,6 +180,7 @@ impl Scan {
         self.hear(deadline);
         self.applications
             .record(&self.processes.tracked, &mut self.helper, history);
+        self.filesystems.remote.ask(&mut self.helper, self.pass);
         self.attributes.ask(&mut self.helper, self.pass);
         self.hear(deadline);
         self.applications
@@ -205,6 +207,10 @@ impl Scan {
                 Question::Device(reading) => {
                     self.remarks
                         .extend(self.attributes.take(&reading, answer, self.pass));
+                }
+                Question::Disk(place) => {
+                    self.remarks
+                        .extend(self.filesystems.remote.hear(&place, answer, self.pass));
                 }
                 Question::Program(program) => {
                     let started = answer.as_ref().map(Started::new);
