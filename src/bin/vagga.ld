@@ -204,7 +204,6 @@ SECTIONS { .text.start : { *(
 .text._ZN104_$LT$core..iter..adapters..cloned..Cloned$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
 .text._ZN104_$LT$core..iter..adapters..cloned..Cloned$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$9size_hint17h*
 .text._ZN104_$LT$core..iter..adapters..copied..Copied$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-.text._ZN104_$LT$core..iter..adapters..copied..Copied$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
 .text._ZN105_$LT$hashbrown..set..HashSet$LT$T$C$S$C$A$GT$$u20$as$u20$core..iter..traits..collect..Extend$LT$T$GT$$GT$6extend17h*
 .text._ZN106_$LT$core..iter..adapters..GenericShunt$LT$I$C$R$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN106_$LT$core..iter..adapters..GenericShunt$LT$I$C$R$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$9size_hint17h*
@@ -235,7 +234,6 @@ SECTIONS { .text.start : { *(
 .text._ZN111_$LT$core..iter..adapters..zip..Zip$LT$A$C$B$GT$$u20$as$u20$core..iter..adapters..zip..ZipImpl$LT$A$C$B$GT$$GT$3new17h*
 .text._ZN112_$LT$alloc..collections..btree..set..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN113_$LT$alloc..collections..btree..map..ValuesMut$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
-.text._ZN113_$LT$core..ops..try_trait..Wrapped$LT$T$C$A$C$F$GT$$u20$as$u20$core..ops..function..FnMut$LT$$LP$A$C$$RP$$GT$$GT$8call_mut17h*
 .text._ZN114_$LT$core..iter..adapters..flatten..FlatMap$LT$I$C$U$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN115_$LT$core..iter..adapters..filter_map..FilterMap$LT$I$C$F$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN116_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
@@ -279,21 +277,19 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms3sys11descriptors7arrange17h*
 .text._ZN13orchestration5rooms3sys2at4list17h*
 .text._ZN13orchestration5rooms3sys2at5fstat17h*
+.text._ZN13orchestration5rooms3sys2at5mkdir17h*
+.text._ZN13orchestration5rooms3sys2at5mknod17h*
 .text._ZN13orchestration5rooms3sys2at6handle17h*
+.text._ZN13orchestration5rooms3sys2at7symlink17h*
 .text._ZN13orchestration5rooms3sys2fs10read_small17h*
-.text._ZN13orchestration5rooms3sys2fs4Kind11from_dirent17h*
 .text._ZN13orchestration5rooms3sys2fs4lock12lock_waiting17h*
 .text._ZN13orchestration5rooms3sys2fs4lock4lock17h*
 .text._ZN13orchestration5rooms3sys2fs4lock9lock_file17h*
 .text._ZN13orchestration5rooms3sys3tty11is_terminal17h*
 .text._ZN13orchestration5rooms3sys3tty9own_group17h*
-.text._ZN13orchestration5rooms3sys4path4Root3sub17h*
 .text._ZN13orchestration5rooms3sys4path4Root4open17h*
-.text._ZN13orchestration5rooms3sys4path4Root5mkdir17h*
-.text._ZN13orchestration5rooms3sys4path4Root5mknod17h*
 .text._ZN13orchestration5rooms3sys4path4Root5place17h*
 .text._ZN13orchestration5rooms3sys4path4Root7openat217h*
-.text._ZN13orchestration5rooms3sys4path4Root7symlink17h*
 .text._ZN13orchestration5rooms3sys4path4Root8open_dir17h*
 .text._ZN13orchestration5rooms3sys4path4Root8read_dir17h*
 .text._ZN13orchestration5rooms3sys4path4Root9open_with17h*
@@ -302,6 +298,7 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms3sys4path6inside55_$LT$impl$u20$orchestration..rooms..sys..path..Root$GT$11path_inside17h*
 .text._ZN13orchestration5rooms3sys4poll4poll17h*
 .text._ZN13orchestration5rooms3sys4poll4wait17h*
+.text._ZN13orchestration5rooms3sys4poll7Signals2fd17h*
 .text._ZN13orchestration5rooms3sys4poll7Signals3new17h*
 .text._ZN13orchestration5rooms3sys4poll7Signals5drain17h*
 .text._ZN13orchestration5rooms3sys4poll9wait_also17h*
@@ -313,6 +310,7 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms3sys4wait6Status9exit_code17h*
 .text._ZN13orchestration5rooms3sys5mount10filesystem17h*
 .text._ZN13orchestration5rooms3sys5mount10pivot_root17h*
+.text._ZN13orchestration5rooms3sys5mount12make_private17h*
 .text._ZN13orchestration5rooms3sys5mount13attach_beside17h*
 .text._ZN13orchestration5rooms3sys5mount13restrict_part17h*
 .text._ZN13orchestration5rooms3sys5mount4bind17h*
@@ -334,7 +332,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms3sys5mount8c_string17h*
 .text._ZN13orchestration5rooms3sys5names7sources17h*
 .text._ZN13orchestration5rooms3sys5start5begin17h*
-.text._ZN13orchestration5rooms3sys7keyring14forget_session17h*
 .text._ZN13orchestration5rooms3sys7process10close_from17h*
 .text._ZN13orchestration5rooms3sys7process12dispositions11change_mask17h*
 .text._ZN13orchestration5rooms3sys7process12dispositions13reset_signals17h*
@@ -345,17 +342,20 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms3sys7process17set_process_group17h*
 .text._ZN13orchestration5rooms3sys7process4exec17h*
 .text._ZN13orchestration5rooms3sys7process4fork13clone_process17h*
+.text._ZN13orchestration5rooms3sys7process4fork15forget_children17h*
 .text._ZN13orchestration5rooms3sys7process4fork4fork17h*
 .text._ZN13orchestration5rooms3sys7process4pipe17h*
 .text._ZN13orchestration5rooms3sys7process5check17h*
 .text._ZN13orchestration5rooms3sys7process5spawn5spawn17h*
 .text._ZN13orchestration5rooms3sys7process5spawn7prepare17h*
 .text._ZN13orchestration5rooms3sys7process5vfork10vfork_into17h*
+.text._ZN13orchestration5rooms3sys7process5vfork18wait_until_cleared17h*
 .text._ZN13orchestration5rooms3sys7process5vfork4lend17h*
 .text._ZN13orchestration5rooms3sys7process5vfork5child17h*
+.text._ZN13orchestration5rooms3sys7process5vfork5clone17h*
 .text._ZN13orchestration5rooms3sys7process5vfork5vfork17h*
-.text._ZN13orchestration5rooms3sys7process6dup_to17h*
 .text._ZN13orchestration5rooms3sys7process6parent10watch_self17h*
+.text._ZN13orchestration5rooms3sys7process6parent12now_child_of17h*
 .text._ZN13orchestration5rooms3sys7process6parent13lend_to_child17h*
 .text._ZN13orchestration5rooms3sys7process6parent23set_parent_death_signal17h*
 .text._ZN13orchestration5rooms3sys7process6signal14kill_namespace17h*
@@ -377,7 +377,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3cli10invocation4utf817h*
 .text._ZN13orchestration5rooms5vagga3cli10invocation9link_name17h*
 .text._ZN13orchestration5rooms5vagga3cli13prerequisites10all_before17h*
-.text._ZN13orchestration5rooms5vagga3cli13prerequisites10all_before28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13orchestration5rooms5vagga3cli13prerequisites10containers17h*
 .text._ZN13orchestration5rooms5vagga3cli13prerequisites13prerequisites17h*
 .text._ZN13orchestration5rooms5vagga3cli13prerequisites17containers_of_run17h*
@@ -406,10 +405,12 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3cli9arguments10with_flags17h*
 .text._ZN13orchestration5rooms5vagga3cli9arguments4read17h*
 .text._ZN13orchestration5rooms5vagga3cli9arguments4read28_$u7b$$u7b$closure$u7d$$u7d$17h*
+.text._ZN13orchestration5rooms5vagga3ids10read_files28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13orchestration5rooms5vagga3ids12check_ranges17h*
 .text._ZN13orchestration5rooms5vagga3ids12find_helpers17h*
 .text._ZN13orchestration5rooms5vagga3ids6IdMaps10reach_root17h*
 .text._ZN13orchestration5rooms5vagga3ids6IdMaps5write17h*
+.text._ZN13orchestration5rooms5vagga3ids6IdMaps6groups17h*
 .text._ZN13orchestration5rooms5vagga3ids6caller10is_program17h*
 .text._ZN13orchestration5rooms5vagga3ids6caller11subordinate17h*
 .text._ZN13orchestration5rooms5vagga3ids6caller6Caller4read17h*
@@ -417,8 +418,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3ids6mounts11vfork_fixed17h*
 .text._ZN13orchestration5rooms5vagga3ids6ranges13mapped_except17h*
 .text._ZN13orchestration5rooms5vagga3ids6ranges3lay17h*
-.text._ZN13orchestration5rooms5vagga3ids6ranges4show17h*
-.text._ZN13orchestration5rooms5vagga3ids6ranges7of_user17h*
 .text._ZN13orchestration5rooms5vagga3ids6ranges8disjoint17h*
 .text._ZN13orchestration5rooms5vagga3ids6ranges8subtract17h*
 .text._ZN13orchestration5rooms5vagga3ids6single17h*
@@ -428,7 +427,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3ids7maps_of17h*
 .text._ZN13orchestration5rooms5vagga3ids7through17h*
 .text._ZN13orchestration5rooms5vagga3ids8maps_for17h*
-.text._ZN13orchestration5rooms5vagga3ids9outermost17h*
 .text._ZN13orchestration5rooms5vagga3log5start17h*
 .text._ZN13orchestration5rooms5vagga3run12in_container17h*
 .text._ZN13orchestration5rooms5vagga3run4make10home_cache7prepare17h*
@@ -453,8 +451,8 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3run5watch10background6Behind3new17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4door4Door3fds17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4door4Door6attend17h*
+.text._ZN13orchestration5rooms5vagga3run5watch4door4Door8of_typed17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4link4Link10next_order17h*
-.text._ZN13orchestration5rooms5vagga3run5watch4link4Link11next_report17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4link4Link2fd17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4link4Link4pair17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4link4Link5order17h*
@@ -462,6 +460,7 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3run5watch4link4Link7receive17h*
 .text._ZN13orchestration5rooms5vagga3run5watch4pid14Pid14step17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group4life71_$LT$impl$u20$orchestration..rooms..vagga..run..watch..group..Group$GT$11is_stopping17h*
+.text._ZN13orchestration5rooms5vagga3run5watch5group4life71_$LT$impl$u20$orchestration..rooms..vagga..run..watch..group..Group$GT$3add17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group4life71_$LT$impl$u20$orchestration..rooms..vagga..run..watch..group..Group$GT$4find17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group4life71_$LT$impl$u20$orchestration..rooms..vagga..run..watch..group..Group$GT$6result17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group4life71_$LT$impl$u20$orchestration..rooms..vagga..run..watch..group..Group$GT$8deadline17h*
@@ -470,6 +469,7 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga3run5watch5group4life71_$LT$impl$u20$orchestration..rooms..vagga..run..watch..group..Group$GT$9start_due17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group4life8describe17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group5Group13free_terminal17h*
+.text._ZN13orchestration5rooms5vagga3run5watch5group5Group3new17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group5Group4step17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group6member6Member12starts_again17h*
 .text._ZN13orchestration5rooms5vagga3run5watch5group6member6Member3new17h*
@@ -533,7 +533,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga5cover5Cover2of28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13orchestration5rooms5vagga5cover5Cover3ops17h*
 .text._ZN13orchestration5rooms5vagga5cover8is_named17h*
-.text._ZN13orchestration5rooms5vagga5fetch5trust7ca_file17h*
 .text._ZN13orchestration5rooms5vagga5fetch5trust9ca_bundle17h*
 .text._ZN13orchestration5rooms5vagga5fetch6source10local_path17h*
 .text._ZN13orchestration5rooms5vagga5fetch6source5below17h*
@@ -564,9 +563,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga6config7command1_113_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..WriteMode$GT$11deserialize17h*
 .text._ZN13orchestration5rooms5vagga6config7command1_115_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..CommandInfo$GT$11deserialize17h*
 .text._ZN13orchestration5rooms5vagga6config7command1_115_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..MainCommand$GT$11deserialize17h*
-.text._ZN13orchestration5rooms5vagga6config8settings1_113_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..settings..Settings$GT$11deserialize17h*
-.text._ZN13orchestration5rooms5vagga6config8settings1_113_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..settings..Unsigned$GT$11deserialize17h*
-.text._ZN13orchestration5rooms5vagga6config8settings8Settings2of17h*
 .text._ZN13orchestration5rooms5vagga6config9container1_115_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..container..Container$GT$11deserialize17h*
 .text._ZN13orchestration5rooms5vagga6config9container9Container17is_data_container17h*
 .text._ZN13orchestration5rooms5vagga6docopt7command63_$LT$impl$u20$orchestration..rooms..vagga..docopt..Document$GT$2of17h*
@@ -582,7 +578,6 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms5vagga7session5agent17h*
 .text._ZN13orchestration5rooms5vagga7session5defer17h*
 .text._ZN13orchestration5rooms5vagga7session8agent_of17h*
-.text._ZN13orchestration5rooms5vagga7session9variables17h*
 .text._ZN13orchestration5rooms5vagga7storage12internal_dir17h*
 .text._ZN13orchestration5rooms5vagga7storage14check_real_dir17h*
 .text._ZN13orchestration5rooms5vagga7storage5image5Image4root17h*
@@ -645,7 +640,7 @@ SECTIONS { .text.start : { *(
 .text._ZN13orchestration5rooms6config5guard7scalars7Scalars4find17h*
 .text._ZN13orchestration5rooms6config5guard7scalars7Scalars7restore17h*
 .text._ZN13orchestration5rooms6config5value5Value10of_default17h*
-.text._ZN13orchestration5rooms6config5value5Value6decode17h*
+.text._ZN13orchestration5rooms6config6schema10is_spelled17h*
 .text._ZN13orchestration5rooms6config6schema9Structure4find17h*
 .text._ZN13orchestration5rooms6config6schema9Structure4iter17h*
 .text._ZN13orchestration5rooms6config6source7Sources3add17h*
@@ -687,7 +682,6 @@ SECTIONS { .text.start : { *(
 .text._ZN233_$LT$orchestration..rooms..vagga..config..command.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..Pid1Mode$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_str17h*
 .text._ZN234_$LT$orchestration..rooms..vagga..config..command.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..WriteMode$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_str17h*
 .text._ZN235_$LT$orchestration..rooms..vagga..config..settings.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..settings..Settings$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_str17h*
-.text._ZN235_$LT$orchestration..rooms..vagga..config..settings.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..settings..Unsigned$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_str17h*
 .text._ZN236_$LT$orchestration..rooms..vagga..config..command.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..CommandInfo$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$18visit_borrowed_str17h*
 .text._ZN236_$LT$orchestration..rooms..vagga..config..command.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..command..MainCommand$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_str17h*
 .text._ZN238_$LT$orchestration..rooms..vagga..config..container.._..$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$orchestration..rooms..vagga..config..container..Container$GT$..deserialize..__FieldVisitor$u20$as$u20$serde_core..de..Visitor$GT$9visit_str17h*
@@ -710,7 +704,10 @@ SECTIONS { .text.start : { *(
 .text._ZN3nix6unistd6access17h*
 .text._ZN3nix6unistd9symlinkat17h*
 .text._ZN3std11collections4hash3map28HashMap$LT$K$C$V$C$S$C$A$GT$4iter17h*
+.text._ZN3std2fs10DirBuilder6create17h*
+.text._ZN3std2fs10remove_dir17h*
 .text._ZN3std2fs11OpenOptions4open17h*
+.text._ZN3std2fs11remove_file17h*
 .text._ZN3std2fs12canonicalize17h*
 .text._ZN3std2fs14read_to_string17h*
 .text._ZN3std2fs16symlink_metadata17h*
@@ -734,7 +731,6 @@ SECTIONS { .text.start : { *(
 .text._ZN3std3ffi6os_str95_$LT$impl$u20$alloc..slice..Join$LT$$RF$std..ffi..os_str..OsStr$GT$$u20$for$u20$$u5b$S$u5d$$GT$4join17h*
 .text._ZN3std3sys12thread_local6native4lazy20Storage$LT$T$C$D$GT$16get_or_init_slow17h*
 .text._ZN3std3sys12thread_local6native5eager16Storage$LT$T$GT$10initialize17h*
-.text._ZN3std3sys3pal4unix3cvt17h*
 .text._ZN3std4path4Path11starts_with17h*
 .text._ZN3std4path4Path12strip_prefix17h*
 .text._ZN3std4path4Path14with_extension17h*
@@ -805,7 +801,9 @@ SECTIONS { .text.start : { *(
 .text._ZN4core3ptr78drop_in_place$LT$orchestration..rooms..vagga..config..container..Container$GT$17h*
 .text._ZN4core3ptr80drop_in_place$LT$orchestration..rooms..vagga..run..make..first_process..Init$GT$17h*
 .text._ZN4core3ptr80drop_in_place$LT$orchestration..rooms..vagga..run..watch..launcher..Launcher$GT$17h*
+.text._ZN4core3ptr90drop_in_place$LT$alloc..borrow..Cow$LT$orchestration..rooms..container..plan..Plan$GT$$GT$17h*
 .text._ZN4core3ptr94drop_in_place$LT$core..option..Option$LT$orchestration..rooms..vagga..program..Program$GT$$GT$17h*
+.text._ZN4core3ptr97drop_in_place$LT$alloc..vec..Vec$LT$orchestration..rooms..vagga..cli..prerequisites..Task$GT$$GT$17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$11starts_with17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$12strip_prefix17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$12trim_matches17h*
@@ -906,7 +904,6 @@ SECTIONS { .text.start : { *(
 .text._ZN5quire3ast7Context14merge_sequence17h*
 .text._ZN5quire3ast7Context7process17h*
 .text._ZN5quire3ast7process17h*
-.text._ZN5quire6errors14ErrorCollector11into_result17h*
 .text._ZN5quire6errors14ErrorCollector3new17h*
 .text._ZN5quire6parser10parse_node17h*
 .text._ZN5quire6parser11plain_value17h*
@@ -926,6 +923,7 @@ SECTIONS { .text.start : { *(
 .text._ZN5serde7private2de7content17visit_content_seq17h*
 .text._ZN60_$LT$$u5b$u8$u5d$$u20$as$u20$rustc_serialize..hex..ToHex$GT$6to_hex17h*
 .text._ZN61_$LT$quire..parser..Node$u20$as$u20$core..cmp..PartialOrd$GT$11partial_cmp17h*
+.text._ZN63_$LT$A$u20$as$u20$core..slice..cmp..SlicePartialEq$LT$B$GT$$GT$17equal_same_length17h*
 .text._ZN67_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..clone..Clone$GT$10clone_from17h*
 .text._ZN67_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
 .text._ZN68_$LT$core..option..Option$LT$T$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
@@ -986,6 +984,7 @@ SECTIONS { .text.start : { *(
 .text._ZN98_$LT$core..iter..adapters..rev..Rev$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
 .text._ZN99_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN99_$LT$alloc..collections..btree..map..IntoIter$LT$K$C$V$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
+.text._ZN99_$LT$core..str..iter..SplitInclusive$LT$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN99_$LT$hashbrown..raw..RawIntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN99_$LT$hashbrown..raw..RawTable$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..collect..IntoIterator$GT$9into_iter17h*
 .text._ZN99_$LT$orchestration..rooms..cli..parser..Words$LT$K$GT$$u20$as$u20$argparse..action..IArgsAction$GT$10parse_args17h*
