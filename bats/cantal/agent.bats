@@ -70,7 +70,7 @@ PY
     agent 1
     kill -TERM "${AGENTS[0]}"
     wait "${AGENTS[0]}"
-    [ ! -s 1.log ]
+    [ "$(log_lines 1)" = 0 ]
 }
 
 @test "requests that are none change nothing" {

@@ -181,7 +181,7 @@ PY
     # A line about what is wrong, not one for each look.
     sleep 0.6
     [ "$(grep -c 'CANTAL_APPNAME is not ASCII' 1.log)" = 1 ]
-    [ "$(wc -l < 1.log)" = 1 ]
+    [ "$(log_lines 1)" = 1 ]
 }
 
 # bats test_tags=root

@@ -45,7 +45,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     eventually grep -q 'has the same machine id as this machine' 1.log
     eventually grep -q 'is not understood' 1.log
     holds 1 /all_peers.json 'a["peers"] == []'
-    [ "$(wc -l < 1.log)" = 3 ]
+    [ "$(log_lines 1)" = 3 ]
 }
 
 @test "with a cluster key only those that have it are heard" {
@@ -109,7 +109,7 @@ P
     sees 1 n2
     # Every pass is there, late ones among them.
     eventually holds_passes
-    [ "$(wc -l < 1.log)" -le 3 ]
+    [ "$(log_lines 1)" -le 3 ]
 }
 
 # A question of 1 to 2 is answered. The key is that of 1.

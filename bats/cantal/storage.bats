@@ -20,7 +20,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     [ "$(ls -A kept)" = history ]
     agent 1 --interval 100 --storage-dir "$PWD/kept"
     more 20
-    [ ! -s 1.log ]
+    [ "$(log_lines 1)" = 0 ]
 }
 
 @test "machines find each other again after all were off" {
