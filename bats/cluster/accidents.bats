@@ -17,12 +17,7 @@ setup() {
         # shellcheck disable=SC2016
         sed -i '1a [ ! -e /run/off ] || exit; echo $$ > "/run/${0##*/}.pid"' "$CLUSTER/$name"/etc/boot.d/{lithos,cantal}
     done
-    machine_start "${NAMES[@]}"
-    servers_join "${NAMES[@]}"
-    announce v1
-    took 60 complete "${NAMES[@]}"
-    took 30 well
-    LEADER=$(leader "${NAMES[@]}")
+    boot_until_well
     FOLLOWER=$(printf '%s\n' "${NAMES[@]}" | grep -vxm 1 "$LEADER")
 }
 teardown() {

@@ -22,12 +22,6 @@ teardown() {
     cluster_end
 }
 
-boot() {
-    machine_start "${NAMES[@]}"
-    servers_join "${NAMES[@]}"
-    announce v1
-}
-
 @test "a crash loop on one machine is known on all within five seconds, and so is its end" {
     boot
     took 60 complete "${NAMES[@]}"

@@ -13,12 +13,7 @@ setup() {
     cluster_begin "$BATS_TEST_TMPDIR/c" "$(dirname "$(command -v lithos_tree)")"
     server_options '' '--join 10.77.0.11:22682 --join 10.77.0.12:22682 --join 10.77.0.13:22682'
     server_new "$BATS_TEST_TMPDIR/image" "${NAMES[@]}"
-    machine_start "${NAMES[@]}"
-    servers_join "${NAMES[@]}"
-    announce v1
-    took 60 complete "${NAMES[@]}"
-    took 30 well
-    LEADER=$(leader "${NAMES[@]}")
+    boot_until_well
     mapfile -t FOLLOWERS < <(printf '%s\n' "${NAMES[@]}" | grep -vx "$LEADER")
     ONE=${FOLLOWERS[0]}
 }

@@ -1,4 +1,4 @@
-# What the machines in NAMES say of their cluster.
+# The machines in NAMES, and what they say of their cluster.
 
 # says TEXT [NAME…]: these machines, or all, do, and that something is wrong.
 says() {
@@ -15,3 +15,18 @@ well() {
     for name in "${NAMES[@]}"; do on "$name" verwalter_ctl status > /dev/null || return 1; done
 }
 event() { on "$1" verwalter_ctl events | grep -q "$2"; }
+
+# They start, find one another, and are to run v1.
+boot() {
+    machine_start "${NAMES[@]}"
+    servers_join "${NAMES[@]}"
+    announce v1
+}
+
+# The same until it runs and all say that all is well; sets LEADER.
+boot_until_well() {
+    boot
+    took 60 complete "${NAMES[@]}"
+    took 30 well
+    LEADER=$(leader "${NAMES[@]}")
+}
