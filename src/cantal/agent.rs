@@ -68,7 +68,6 @@ pub struct Agent {
     last_scan: Now,
     next_scan: u64,
     next_look: u64,
-    scans: u64,
 }
 
 impl Agent {
@@ -129,7 +128,6 @@ impl Agent {
             last_scan: now,
             next_scan: now.steady,
             next_look: now.steady + LOOK,
-            scans: 0,
             options,
         };
         agent.reload();
@@ -404,8 +402,7 @@ impl Agent {
         };
         self.subscriptions.tell(&mut self.server, News::All, &source);
         self.next_scan = after.next_multiple(self.options.interval);
-        self.scans += 1;
-        if self.scans == SETTLED {
+        if self.known.scan.passes() == SETTLED {
             // Failing, it only stays larger.
             let _ = memory::give_back();
         }

@@ -8,9 +8,10 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::space::{self, Remote};
+use super::remote::Remote;
 use crate::cantal::history::History;
 use crate::metrics::values::Value;
+use crate::sys::fs::space;
 use crate::sys::mount::unescape;
 use crate::sys::poll::wait_change;
 use crate::sys::proc::Kept;
@@ -126,27 +127,26 @@ impl Filesystems {
             };
             let space = match disk.may_hang {
                 true => self.remote.take(&disk.place),
-                false => Some(space::of(&disk.place)),
+                false => Some(space(&disk.place).ok()),
             };
             let Some(space) = space else { continue };
             record("filesystem.error", u64::from(space.is_none()));
             // Without a size there is nothing that could be full.
-            let Some([size, free, available, files, files_free]) = space.filter(|[size, ..]| *size > 0)
-            else {
+            let Some(space) = space.filter(|space| space.size > 0) else {
                 continue;
             };
-            record("filesystem.size", size);
-            record("filesystem.free", free);
-            record("filesystem.available", available);
-            record("filesystem.files", files);
-            record("filesystem.files_free", files_free);
+            record("filesystem.size", space.size);
+            record("filesystem.free", space.free);
+            record("filesystem.available", space.available);
+            record("filesystem.files", space.files);
+            record("filesystem.files_free", space.files_free);
             record("filesystem.readonly", u64::from(disk.is_readonly));
             self.disks.push(Disk {
                 place: place.into_owned(),
-                used: size.saturating_sub(free),
-                available,
-                files,
-                files_free,
+                used: space.size.saturating_sub(space.free),
+                available: space.available,
+                files: space.files,
+                files_free: space.files_free,
                 is_readonly: disk.is_readonly,
                 is_for_writing: disk.has_failed || self.at_first.get(&disk.id()) == Some(&false),
             });

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use super::applications::opener::Wanted;
 use super::attributes::Reading;
 use super::program::Program;
-use super::space;
+use super::remote;
 use crate::sys::passing::{Passage, LONGEST};
 use crate::sys::proc::Proc;
 use crate::sys::process::{wait, Child, WaitOptions};
@@ -271,7 +271,7 @@ fn serve(passage: &Passage) -> io::Result<()> {
             Some((b'f', text)) => Wanted::answer(text),
             Some((b'p', text)) => Program::answer(text, &mut proc),
             Some((b'd', text)) => Ok(Reading::answer(text)),
-            Some((b's', place)) => Ok(space::answer(place)),
+            Some((b's', place)) => remote::answer(place),
             _ => Err(io::ErrorKind::InvalidInput.into()),
         };
         let message = found.and_then(|Answer { text, files }| match text.len() < LONGEST {

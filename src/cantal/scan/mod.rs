@@ -9,7 +9,7 @@
 //! | `sockets`, `connections` | `/proc/net/tcp`, `udp` |
 //! | `attributes` | `/sys` and `/proc/sys`: a file for each number |
 //! | `clock` | adjtimex(2) |
-//! | `filesystems`, `space` | statvfs(3) |
+//! | `filesystems`, `remote` | statvfs(3) |
 //! | `processes` | `/proc/PID` |
 //! | `program` | `/proc/PID/cmdline`, `environ` |
 //! | `groups` | `/sys/fs/cgroup` |
@@ -37,8 +37,8 @@ mod other_machines;
 mod processes;
 mod program;
 mod raid;
+mod remote;
 mod sockets;
-mod space;
 
 use std::collections::HashMap;
 use std::io;
@@ -228,6 +228,11 @@ impl Scan {
                 }
             }
         }
+    }
+
+    /// How many passes there have been.
+    pub fn passes(&self) -> u64 {
+        self.pass
     }
 
     /// What node_exporter calls a chip with sensors.

@@ -12,8 +12,9 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::sys::statvfs::statvfs;
 use serde_derive::{Deserialize, Serialize};
+
+use crate::sys::fs::{space, Space};
 
 /// A log may take one of so many parts of its file system…
 const SHARE: u64 = 20;
@@ -97,16 +98,13 @@ impl Limits {
     }
 }
 
-/// Size of the file system of a file, and what is left of it, in bytes; `None`: it does not tell.
-fn disk(path: &Path) -> Option<(u64, u64)> {
-    let disk = statvfs(path).ok().filter(|disk| disk.blocks() > 0)?;
-    #[allow(clippy::unnecessary_cast)] // The types differ between architectures.
-    let bytes = |blocks| (blocks as u64).saturating_mul(disk.fragment_size() as u64);
-    Some((bytes(disk.blocks()), bytes(disk.blocks_available())))
+/// The file system of a file; `None`: it does not tell its size.
+fn disk(path: &Path) -> Option<Space> {
+    space(path).ok().filter(|disk| disk.size > 0)
 }
 
 fn limit_of(path: &Path) -> u64 {
-    disk(path).map_or(MOST, |(size, _)| (size / SHARE).clamp(LEAST, MOST))
+    disk(path).map_or(MOST, |disk| (disk.size / SHARE).clamp(LEAST, MOST))
 }
 
 /// A log under its new name.
@@ -158,7 +156,7 @@ impl Aside {
     /// of the tree, if there is something to know.
     pub fn finish(&self) -> Option<String> {
         let (log, aside) = (self.log.path.display(), self.path.display());
-        let is_full = disk(&self.path).is_some_and(|(_, left)| left < self.log.limit);
+        let is_full = disk(&self.path).is_some_and(|disk| disk.available < self.log.limit);
         let what = match is_full.then(|| self.cut()) {
             None if self.is_first => {
                 format!("that file stays, of later ones only the newest, {log}.previous")

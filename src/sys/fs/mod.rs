@@ -11,6 +11,7 @@ mod lock;
 mod remove;
 mod replace;
 mod scratch;
+mod space;
 mod walk;
 pub mod xattr;
 
@@ -28,6 +29,7 @@ pub use lock::{lock, lock_file, lock_waiting, Lock};
 pub use remove::{remove_at, remove_contents, remove_tree, take_away_at};
 pub use replace::{replace, replace_owned, replace_symlink, replace_symlink_at};
 pub use scratch::Scratch;
+pub use space::{space, Space};
 pub use walk::{survey, walk, Moment, Visit};
 
 /// What an entry of a directory is.

@@ -3,13 +3,12 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use nix::sys::statvfs::statvfs;
-
 use super::{Other, UNFINISHED};
 use crate::carrier::accept::Reserve;
 use crate::cli::output::size;
 use crate::image::description::Attributes;
 use crate::image::layout::{Entry, Layout, What};
+use crate::sys::fs::space;
 
 /// Whether an image fits into a directory: those of its files that no other image has, unless it is begun. Errors: it does not.
 pub fn room_for(
@@ -40,11 +39,9 @@ pub fn room_for(
 /// Whether so many bytes of an image fit. Errors: how much is missing.
 pub fn room(images: &Path, name: &str, needed: u64, free: Reserve) -> Result<(), String> {
     let there = images.ancestors().find(|dir| dir.exists()).unwrap_or(images);
-    let disk = statvfs(there).map_err(|e| format!("{}: {e}", there.display()))?;
-    #[allow(clippy::useless_conversion)] // Their types depend on the architecture.
-    let bytes = |blocks| u64::from(blocks).saturating_mul(disk.fragment_size());
-    let kept = free.of(bytes(disk.blocks()));
-    let usable = bytes(disk.blocks_available()).saturating_sub(kept);
+    let disk = space(there).map_err(|e| format!("{}: {e}", there.display()))?;
+    let kept = free.of(disk.size);
+    let usable = disk.available.saturating_sub(kept);
     match needed <= usable {
         true => Ok(()),
         false => Err(format!(

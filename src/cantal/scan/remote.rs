@@ -1,4 +1,4 @@
-//! The numbers of statvfs(3), and those of disks that may never answer, which the helper asks for.
+//! How full the disks are that may never answer: the helper asks them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -6,36 +6,15 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use nix::sys::statvfs::statvfs;
-
 use super::helper::{longer_pause, Answer, Helper, Question};
+use crate::sys::fs::{space, Space};
 
-/// Bytes in all, free, and free for users; inodes in all, and free.
-pub type Space = [u64; 5];
-
-/// `None`: the file system refuses.
-// They are other types on machines of 32 bits.
-#[allow(clippy::unnecessary_cast)]
-pub fn of(place: &Path) -> Option<Space> {
-    let about = statvfs(place).ok()?;
-    let bytes = |blocks| (blocks as u64).saturating_mul(about.fragment_size() as u64);
-    let [size, free, available] = [about.blocks(), about.blocks_free(), about.blocks_available()].map(bytes);
-    Some([
-        size,
-        free,
-        available,
-        about.files() as u64,
-        about.files_free() as u64,
-    ])
-}
-
-/// The helper's side; no text where the file system refuses.
-pub fn answer(place: &[u8]) -> Answer {
-    let numbers = of(Path::new(OsStr::from_bytes(place))).into_iter().flatten();
-    Answer {
-        text: numbers.flat_map(u64::to_ne_bytes).collect(),
+/// The helper's side; `null` where the file system refuses.
+pub fn answer(place: &[u8]) -> io::Result<Answer> {
+    Ok(Answer {
+        text: serde_json::to_vec(&space(Path::new(OsStr::from_bytes(place))).ok())?,
         files: Vec::new(),
-    }
+    })
 }
 
 /// Disks that may never answer, by their places.
@@ -53,7 +32,7 @@ struct Asked {
 }
 
 impl Remote {
-    /// What [`of`] has said since the last pass; `None`: nothing yet.
+    /// What [`space`] has said since the last pass; `None`: nothing yet.
     pub fn take(&mut self, place: &Path) -> Option<Option<Space>> {
         let asked = self.0.get_mut(place)?;
         let space = asked.space.take();
@@ -78,10 +57,8 @@ impl Remote {
     /// Takes an answer; returns a line for the log if there is none.
     pub fn hear(&mut self, place: &Path, answer: io::Result<Answer>, pass: u64) -> Option<String> {
         let asked = self.0.get_mut(place)?;
-        asked.space = answer.as_ref().ok().and_then(|answer| {
-            let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_ne_bytes);
-            Space::try_from(answer.text.chunks(8).map(number).collect::<Vec<_>>()).ok()
-        });
+        let told = |answer: &Answer| serde_json::from_slice(&answer.text).ok();
+        asked.space = answer.as_ref().ok().and_then(told);
         asked.has_failed = asked.space.is_none();
         asked.pause = answer.as_ref().map_or(longer_pause(asked.pause), |_| 0);
         asked.next = pass + asked.pause;
