@@ -19,8 +19,8 @@ lacks() { get "$1" > answer && ! grep -qF -- "$2" answer; }
 goes_on() {
     local before
     for _ in 1 2 3 4 5; do
-        before=$(timeout 2 cantal query uptime --json)
-        within 5 eval '[ "$(timeout 2 cantal query uptime --json)" != "$before" ] && get /status.json > /dev/null'
+        before=$(timeout 2 cantal query "${changing:-uptime}" --json)
+        within 5 eval '[ "$(timeout 2 cantal query "${changing:-uptime}" --json)" != "$before" ] && get /status.json > /dev/null'
     done
 }
 B
@@ -97,5 +97,52 @@ lacks /metrics "node_filesystem_size_bytes$labels"
 grep -q 'disk/below": it does not answer' log
 rm silent
 within 40 has /metrics "node_filesystem_size_bytes$labels 1048576"
+B
+}
+
+@test "files of /proc that a program serves, as lxcfs does, are a gap while it hangs, also at the start" {
+    printf 'MemTotal: 2048 kB\nMemFree: 1024 kB\nMemAvailable: 1536 kB\n' > there/meminfo
+    printf 'cpu  100 0 0 900\ncpu0 100 0 0 900\nctxt 5\n' > there/stat
+    echo '5.00 4.00' > there/uptime
+    mkdir there/cpu
+    alone <<'B'
+for file in meminfo stat uptime; do mount --bind disk/$file /proc/$file; done
+changing=last_pid
+mount --bind disk/cpu /sys/devices/system/cpu
+touch silent
+cantal-agent -c none -i 200 2> log &
+eventually get /status.json
+within 20 grep -q '/proc/uptime, stat, meminfo: they do not answer' log
+goes_on
+rm silent
+within 20 has /metrics 'node_memory_MemTotal_bytes 2097152'
+# A scrape has the numbers of its moment.
+for count in 6 7 8; do
+    sed "s/ctxt.*/ctxt $count/" there/stat > stat && mv stat there/stat
+    has /metrics "node_context_switches_total $count"
+done
+touch silent
+goes_on
+eventually lacks /metrics node_memory_MemTotal_bytes
+has /metrics node_network_receive_bytes_total
+rm silent
+within 20 has /metrics 'node_memory_MemTotal_bytes 2097152'
+B
+}
+
+@test "idle time that a scrape has seen does not fall, and the end of the program that serves it is told" {
+    printf 'cpu  100 0 0 9000\ncpu0 100 0 0 9000\n' > there/stat
+    alone <<'B'
+mount --bind disk/stat /proc/stat
+cantal-agent -c none -i 3000 2> log &
+idle='node_cpu_seconds_total{cpu="0",mode="idle"}'
+eventually has /metrics "$idle 90"
+for ticks in 9100 9099; do
+    sed "s/ 9[0-9]*$/ $ticks/" there/stat > stat && mv stat there/stat
+    has /metrics "$idle 91"
+done
+kill $disk
+disk=$!
+within 20 grep -q '/proc/stat: .*not connected.*see to lxcfs' log
 B
 }

@@ -1,12 +1,15 @@
 //! What a daemon itself takes: processor, memory and disks. It is measured only on request.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
 
+use nix::sched::{sched_getaffinity, CpuSet};
+use nix::unistd::Pid;
 use serde_json::{json, Value};
 
-use crate::sys::proc::{field, kilobytes, number, numbers, Proc, Stat};
+use crate::sys::monotonic;
+use crate::sys::proc::{field, kilobytes, number, numbers, Proc, Served, Stat};
 
 /// Rates over less time than this say little, ms: until then the last answer stays.
 const PAUSE: u64 = 1000;
@@ -14,7 +17,10 @@ const PAUSE: u64 = 1000;
 /// Remembers the last question, so that the next answer has the rates since then. The first has those since the
 /// start of the program.
 #[derive(Debug, Default)]
-pub struct Usage(RefCell<Option<(Sample, Rc<Report>)>>);
+pub struct Usage {
+    last: RefCell<Option<(Sample, Rc<Report>)>>,
+    served: OnceCell<Served>,
+}
 
 /// Rates and sizes.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -35,7 +41,7 @@ struct Sample {
     /// Of the process in programs and in the kernel, and of children that have ended, ms.
     own: [u64; 2],
     children: u64,
-    /// Of all processors: at work, and altogether, in ticks.
+    /// Of all processors: at work, and altogether, in one unit.
     machine: [u64; 2],
     /// Those of `/proc/self/io`, by [`IO`].
     io: [u64; 7],
@@ -63,14 +69,14 @@ const MEMORY: [(&str, &str); 5] = [
 impl Usage {
     /// `time`: now, ms since the epoch.
     pub fn report(&self, time: u64) -> Rc<Report> {
-        let mut last = self.0.borrow_mut();
+        let mut last = self.last.borrow_mut();
         if let Some((_, report)) = &*last {
             let before = report.process["timestamp"].as_u64().unwrap_or_default();
             if time.abs_diff(before) < PAUSE {
                 return report.clone();
             }
         }
-        let Some((sample, memory)) = measure() else {
+        let Some((sample, memory)) = measure(&self.served) else {
             return last
                 .as_ref()
                 .map(|(_, report)| report.clone())
@@ -90,27 +96,28 @@ impl Usage {
 }
 
 /// `None`: there is no `/proc`. Without the right to read a file its numbers are 0.
-fn measure() -> Option<(Sample, Value)> {
+fn measure(served: &OnceCell<Served>) -> Option<(Sample, Value)> {
     let mut proc = Proc::open(Path::new("/proc")).ok()?;
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK);
     let ticks = u64::try_from(ticks.ok().flatten().unwrap_or(100))
         .unwrap_or(100)
         .max(1);
-    let mut sample = Sample::default();
-    let uptime = std::str::from_utf8(proc.read_all("uptime").ok()?).ok()?;
-    sample.uptime = (uptime.split(' ').next()?.parse::<f64>().ok()? * 1000.0) as u64;
+    let mut sample = Sample {
+        // Not `/proc/uptime`: that of lxcfs may hang, and does not count from where processes do.
+        uptime: monotonic::millis_with_sleep(),
+        ..Sample::default()
+    };
     let stat = Stat::parse(proc.read_all("self/stat").ok()?)?;
     let millis = |count: u64| count.saturating_mul(1000) / ticks;
     sample.start = millis(stat.start);
     sample.own = stat.times.map(millis);
     sample.children = millis(stat.child_times.iter().sum());
-    if let Some(line) = proc.read_all("stat").ok().and_then(|text| field(text, "cpu")) {
-        // user nice system idle iowait irq softirq steal
-        let all: Vec<u64> = numbers(line).take(8).collect();
-        let idle: u64 = all.iter().skip(3).take(2).sum();
-        let sum: u64 = all.iter().sum();
-        sample.machine = [sum - idle, sum];
-    }
+    let served = served.get_or_init(|| Served::new(proc.read_all("self/mountinfo").unwrap_or_default()));
+    let machine = match served.has("/proc/stat") {
+        true => of_container(sample.uptime),
+        false => of_machine(&mut proc),
+    };
+    sample.machine = machine.unwrap_or_default();
     if let Ok(text) = proc.read_all("self/io") {
         sample.io = IO.map(|(_, name)| field(text, name).and_then(number).unwrap_or_default());
     }
@@ -122,6 +129,29 @@ fn measure() -> Option<(Sample, Value)> {
         )
     });
     Some((sample, Value::Object(memory.into_iter().collect())))
+}
+
+/// [`Sample::machine`] by `/proc/stat`.
+fn of_machine(proc: &mut Proc) -> Option<[u64; 2]> {
+    // user nice system idle iowait irq softirq steal
+    let all: Vec<u64> = numbers(field(proc.read_all("stat").ok()?, "cpu")?)
+        .take(8)
+        .collect();
+    let idle: u64 = all.iter().skip(3).take(2).sum();
+    let sum: u64 = all.iter().sum();
+    Some([sum - idle, sum])
+}
+
+/// The same by the control group of a container, whose `/proc/stat` may hang. `uptime`: ms.
+fn of_container(uptime: u64) -> Option<[u64; 2]> {
+    let read = |name| std::fs::read(Path::new("/sys/fs/cgroup").join(name)).ok();
+    let micros: u64 = match read("cpu.stat") {
+        Some(text) => number(field(&text, "usage_usec")?)?,
+        None => numbers(&read("cpuacct/cpuacct.usage")?).next()? / 1000,
+    };
+    let allowed = sched_getaffinity(Pid::from_raw(0)).ok()?;
+    let processors = (0..CpuSet::count()).filter(|n| allowed.is_set(*n) == Ok(true));
+    Some([micros / 1000, uptime.saturating_mul(processors.count() as u64)])
 }
 
 fn compare(before: &Sample, after: &Sample, memory: Value, time: u64) -> Report {

@@ -22,7 +22,7 @@ use super::helper::{longer_pause, Answer, Helper, Question};
 use crate::cantal::history::{History, Key, Slot};
 use crate::metrics::values::Value;
 use crate::sys::monotonic;
-use crate::sys::proc::number;
+use crate::sys::proc::{number, Served};
 
 /// Passes between two looks at which files there are.
 const LOOK: u64 = 30;
@@ -72,6 +72,8 @@ const LINK: [(&str, &str, Unit); 5] = [
     ("statistics/rx_nohandler", "link.rx_nohandler", Whole),
 ];
 
+/// Below `/sys`.
+const PROCESSORS: &str = "devices/system/cpu";
 /// Files of a processor's frequency, kilohertz.
 const FREQUENCY: [(&str, &str, Unit); 3] = [
     ("scaling_cur_freq", "frequency.current", Times(1000)),
@@ -136,6 +138,8 @@ struct Found {
 #[derive(Debug, Default)]
 pub struct Attributes {
     root: PathBuf,
+    /// lxcfs serves the directory of the processors: that may hang, and `/proc/stat` has other numbers for them.
+    lacks_processors: bool,
     found: Found,
 }
 
@@ -144,8 +148,14 @@ impl Attributes {
     pub fn new(root: &Path) -> Attributes {
         Attributes {
             root: root.into(),
-            found: Found::default(),
+            ..Attributes::default()
         }
+    }
+
+    /// The same without what a program serves.
+    pub fn without(mut self, served: &Served) -> Attributes {
+        self.lacks_processors = served.has(Path::new("/sys").join(PROCESSORS));
+        self
     }
 
     /// Asks for those whose turn it is.
@@ -246,7 +256,8 @@ impl Attributes {
                 found.add(&dir, file, Whole, &[("metric", metric), ("power_supply", &name)]);
             }
         }
-        for (core, dir) in entries(&sys.join("devices/system/cpu"), "cpu") {
+        let processors = (!self.lacks_processors).then(|| entries(&sys.join(PROCESSORS), "cpu"));
+        for (core, dir) in processors.unwrap_or_default() {
             let dir = dir.join("cpufreq");
             if !dir.exists() {
                 continue;

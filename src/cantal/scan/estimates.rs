@@ -1,6 +1,7 @@
 //! Times that the kernel estimates, and corrects downwards now and then (proc(5), `iowait`). Whoever computes rates from
 //! a count takes a fall for a new beginning, and adds all of it: so the largest value stays until it is reached again.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::metrics::values::Value;
@@ -18,28 +19,20 @@ enum Mode {
 /// its former value would take days.
 const CORRECTION: u64 = 300;
 
-/// The largest values so far, by the processor; `None`: all together.
+/// The largest values so far, by the processor; `None`: all together. Those that only a scrape has seen count, too.
 #[derive(Debug, Default)]
-pub struct Estimates(BTreeMap<(Mode, Option<u32>), u64>);
+pub struct Estimates(RefCell<BTreeMap<(Mode, Option<u32>), u64>>);
 
 impl Estimates {
-    /// What to record for a value.
-    pub fn correct(&mut self, pairs: &[(&str, &str)], value: Value) -> Value {
+    /// What to record or to show for a value.
+    pub fn correct(&self, pairs: &[(&str, &str)], value: Value) -> Value {
         let (Value::Counter(new), Some(name)) = (&value, name(pairs)) else {
             return value;
         };
-        let highest = self.0.entry(name).or_default();
+        let mut all = self.0.borrow_mut();
+        let highest = all.entry(name).or_default();
         *highest = larger(name.0, *highest, *new);
         Value::Counter(*highest)
-    }
-
-    /// The same without remembering the value.
-    pub fn corrected(&self, pairs: &[(&str, &str)], value: Value) -> Value {
-        let known = name(pairs).and_then(|name| Some((name.0, *self.0.get(&name)?)));
-        match (&value, known) {
-            (Value::Counter(new), Some((mode, highest))) => Value::Counter(larger(mode, highest, *new)),
-            _ => value,
-        }
     }
 }
 
@@ -71,16 +64,12 @@ mod tests {
 
     /// What is shown of values that come one after another.
     fn shown(metric: &str, values: &[u64]) -> Vec<u64> {
-        let (mut estimates, pairs) = (Estimates::default(), [("core", "0"), ("metric", metric)]);
-        let mut one = |value: &u64| {
-            let before = estimates.corrected(&pairs, Value::Counter(*value));
-            assert_eq!(estimates.correct(&pairs, Value::Counter(*value)), before);
-            match before {
-                Value::Counter(shown) => shown,
-                other => panic!("{other:?}"),
-            }
+        let (estimates, pairs) = (Estimates::default(), [("core", "0"), ("metric", metric)]);
+        let one = |value: &u64| match estimates.correct(&pairs, Value::Counter(*value)) {
+            Value::Counter(shown) => shown,
+            other => panic!("{other:?}"),
         };
-        values.iter().map(&mut one).collect()
+        values.iter().map(one).collect()
     }
 
     #[test]

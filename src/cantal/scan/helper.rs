@@ -1,5 +1,6 @@
 //! The process that reads whatever may never answer: files of programs, whose disk may be dead; command lines and environments,
-//! which lie in memory that their process may have locked; sensors, whose drivers talk to hardware; disks that wait for other machines.
+//! which lie in memory that their process may have locked; sensors, whose drivers talk to hardware; disks that wait for other machines;
+//! files of `/proc` that a program serves.
 //!
 //! The agent asks it one question after another, and never waits long. A process that does not answer is given up, and the next
 //! one goes on with the other questions.
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use super::applications::opener::Wanted;
 use super::attributes::Reading;
 use super::program::Program;
-use super::remote;
+use super::{remote, sources};
 use crate::sys::passing::{Passage, LONGEST};
 use crate::sys::proc::Proc;
 use crate::sys::process::{wait, Child, WaitOptions};
@@ -34,7 +35,7 @@ const STUCK: (usize, usize) = (4, 100);
 /// What had no answer is asked again after so many passes, then after twice as many each time, up to these.
 const SELDOM: (u64, u64) = (30, 480);
 /// Longest text of an answer, bytes.
-const LARGEST: u64 = 1 << 16;
+const LARGEST: u64 = 1 << 24;
 
 /// What it can be asked.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub enum Question {
     Device(Reading),
     /// How full the disk at this place is.
     Disk(PathBuf),
+    /// What is in files of `/proc` that a program serves.
+    Served(Vec<PathBuf>),
 }
 
 /// What it has found.
@@ -116,6 +119,7 @@ impl Helper {
             (true, _) => "the process that reads it has ended",
             (false, Question::Files(_)) => "their file system does not answer",
             (false, Question::Disk(_)) => "it does not answer",
+            (false, Question::Served(_)) => "they do not answer",
             (false, _) => "the kernel does not answer",
         };
         Some((question, Err(io::Error::new(io::ErrorKind::TimedOut, why))))
@@ -201,6 +205,10 @@ impl Question {
             Question::Program(program) => (b"p", program.to_message()),
             Question::Device(reading) => (b"d", reading.to_message()),
             Question::Disk(place) => (b"s", place.as_os_str().as_bytes().to_vec()),
+            Question::Served(paths) => {
+                let paths: Vec<&[u8]> = paths.iter().map(|path| path.as_os_str().as_bytes()).collect();
+                (b"m", paths.join(&0))
+            }
         };
         [&kind[..], &text].concat()
     }
@@ -272,6 +280,7 @@ fn serve(passage: &Passage) -> io::Result<()> {
             Some((b'p', text)) => Program::answer(text, &mut proc),
             Some((b'd', text)) => Ok(Reading::answer(text)),
             Some((b's', place)) => remote::answer(place),
+            Some((b'm', paths)) => sources::answer(paths),
             _ => Err(io::ErrorKind::InvalidInput.into()),
         };
         let message = found.and_then(|Answer { text, files }| match text.len() < LONGEST {

@@ -15,7 +15,7 @@
 //! | `groups` | `/sys/fs/cgroup` |
 //! | `applications` | files that `CANTAL_PATH` names |
 //!
-//! `estimates` keeps counts that the kernel only estimates from falling. `helper` is the process that reads what may never answer.
+//! `sources` has the files of the first four. `estimates` keeps counts that the kernel only estimates from falling. `helper` is the process that reads what may never answer.
 //!
 //! What is read in each pass stays open. Nothing that is missing or unreadable ends a pass.
 
@@ -39,6 +39,7 @@ mod program;
 mod raid;
 mod remote;
 mod sockets;
+mod sources;
 
 use std::collections::HashMap;
 use std::io;
@@ -54,23 +55,21 @@ use filesystems::Filesystems;
 use groups::Groups;
 pub use helper::{main as help, NAME as HELPER};
 use helper::{Helper, Question};
-use machine::SOURCES;
 use memory::Memory;
 pub use processes::{Ended, Process};
 use processes::{Processes, Units};
 use program::Started;
 use scan_fmt::scan_fmt;
 use sockets::Sockets;
+use sources::Sources;
 
 use super::history::{History, Key};
 use crate::metrics::values::Value;
 use crate::sys::monotonic;
-use crate::sys::proc::{field, kilobytes, number, Kept, Proc};
+use crate::sys::proc::{field, kilobytes, number, Proc, Served};
 
 /// Half of the descriptors that are left for everything but processes.
 const RESERVE: usize = 1000;
-/// Passes between two looks for files that were not there.
-const LOOK: u64 = 30;
 /// So long a pass waits for the helper: what comes later is for the next one. The first has to ask for everything.
 const WAIT: Duration = Duration::from_millis(50);
 const FIRST_WAIT: Duration = Duration::from_secs(1);
@@ -78,7 +77,7 @@ const FIRST_WAIT: Duration = Duration::from_secs(1);
 /// Everything that is looked at.
 pub struct Scan {
     proc: Proc,
-    sources: Vec<(Kept, &'static machine::Source)>,
+    sources: Sources,
     estimates: Estimates,
     memory: Memory,
     filesystems: Filesystems,
@@ -101,12 +100,8 @@ impl Scan {
     /// which takes three descriptors each. Errors: there is no `/proc`.
     pub fn new(root: &Path, most: usize) -> io::Result<Scan> {
         let mut proc = Proc::open(&root.join("proc"))?;
-        let stat = String::from_utf8_lossy(proc.read_all("stat").unwrap_or_default());
-        let boot = stat.lines().find(|line| line.starts_with("btime"));
         let units = Units {
-            boot_time: boot
-                .and_then(|line| scan_fmt!(line, "btime {d}", u64).ok())
-                .unwrap_or_else(boot_time_by_clocks),
+            boot_time: boot_time_by_clocks(),
             ..processes::units()
         };
         let version = String::from_utf8_lossy(proc.read_all("version").unwrap_or_default());
@@ -114,12 +109,13 @@ impl Scan {
         let mounts = proc.read_all("self/mountinfo").unwrap_or_default();
         let groups = Groups::new(mounts);
         let memory = Memory::new(root, mounts);
+        let attributes = Attributes::new(root).without(&Served::new(mounts));
         Ok(Scan {
-            sources: Vec::new(),
+            sources: Sources::new(root),
             memory,
             estimates: Estimates::default(),
             filesystems: Filesystems::new(proc.keep("self/mountinfo").ok(), proc.keep("1/mountinfo").ok()),
-            attributes: Attributes::new(root),
+            attributes,
             sockets: Sockets::default(),
             processes: Processes::new(units, most.saturating_sub(RESERVE)),
             groups,
@@ -138,32 +134,7 @@ impl Scan {
     /// listed.
     pub fn pass(&mut self, history: &mut History) -> io::Result<()> {
         self.pass += 1;
-        if self.pass % LOOK == 1 {
-            self.open_sources();
-        }
-        let mut swaps = false;
-        let estimates = &mut self.estimates;
-        self.sources.retain(|(file, (name, parse))| {
-            let Ok(text) = file.all(&mut self.buffer) else {
-                // Its module may have gone, and come again: it is opened anew in the next pass that looks.
-                return self.pass % LOOK != 0;
-            };
-            if *name == "meminfo" {
-                swaps = kilobytes(text, "SwapTotal") != kilobytes(text, "SwapFree");
-            }
-            let started = Some(text)
-                .filter(|_| *name == "stat")
-                .and_then(|text| number(field(text, "btime")?));
-            if let Some(started) = started.filter(|started| *started != self.units.boot_time) {
-                self.units.boot_time = started;
-                self.processes.set_boot_time(started);
-            }
-            let mut emit = |pairs: &[(&str, &str)], value: Value| {
-                history.record(pairs, estimates.correct(pairs, value));
-            };
-            parse(text, &mut emit);
-            true
-        });
+        let swaps = self.record_machine(history);
         self.memory.record_available(history, &mut self.buffer);
         self.filesystems.record(history, self.pass, &mut self.buffer);
         self.processes.hide(self.filesystems.hides_processes);
@@ -189,14 +160,29 @@ impl Scan {
         Ok(())
     }
 
-    /// Opens those that are not: the files of ZFS and of arrays come with their modules.
-    fn open_sources(&mut self) {
-        for source in &SOURCES {
-            if !self.sources.iter().any(|(_, (name, _))| *name == source.0) {
-                self.sources
-                    .extend(self.proc.keep(source.0).ok().map(|file| (file, source)));
+    /// Records the files about the whole machine. Returns whether there is memory on swap.
+    fn record_machine(&mut self, history: &mut History) -> bool {
+        let (mut swaps, mut started) = (false, None);
+        let estimates = &self.estimates;
+        let take = |(name, parse): &machine::Source, text: &[u8]| {
+            match *name {
+                "meminfo" => swaps = kilobytes(text, "SwapTotal") != kilobytes(text, "SwapFree"),
+                "stat" => started = field(text, "btime").and_then(number),
+                _ => {}
             }
+            parse(text, &mut |pairs, value| {
+                history.record(pairs, estimates.correct(pairs, value));
+            });
+        };
+        let silence = self
+            .sources
+            .pass(&mut self.proc, self.pass, &mut self.buffer, take);
+        self.remarks.extend(silence);
+        if let Some(started) = started.filter(|started| *started != self.units.boot_time) {
+            self.units.boot_time = started;
+            self.processes.set_boot_time(started);
         }
+        swaps
     }
 
     /// Takes the answers of the helper, until there are all or it is too late.
@@ -212,6 +198,7 @@ impl Scan {
                     self.remarks
                         .extend(self.filesystems.remote.hear(&place, answer, self.pass));
                 }
+                Question::Served(_) => {}
                 Question::Program(program) => {
                     let started = answer.as_ref().map(Started::new);
                     let line = started.as_ref().map(|started| started.command_line);
@@ -242,11 +229,10 @@ impl Scan {
 
     /// What the kernel says of the machine at this moment, for those who compute rates from when they have asked.
     pub fn machine(&self) -> HashMap<Key, f64> {
-        let (mut found, mut buffer) = (HashMap::new(), Vec::new());
-        for (file, (_, parse)) in &self.sources {
-            let Ok(text) = file.all(&mut buffer) else { continue };
+        let mut found = HashMap::new();
+        self.sources.now(|(_, parse), text| {
             parse(text, &mut |pairs, value| {
-                let number = match self.estimates.corrected(pairs, value) {
+                let number = match self.estimates.correct(pairs, value) {
                     Value::Counter(number) => number as f64,
                     Value::Integer(number) => number as f64,
                     Value::Float(number) => number,
@@ -254,15 +240,14 @@ impl Scan {
                 };
                 found.entry(Key::new(pairs)).or_insert(number);
             });
-        }
+        });
         found
     }
 
     /// Interrupts of each processor since the start, at this moment: `take` gets their names and the counts.
     pub fn interrupts(&self, take: impl FnMut([(&str, &str); 3], &[u64])) {
         let mut buffer = Vec::new();
-        let source = self.sources.iter().find(|(_, (name, _))| *name == "interrupts");
-        if let Some(Ok(text)) = source.map(|(file, _)| file.all(&mut buffer)) {
+        if let Some(Ok(text)) = self.sources.kept("interrupts").map(|file| file.all(&mut buffer)) {
             kernel::each_interrupt(text, take);
         }
     }
@@ -329,7 +314,7 @@ impl Scan {
     }
 }
 
-/// Where `/proc/stat` does not tell: lxcfs has cut it short on large machines.
+/// Until `/proc/stat` tells it: that of lxcfs may hang, and was cut short on large machines.
 fn boot_time_by_clocks() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(Duration::from_millis(monotonic::millis_with_sleep()))

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::{Scan, LOOK};
+use super::sources::LOOK;
+use super::Scan;
 use crate::cantal::history::{tests::LIMITS, History};
 use crate::cantal::prometheus::dashboard::{text_of, unpack};
 use crate::cantal::prometheus::Format;

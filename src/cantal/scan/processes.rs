@@ -5,11 +5,13 @@
 //! if it is the only one and had none, everything is as it was, but for memory that the kernel took away. So
 //! those asleep are read every fifth pass.
 //!
-//! Nothing that is read here needs the lock on the memory of a process; for the rest see `program`.
+//! Nothing that is read here needs the lock on the memory of a process; for the rest see `program`, and for another lock `exec`.
 
 mod ended;
+mod exec;
 #[cfg(test)]
 mod tests;
+mod tracked;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,14 +19,15 @@ use std::io;
 pub use ended::Ended;
 use ended::Missed;
 use serde_derive::Serialize;
+pub use tracked::Tracked;
 
-use super::groups::{self, Groups};
+use super::groups::Groups;
 use super::helper::{longer_pause, Helper, Question};
 use super::program::Program;
-use crate::cantal::history::{History, Key, Slot};
+use crate::cantal::history::History;
 use crate::metrics::values::Value;
 use crate::sys::monotonic;
-use crate::sys::proc::{field, kilobytes, number, numbers, Kept, Proc, Stat};
+use crate::sys::proc::Proc;
 
 /// Passes in which everything about a new process is read.
 const YOUNG: u64 = 3;
@@ -111,37 +114,6 @@ pub fn are_hidden(mountinfo: &[u8]) -> bool {
     })
 }
 
-/// One process with what leads to it.
-pub struct Tracked {
-    pub process: Process,
-    /// Missing where the kernel does not count turns.
-    turns: Option<Kept>,
-    /// Its content when the rest was read.
-    last_turn: Vec<u8>,
-    stat: Kept,
-    io: Option<Kept>,
-    /// Bytes read and written as the kernel counts them, with those of children that it has waited for …
-    with_children: [u64; 2],
-    /// … and what of that was shown as theirs.
-    of_children: [u64; 2],
-    is_kernel: bool,
-    /// Place of the arguments: another one after an execve(2).
-    arguments: u64,
-    /// Passes that it was seen in.
-    pub passes: u64,
-    /// Nothing was read in this pass, as it sleeps.
-    is_same: bool,
-    /// Everything was read anew in this pass.
-    is_fresh: bool,
-    /// It had a turn since the helper was asked for its command line, so that this may be another one.
-    has_run: bool,
-    /// The helper has not answered yet.
-    is_asked: bool,
-    /// Passes to wait since that had no answer, and the pass of this process in which they are over.
-    silence: (u64, u64),
-    slots: [Slot; 8],
-}
-
 /// See the module.
 pub struct Processes {
     units: Units,
@@ -151,6 +123,8 @@ pub struct Processes {
     /// Processes beyond the limit in the last pass.
     pub unseen: usize,
     pub tracked: BTreeMap<u32, Tracked>,
+    /// States of new ones that are in the middle of execve(2): they are only counted.
+    unread: Vec<char>,
     pub missed: Missed,
     buffer: Vec<u8>,
 }
@@ -173,6 +147,7 @@ impl Processes {
             is_hidden: false,
             unseen: 0,
             tracked: BTreeMap::new(),
+            unread: Vec::new(),
             missed: Missed::default(),
             buffer: Vec::new(),
         }
@@ -194,13 +169,16 @@ impl Processes {
         let pids = proc.pids()?;
         let units = self.units;
         let buffer = &mut self.buffer;
+        // Three descriptors are counted for each.
+        let has_fourth = 4 * pids.len() <= 3 * self.most;
         // Also those that the list has missed: it is no picture of one moment.
         let (mut gone, missed) = (BTreeMap::new(), &mut self.missed);
         self.tracked.retain(|pid, tracked| {
             let is_due = (pass + u64::from(*pid)) % ASLEEP == 0;
             let has_slept = tracked.has_slept(buffer);
             tracked.has_run |= !has_slept;
-            tracked.is_same = has_slept && !is_due;
+            tracked.look_for_exec(proc, has_slept, has_fourth, buffer);
+            tracked.is_same = tracked.is_in_exec || (has_slept && !is_due);
             let before = ended::of_children(&tracked.process);
             let lives = tracked.is_same || tracked.read(buffer, units).is_some();
             if lives {
@@ -223,20 +201,7 @@ impl Processes {
             sums.zip(bytes)
                 .for_each(|(sum, bytes)| *sum = sum.saturating_add(bytes));
         }
-        self.unseen = 0;
-        for pid in pids {
-            if self.tracked.contains_key(&pid) {
-                continue;
-            }
-            if self.tracked.len() >= self.most {
-                self.unseen += 1;
-            } else {
-                let new = Tracked::open(proc, pid);
-                let new = new.and_then(|mut new| new.read(buffer, units).map(|()| new));
-                new.iter().for_each(|new| missed.begins(&new.process));
-                new.map(|new| self.tracked.insert(pid, new));
-            }
-        }
+        self.begin(proc, pids);
         for (pid, tracked) in &mut self.tracked {
             tracked.passes += 1;
             let is_turn = (pass + u64::from(*pid)) % SLOW == 0;
@@ -248,6 +213,30 @@ impl Processes {
         Ok(())
     }
 
+    /// Reads those of `pids` that are new.
+    fn begin(&mut self, proc: &mut Proc, pids: Vec<u32>) {
+        self.unseen = 0;
+        self.unread.clear();
+        for pid in pids {
+            if self.tracked.contains_key(&pid) {
+                continue;
+            }
+            if self.tracked.len() >= self.most {
+                self.unseen += 1;
+                continue;
+            }
+            let Some(mut new) = Tracked::open(proc, pid) else {
+                continue;
+            };
+            if new.sizes.is_in_exec(proc, pid, false, &mut self.buffer) {
+                self.unread.extend(exec::state(proc, pid));
+            } else if new.read(&mut self.buffer, self.units).is_some() {
+                self.missed.begins(&new.process);
+                self.tracked.insert(pid, new);
+            }
+        }
+    }
+
     /// Asks the helper about those that were read anew.
     pub fn ask(&mut self, helper: &mut Helper) {
         for tracked in self.tracked.values_mut().filter(|one| !one.is_kernel) {
@@ -256,7 +245,7 @@ impl Processes {
                 0 => tracked.is_fresh && tracked.has_run,
                 _ => tracked.passes >= until,
             };
-            if is_due && !tracked.is_asked {
+            if is_due && !tracked.is_asked && !tracked.is_in_exec {
                 (tracked.is_asked, tracked.has_run) = (true, false);
                 let Process {
                     pid,
@@ -301,9 +290,12 @@ impl Processes {
             // It has no more processors than threads.
             process.young_percent = age.map(|age| (100 * used / age.max(1)).min(100 * process.num_threads));
         }
+        for state in &self.unread {
+            *states.entry(*state).or_default() += 1;
+        }
         history.record(
             &[("metric", "processes.count")],
-            Value::Integer(self.tracked.len() as i64),
+            Value::Integer(states.values().sum()),
         );
         for (state, count) in states {
             history.record(
@@ -317,159 +309,6 @@ impl Processes {
             .filter(|tracked| tracked.passes >= LASTING)
         {
             tracked.record(history);
-        }
-    }
-}
-
-impl Tracked {
-    fn open(proc: &Proc, pid: u32) -> Option<Tracked> {
-        Some(Tracked {
-            process: Process {
-                pid,
-                ..Process::default()
-            },
-            turns: proc.keep(&format!("{pid}/schedstat")).ok(),
-            last_turn: Vec::new(),
-            stat: proc.keep(&format!("{pid}/stat")).ok()?,
-            io: None,
-            with_children: [0; 2],
-            of_children: [0; 2],
-            is_kernel: false,
-            arguments: 0,
-            passes: 0,
-            is_same: false,
-            is_fresh: true,
-            has_run: true,
-            is_asked: false,
-            silence: (0, 0),
-            slots: Default::default(),
-        })
-    }
-
-    /// It had no turn since the last look.
-    fn has_slept(&mut self, buffer: &mut Vec<u8>) -> bool {
-        let turns = self.turns.as_ref().and_then(|turns| turns.record(buffer).ok());
-        // Where they are not counted there are none, which cannot be.
-        let Some(turns) = turns.filter(|turns| !turns.starts_with(b"0 0 0")) else {
-            return false;
-        };
-        let has_slept = self.process.num_threads == 1 && turns == self.last_turn;
-        if !has_slept {
-            self.last_turn.clear();
-            self.last_turn.extend(turns);
-        }
-        has_slept
-    }
-
-    /// Reads what changes all the time. `None`: it has ended.
-    fn read(&mut self, buffer: &mut Vec<u8>, units: Units) -> Option<()> {
-        let stat = Stat::parse(self.stat.record(buffer).ok()?)?;
-        let process = &mut self.process;
-        self.is_fresh = stat.arguments != self.arguments || stat.name != process.name.as_bytes();
-        if self.is_fresh {
-            process.name = String::from_utf8_lossy(stat.name).into_owned();
-        }
-        (self.arguments, self.is_kernel) = (stat.arguments, stat.is_kernel);
-        process.ppid = stat.parent;
-        process.state = char::from(stat.state);
-        process.vsize = stat.virtual_memory;
-        process.rss = stat.resident.saturating_mul(units.page);
-        process.num_threads = stat.threads;
-        process.start_time = stat.start.saturating_mul(1000) / units.ticks.max(1);
-        process.start_timestamp = units.date(process.start_time);
-        [process.user_time, process.system_time] = stat.times;
-        [process.child_user_time, process.child_system_time] = stat.child_times;
-        if let Some(io) = &self.io {
-            let text = io.record(buffer).unwrap_or_default();
-            let count = |name| field(text, name).and_then(number);
-            match (count("read_bytes"), count("write_bytes")) {
-                (Some(read), Some(written)) => {
-                    self.with_children = [read, written];
-                    process.read_bytes.get_or_insert(0);
-                    process.write_bytes.get_or_insert(0);
-                }
-                _ => (process.read_bytes, process.write_bytes) = (None, None),
-            }
-        }
-        Some(())
-    }
-
-    /// The kernel adds the bytes of a child to its parent at its end, which would make shells and supervisors the ones that write.
-    /// A parent that does not wait gets none: never more is taken off than has come.
-    fn settle_bytes(&mut self) {
-        let shown = [&mut self.process.read_bytes, &mut self.process.write_bytes];
-        for ((shown, all), of_children) in shown
-            .into_iter()
-            .zip(self.with_children)
-            .zip(&mut self.of_children)
-        {
-            let Some(shown) = shown else { continue };
-            *of_children = all.saturating_sub(*shown).min(*of_children);
-            *shown = all - *of_children;
-        }
-    }
-
-    /// Reads what seldom changes, if it is time to. Threads of the kernel have none of it.
-    fn details(&mut self, proc: &mut Proc, groups: &mut Groups, pass: u64, swaps: bool) {
-        let process = &mut self.process;
-        if self.is_kernel {
-            return;
-        }
-        if self.is_fresh || (swaps && !self.is_same) {
-            if let Ok(status) = proc.read(process.pid, "status") {
-                let id = |name| field(status, name).and_then(|ids| numbers(ids).next());
-                let id = |name| id(name).and_then(|id| u32::try_from(id).ok()).unwrap_or(u32::MAX);
-                (process.uid, process.gid) = (id("Uid"), id("Gid"));
-                process.swap = kilobytes(status, "VmSwap").unwrap_or(0);
-            }
-        }
-        if !self.is_fresh {
-            process
-                .cgroup
-                .iter()
-                .for_each(|name| groups.see(name, None, pass));
-            return;
-        }
-        if let Ok(text) = proc.read(process.pid, "cgroup") {
-            let name = groups::name(text);
-            name.iter().for_each(|name| groups.see(name, Some(text), pass));
-            if name != process.cgroup {
-                process.cgroup = name;
-                self.slots = Default::default();
-            }
-        }
-        if self.io.is_none() {
-            self.io = proc.keep(&format!("{}/io", process.pid)).ok();
-        }
-    }
-
-    fn record(&mut self, history: &mut History) {
-        let process = &self.process;
-        let level = |value| Some(Value::Integer(i64::try_from(value).unwrap_or(i64::MAX)));
-        let count = |value| Some(Value::Counter(value));
-        let is_program = !self.is_kernel;
-        let values = [
-            ("system_time", count(process.system_time)),
-            ("user_time", count(process.user_time).filter(|_| is_program)),
-            ("rss", level(process.rss).filter(|_| is_program)),
-            ("vsize", level(process.vsize).filter(|_| is_program)),
-            ("swap", level(process.swap).filter(|_| is_program)),
-            ("num_threads", level(process.num_threads).filter(|_| is_program)),
-            ("read_bytes", process.read_bytes.and_then(count)),
-            ("write_bytes", process.write_bytes.and_then(count)),
-        ];
-        for ((metric, value), slot) in values.into_iter().zip(&mut self.slots) {
-            let Some(value) = value else { continue };
-            let key = || {
-                let pid = process.pid.to_string();
-                let group = process.cgroup.as_deref().map(|name| ("cgroup", name));
-                let pairs: Vec<_> = [("metric", metric), ("pid", &pid)]
-                    .into_iter()
-                    .chain(group)
-                    .collect();
-                Key::new(&pairs)
-            };
-            history.record_at(slot, key, value);
         }
     }
 }

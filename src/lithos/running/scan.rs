@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use crate::sys::monotonic;
 use crate::sys::proc::{kilobytes, Proc, Stat};
 
 /// Kernel names of the programs.
@@ -46,12 +47,13 @@ pub struct Snapshot {
 
 /// Reads a `/proc`.
 ///
-/// Errors: it cannot be listed, it hides processes of others, or the time since the boot is missing from it.
+/// Errors: it cannot be listed, or it hides processes of others.
 pub fn scan(path: &Path) -> io::Result<Snapshot> {
     let mut proc = Proc::open(path)?;
     let mut snapshot = Snapshot {
         boot: proc.boot_time().unwrap_or_default(),
-        uptime: uptime(proc.read_all("uptime")?),
+        // Not `/proc/uptime`: lxcfs has the age of the container there, while processes count from the start of the machine.
+        uptime: monotonic::millis_with_sleep() * super::TICKS / 1000,
         ..Snapshot::default()
     };
     for pid in proc.pids()? {
@@ -124,29 +126,17 @@ impl Process {
     }
 }
 
-/// `12345.67 …` seconds in clock ticks.
-fn uptime(text: &[u8]) -> u64 {
-    let text = String::from_utf8_lossy(text);
-    let seconds: f64 = text.split(' ').next().and_then(|t| t.parse().ok()).unwrap_or(0.0);
-    (seconds * super::TICKS as f64) as u64
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn time_since_the_boot_is_in_ticks() {
-        assert_eq!(
-            (
-                uptime(
-                    b"12.34 5.6
-"
-                ),
-                uptime(b"")
-            ),
-            (1234, 0)
-        );
+    fn the_age_of_a_container_is_not_that_of_the_machine() {
+        let t = crate::sys::fs::tests::Temp::new();
+        std::fs::write(t.0.join("uptime"), "0.01 0.01\n").unwrap();
+        std::os::unix::fs::symlink("/proc/self", t.0.join("1")).unwrap();
+        let snapshot = scan(&t.0).unwrap();
+        assert!(snapshot.uptime >= snapshot.processes[&1].start);
     }
 
     #[test]
@@ -162,7 +152,6 @@ mod tests {
     #[test]
     fn where_others_are_hidden_nobody_says_that_nothing_runs() {
         let t = crate::sys::fs::tests::Temp::new();
-        std::fs::write(t.0.join("uptime"), "1.00 1.00\n").unwrap();
         std::fs::write(t.0.join("stat"), "btime 5\n").unwrap();
         assert!(scan(&t.0).unwrap_err().to_string().contains("hidepid"));
     }

@@ -6,6 +6,7 @@
 //! [`sockets`]. Nothing is decided here.
 
 mod process;
+mod served;
 mod stat;
 mod text;
 
@@ -22,6 +23,7 @@ pub use process::{
     boot_id, children, command_line, is_alive, is_ending, is_in_group, namespace_pids, program, running_name,
     sockets, start_time, variable_of,
 };
+pub use served::Served;
 pub use stat::Stat;
 pub use text::{field, kilobytes, number, numbers, variable};
 

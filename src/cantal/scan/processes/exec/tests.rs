@@ -1,0 +1,99 @@
+//! A process that really hangs there needs root and a kernel that holds the lock: `vm/tests/exec.sh` has both.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use nix::mount::{mount, MsFlags};
+
+use super::*;
+use crate::cantal::history::tests::LIMITS;
+use crate::cantal::history::History;
+use crate::cantal::scan::Scan;
+
+#[test]
+fn only_a_bare_stack_is_an_exec() {
+    // In it, a program, a thread of the kernel or a zombie, and gVisor, which tells only two numbers.
+    let all = [
+        "1 1 0 0 0 1 0\n",
+        "730 453 425 5 0 89 0\n",
+        "0 0 0 0 0 0 0\n",
+        "730 453 0 0 0 0 0\n",
+        "",
+    ];
+    let found = all.map(|text| has_only_stack(text.as_bytes()));
+    assert_eq!(found, [true, false, false, false, false]);
+}
+
+/// An open file of FUSE, and the descriptor of its server, which answers nothing more. With the server all waiting ends.
+fn file_of_a_dead_disk(place: &Path) -> (File, File) {
+    let mut server = File::options().read(true).write(true).open("/dev/fuse").unwrap();
+    let options = format!("fd={},rootmode=100000,user_id=0,group_id=0", server.as_raw_fd());
+    File::create(place).unwrap();
+    mount(
+        Some("dead"),
+        place,
+        Some("fuse"),
+        MsFlags::empty(),
+        Some(&*options),
+    )
+    .unwrap();
+    std::thread::scope(|scope| {
+        let file = scope.spawn(|| File::open(place).unwrap());
+        // INIT with the version 7.22, and OPEN.
+        for (words, length) in [([7_u32, 22], 24), ([0, 0], 16)] {
+            let mut request = vec![0; 1 << 16];
+            assert!(server.read(&mut request).unwrap() >= 16);
+            let head = [16 + length, 0].map(u32::to_ne_bytes).concat();
+            let mut answer = [&head, &request[8..16], &words.map(u32::to_ne_bytes).concat()].concat();
+            answer.resize(16 + length as usize, 0);
+            server.write_all(&answer).unwrap();
+        }
+        (file.join().unwrap(), server)
+    })
+}
+
+#[test]
+#[ignore = "for a virtual machine"]
+fn a_process_that_hangs_in_exec_stops_no_pass() {
+    let mut scan = Scan::new(Path::new("/"), 10_000).unwrap();
+    let (mut history, mut time) = (History::new(LIMITS), 0);
+    let mut passes = |scan: &mut Scan| {
+        for _ in 0..6 {
+            std::thread::sleep(Duration::from_millis(200));
+            time += 2000;
+            history.begin(time);
+            scan.pass(&mut history).unwrap();
+        }
+        history.latest("processes.count").unwrap() as usize
+    };
+    let name = |scan: &Scan, pid| {
+        scan.processes()
+            .find(|one| one.pid == pid)
+            .map(|one| one.name.clone())
+    };
+    // The helper is started before there is anything that it would have to close.
+    passes(&mut scan);
+    let (file, server) = file_of_a_dead_disk(Path::new("/tmp/dead"));
+    let mut child = Command::new("sleep")
+        .arg("600")
+        .stdin(Stdio::null())
+        .spawn()
+        .unwrap();
+    let pid = child.id();
+    let count = passes(&mut scan);
+    let reader = std::thread::spawn(move || std::fs::read(format!("/proc/{pid}/io")).unwrap());
+    assert_eq!((name(&scan, pid), count), (None, scan.processes().len() + 1));
+    passes(&mut scan);
+    assert!(!reader.is_finished(), "this kernel lets `io` be read");
+    drop(server);
+    reader.join().unwrap();
+    assert_eq!(passes(&mut scan), scan.processes().len());
+    assert_eq!(name(&scan, pid).as_deref(), Some("sleep"));
+    drop(file);
+    child.kill().unwrap();
+    child.wait().unwrap();
+}

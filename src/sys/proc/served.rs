@@ -1,0 +1,52 @@
+//! Parts of `/proc` and `/sys` that a program serves through FUSE, as lxcfs does in containers. Whoever opens one waits for that
+//! program, and no flag helps: so they are told by the list of mounts.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// Their places.
+#[derive(Debug, Default)]
+pub struct Served(Vec<PathBuf>);
+
+impl Served {
+    /// By the text of `mountinfo`.
+    pub fn new(mountinfo: &[u8]) -> Served {
+        let place = |line: &[u8]| {
+            let mut fields = line.split(|b| *b == b' ');
+            let place = Path::new(OsStr::from_bytes(fields.nth(4)?));
+            let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
+            let is_ours = place.starts_with("/proc") || place.starts_with("/sys");
+            (is_ours && kind.starts_with(b"fuse")).then(|| place.into())
+        };
+        Served(mountinfo.split(|b| *b == b'\n').filter_map(place).collect())
+    }
+
+    /// Whether the way to a file leads through one.
+    pub fn has(&self, path: impl AsRef<Path>) -> bool {
+        self.0.iter().any(|place| path.as_ref().starts_with(place))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_fuse_below_proc_and_sys_counts() {
+        let served = Served::new(
+            b"1 0 0:1 / / rw - fuse.overlayfs x rw\n\
+              2 1 0:2 / /proc rw - proc proc rw\n\
+              3 2 0:3 /proc/stat /proc/stat rw shared:5 master:8 - fuse.lxcfs lxcfs rw\n\
+              4 2 0:2 /net /proc/net ro - proc proc rw\n\
+              5 2 0:4 /proc/sys /proc/sys rw - fuse sysboxfs rw\n",
+        );
+        let all = [
+            "/proc/stat",
+            "/proc/sys/fs/file-nr",
+            "/proc/net/dev",
+            "/proc/statm",
+        ];
+        assert_eq!(all.map(|path| served.has(path)), [true, true, false, false]);
+    }
+}
