@@ -112,18 +112,14 @@ fn filesystem_group(gid: u32) -> u32 {
 }
 
 fn set(fd: &OwnedFd, level: i32, option: i32, on: bool) -> io::Result<()> {
-    let value = libc::c_int::from(on);
-    let size = std::mem::size_of::<libc::c_int>() as libc::socklen_t;
+    set_option(fd.as_fd(), level, option, on.into())
+}
+
+/// setsockopt(2) for an option that is an integer.
+pub(super) fn set_option(fd: BorrowedFd<'_>, level: i32, option: i32, value: libc::c_int) -> io::Result<()> {
+    let size = size_of_val(&value) as libc::socklen_t;
     // SAFETY: a readable integer of the size told.
-    check(unsafe {
-        libc::setsockopt(
-            fd.as_raw_fd(),
-            level,
-            option,
-            std::ptr::from_ref(&value).cast(),
-            size,
-        )
-    })
+    check(unsafe { libc::setsockopt(fd.as_raw_fd(), level, option, (&raw const value).cast(), size) })
 }
 
 #[cfg(test)]

@@ -26,11 +26,7 @@ pub fn carry_bulk(listener: &TcpListener) -> io::Result<()> {
         false => (libc::IPPROTO_IP, libc::IP_TOS, AF11),
     };
     for (level, name, value) in [class, (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, UNSENT)] {
-        let size = size_of_val(&value) as libc::socklen_t;
-        // SAFETY: an integer of the size announced, which the kernel only reads.
-        check(unsafe {
-            libc::setsockopt(listener.as_raw_fd(), level, name, (&raw const value).cast(), size)
-        })?;
+        super::listen::set_option(std::os::fd::AsFd::as_fd(listener), level, name, value)?;
     }
     Ok(())
 }
