@@ -5,6 +5,7 @@
 //! that was [known] before. Read in the scheduler's process, which has limits of time and memory.
 
 pub mod files;
+mod json;
 pub mod known;
 mod room;
 pub mod yaml;
@@ -24,7 +25,7 @@ use crate::sys::path::Root;
 const FORMATS: &[(&str, Reader)] = &[
     (".yaml", yaml::read_with_remark),
     (".yml", yaml::read_with_remark),
-    (".json", json),
+    (".json", json::read_with_remark),
     (".txt", text),
 ];
 
@@ -206,14 +207,9 @@ fn keys(path: &Path) -> Vec<String> {
         .collect()
 }
 
-fn json(text: &str) -> Result<(Value, Option<String>), String> {
-    serde_json::from_str(text)
-        .map(|value| (value, None))
-        .map_err(|e| {
-            let message = e.to_string();
-            let what = message.split(" at line ").next().unwrap_or(&message);
-            format!("{}:{}: {what}", e.line(), e.column())
-        })
+/// The remark about a key that an object has twice.
+fn twice(key: &str) -> String {
+    format!("the key {key:?} stands twice; the last one counts")
 }
 
 fn text(text: &str) -> Result<(Value, Option<String>), String> {

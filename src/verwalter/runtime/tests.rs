@@ -62,6 +62,12 @@ fn a_key_that_stands_twice_is_told_and_the_last_one_counts() {
     let remark = "runtime/a.yaml:4:3: the key \"n\" stands twice; the last one counts";
     assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
     assert_eq!(runtime.known.tree["a"]["y"]["n"], 2);
+    let all_kinds = r#"{"x": [null, true, -1, 1, 0.5, "a", {"n": 1}], "n": 1}"#;
+    let t = tree(&[("a.json", "[{\"n\": 1,\n \"n\": 2}]"), ("b.json", all_kinds)]);
+    let runtime = read_after(&t, &Known::default(), 0);
+    let remark = "runtime/a.json:2:4: the key \"n\" stands twice; the last one counts";
+    assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
+    assert_eq!(runtime.known.tree["a"][0]["n"], 2);
 }
 
 #[test]

@@ -37,10 +37,7 @@ pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), St
         }
         builder.event(event).map_err(|e| place(&at, &e))?;
         if let Some(key) = builder.twice.take().filter(|_| remark.is_none()) {
-            remark = Some(place(
-                &at,
-                &format!("the key {key:?} stands twice; the last one counts"),
-            ));
+            remark = Some(place(&at, &super::twice(&key)));
         }
     }
 }

@@ -1,0 +1,65 @@
+//! JSON, with a remark where its parser would silently drop a value.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+
+/// The remark is about the first key that stands twice. Remark and errors: `LINE:COLUMN: what`.
+pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), String> {
+    let value = serde_json::from_str(text).map_err(place)?;
+    Ok((value, serde_json::from_str::<UniqueKeys>(text).err().map(place)))
+}
+
+fn place(error: serde_json::Error) -> String {
+    let message = error.to_string();
+    let what = message
+        .rsplit_once(" at line ")
+        .map_or(&*message, |(what, _)| what);
+    format!("{}:{}: {what}", error.line(), error.column())
+}
+
+/// Any value in which no object has a key twice.
+struct UniqueKeys;
+
+impl<'de> Deserialize<'de> for UniqueKeys {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(UniqueKeys)
+    }
+}
+
+/// Values that have nothing inside.
+macro_rules! scalars {
+    ($($visit:ident($($kind:ty)?)),*) => {
+        $(fn $visit<E: Error>(self $(, _: $kind)?) -> Result<Self, E> {
+            Ok(self)
+        })*
+    };
+}
+
+impl<'de> Visitor<'de> for UniqueKeys {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a value")
+    }
+
+    scalars! { visit_unit(), visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str) }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        let mut seen = BTreeSet::new();
+        while let Some(key) = items.next_key::<String>()? {
+            if let Some(key) = seen.replace(key) {
+                return Err(Error::custom(super::twice(&key)));
+            }
+            items.next_value::<Self>()?;
+        }
+        Ok(self)
+    }
+}
