@@ -57,7 +57,7 @@ pub struct Instances {
     /// Machines with errors other than those of instances, such as a role that fails; only a leader knows them.
     ailing: BTreeSet<String>,
     /// Machines with a copy, as far as their packets come here.
-    twins: Vec<(String, String)>,
+    twins: Vec<Trouble>,
     /// What runs here against the schedule, and since when, ms.
     unwanted: Option<(String, u64)>,
     troubles: Vec<Trouble>,
@@ -209,12 +209,7 @@ impl Instances {
     fn find(&self, network: &Network, members: &[Member]) -> Vec<Trouble> {
         let own = instances::troubles(&self.hostname, &self.own);
         let mut all: Vec<Trouble> = own.collect();
-        all.extend(self.twins.iter().map(|(node, text)| Trouble {
-            node: node.clone(),
-            text: text.clone(),
-            kind: Kind::Copy,
-            ..Trouble::default()
-        }));
+        all.extend(self.twins.iter().cloned());
         match self.part {
             (true, _) => {
                 all.extend(self.ailing.iter().map(|node| ailing(node)));

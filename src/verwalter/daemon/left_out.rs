@@ -75,7 +75,7 @@ fn source(to: SocketAddr) -> Option<IpAddr> {
 }
 
 fn reason(status: &Status, other: SocketAddr, own: Option<IpAddr>) -> Option<String> {
-    let is_of_us = |trouble: &&Trouble| own.is_some() && trouble.address_of_copy() == own;
+    let is_of_us = |trouble: &&Trouble| own.is_some() && trouble.address == own;
     if let Some(Trouble { node, .. }) = status.troubles.iter().find(is_of_us) {
         return Some(format!(
             "this machine is a copy of {node:.64}, with the same id, and takes no part: give it its own /etc/machine-id, and restart it"
@@ -104,7 +104,7 @@ mod tests {
             assert_eq!(left_out.why(VALID), None);
             left_out.why(1).unwrap_or_default()
         };
-        let troubles = json!([{"node": "beta", "kind": "copy", "text": "has a copy at 10.1.0.4, which has the same id"}]);
+        let troubles = json!([{"node": "beta", "kind": "copy", "address": "10.1.0.4"}]);
         let status = json!({"leader": {}, "troubles": troubles});
         assert!(why("10.1.0.4", status.clone()).starts_with("this machine is a copy of beta,"));
         assert!(why("10.1.0.5", status).starts_with("10.1.0.1 has a leader, but no packets"));

@@ -19,6 +19,7 @@ use crate::verwalter::election::{
 };
 use crate::verwalter::exchange::{self, Exchange};
 use crate::verwalter::facts::Facts;
+use crate::verwalter::instances::{Kind, Trouble};
 use crate::verwalter::schedule::Schedule;
 
 /// Packets read in one turn; others want theirs.
@@ -182,14 +183,20 @@ impl Network {
         self.last_vote.error()
     }
 
-    /// The machines that have a copy, by name, with what to say about that.
-    pub fn twins(&self, now: u64) -> Vec<(String, String)> {
+    /// The machines that have a copy, with what to say about that.
+    pub fn twins(&self, now: u64) -> Vec<Trouble> {
         let twins = self.gate.twins(now).filter_map(|twins| {
             let (copy, resident) = (twins.copy, twins.resident);
             let text = format!(
                 "has a copy at {copy}, which has the same id and takes no part while {resident} answers: give it its own /etc/machine-id"
             );
-            Some((self.peers().get(&twins.id)?.hostname.clone(), text))
+            Some(Trouble {
+                node: self.peers().get(&twins.id)?.hostname.clone(),
+                text,
+                kind: Kind::Copy,
+                address: Some(copy),
+                ..Trouble::default()
+            })
         });
         twins.collect()
     }

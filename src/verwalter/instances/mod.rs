@@ -58,6 +58,9 @@ pub struct Trouble {
     pub text: String,
     /// For programs, as `text` is for people.
     pub kind: Kind,
+    /// Where the copy is, if it tells of one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
 }
 
 /// What a [`Trouble`] is about.
@@ -79,16 +82,6 @@ pub enum Kind {
 }
 
 impl Trouble {
-    /// Where the copy is, if it tells of one.
-    pub fn address_of_copy(&self) -> Option<IpAddr> {
-        let rest = self
-            .text
-            .split(" at ")
-            .nth(1)
-            .filter(|_| self.kind == Kind::Copy)?;
-        rest.split(',').next()?.parse().ok()
-    }
-
     /// What it is about: `shop/web on beta`, `beta`.
     pub fn subject(&self) -> String {
         match self.role.is_empty() {
@@ -120,6 +113,7 @@ pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item
             daemon: daemon.clone(),
             text: trouble(all)?,
             kind: Kind::Instances,
+            address: None,
         })
     })
 }
