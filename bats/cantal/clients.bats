@@ -78,6 +78,64 @@ PY
     [ -z "$(ls)" ]
 }
 
+@test "numbers in Python are right with threads, in modules that are loaded twice, and when they come late" {
+    export CANTAL_PATH=$PWD/metrics PYTHONPATH=$CLIENTS/python PYTHONDONTWRITEBYTECODE=1
+    python3 - <<'PY'
+import cantal, os, subprocess, sys, threading
+def load():
+    metrics = cantal.Metrics()
+    requests = metrics.counter("web", "requests")
+    metrics.start()
+    requests.add()
+    return metrics, requests
+load()
+metrics, requests = load()
+for _ in range(2):
+    metrics.counter("web", "answers", status=404, path="/\udcff").add()
+latency = metrics.histogram("web", "latency", [1, 1, float("inf")])
+latency.add(float("nan")), latency.add(2)
+try:
+    requests.add(0.5)
+except TypeError:
+    pass
+sys.setswitchinterval(1e-5)
+threads = [threading.Thread(target=lambda: [requests.add() for _ in range(20000)]) for _ in range(4)]
+[thread.start() for thread in threads]
+# A reader never finds a count on its way through 0.
+watch = "import os; file = os.open('metrics.values', 0); assert all(any(os.pread(file, 8, 0)) for _ in range(100000))"
+reader, more = subprocess.Popen([sys.executable, "-c", watch]), 0
+while reader.poll() is None:
+    more += len([requests.add() for _ in range(1000)])
+[thread.join() for thread in threads]
+assert reader.returncode == 0
+text = subprocess.check_output(["cantal", "metrics.values"], text=True).splitlines()
+assert [line.split("} ")[1] for line in text] == ["Counter(%d)" % (80002 + more), "Counter(2)", "Counter(0)", "Counter(1)", "Float(2.0)"], text
+assert '"status": "404"' in text[1], text
+PY
+    [ -z "$(ls)" ]
+}
+
+@test "a worker in Python goes on when the garbage collector counts, and when it cannot publish" {
+    export CANTAL_PATH=$PWD/folder/metrics PYTHONPATH=$CLIENTS/python PYTHONDONTWRITEBYTECODE=1
+    mkdir folder
+    run -0 python3 - <<'PY'
+import cantal, gc, os, shutil, signal
+metrics = cantal.Metrics()
+count = metrics.counter("python", "collections")
+metrics.start()
+def worker(threshold):
+    if os.fork() == 0:
+        signal.alarm(20), gc.collect(), gc.callbacks.append(lambda *_: count.add()), gc.set_threshold(threshold)
+        count.add()
+        os._exit(0)
+    assert os.wait()[1] == 0
+[worker(threshold) for threshold in range(4, 24, 2)]
+shutil.rmtree("folder")
+worker(700)
+PY
+    [[ $output == 'cantal: numbers of process '*' are not published: '* ]]
+}
+
 @test "a program in C" {
     command -v cc >/dev/null || skip 'there is no C compiler'
     cat > program.c <<'C'
@@ -129,6 +187,7 @@ int main(void)
     for (int i = 0; i < 4; i++)
         cantal_observe(&spread[0], values[i]);
     cantal_observe(&spread[1], 2e6);
+    cantal_observe(&spread[1], NAN);
     return system("[ -z \"$CANTAL_PATH\" ] || cantal metrics.values");
 }
 C

@@ -26,12 +26,16 @@
  * that nobody reads, so that the program need not care. They are removed when the program returns from main or calls exit.
  *
  * Several processes may have one CANTAL_PATH: each but the first publishes at CANTAL_PATH.PID. A process that is forked calls
- * cantal_open itself, after the fork; what was opened before belongs to its parent.
+ * cantal_open itself, after the fork; what was opened before belongs to its parent. A process opens once: the agent reads one table.
+ *
+ * These are plain variables. Threads that change the same one need a lock, also around cantal_observe, or
+ * __atomic_fetch_add(&metrics[REQUESTS].count, 1, __ATOMIC_RELAXED).
  */
 #ifndef CANTAL_H
 #define CANTAL_H
 
 #include <fcntl.h>
+#include <math.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -211,9 +215,11 @@ static inline cantal_value *cantal_open(const struct cantal_metric *table, size_
     return cantal_open_with(table, count, NULL, 0);
 }
 
-/* Counts a value at the first bound that is not less. */
+/* Counts a value at the first bound that is not less. NaN is left out: the sum would never be a number again. */
 static inline void cantal_observe(const struct cantal_histogram *histogram, double value)
 {
+    if (isnan(value))
+        return;
     cantal_value *bucket = histogram->buckets, *sum = bucket + histogram->count + 1;
     for (size_t i = 0; i < histogram->count && value > histogram->bounds[i]; i++)
         bucket++;

@@ -20,6 +20,10 @@ finds them. They are removed at the end of the program. Needs Python 3.6 and not
 
 Several processes may have one CANTAL_PATH, as the workers of a server do: each but the first publishes at CANTAL_PATH.PID. A process
 that was forked after `start` begins with numbers of its own, at 0, when it changes the first of them.
+
+All threads may change a number. Who asks for one that is there already gets that one, and new ones may come after `start`:
+
+    metrics.counter("web", "answers", status=404).add()
 """
 
 import atexit
@@ -27,6 +31,7 @@ import bisect
 import fcntl
 import glob
 import json
+import math
 import mmap
 import os
 import struct
@@ -34,128 +39,220 @@ import sys
 import threading
 import time
 
-
-class Owned(mmap.mmap):
-    """Memory that is false in every process but its own. uWSGI forks without telling Python."""
-
-    def __bool__(self):
-        return self.pid == os.getpid()
+# The agent reads no more numbers of a program.
+MOST = 10000
 
 
-class Number:
+class Field:
+    """Bytes in the file of the values. They are written through views: struct.pack_into clears them first, and the agent
+    would see a counter at 0 now and then."""
+
+    def __init__(self, kind, size, code):
+        self.kind, self.size, self.code, self.files = kind, size, code, None
+        self.move(memoryview(bytearray(size)))
+
+    def move(self, memory):
+        self.cells = memory.cast(self.code)
+
+
+class Number(Field):
     """A number: of a counter only `add` makes sense."""
 
-    def __init__(self, kind, code):
-        self.kind, self.size, self.code, self.memory, self.offset = kind, 8, "=" + code, None, 0
-
     def get(self):
-        return struct.unpack_from(self.code, self.memory or self.renew(), self.offset)[0]
+        with self.files.own():
+            return self.cells[0]
 
     def set(self, value):
-        struct.pack_into(self.code, self.memory or self.renew(), self.offset, value)
+        with self.files.own():
+            self.cells[0] = value
 
     def add(self, value=1):
-        self.set(self.get() + value)
+        with self.files.own():
+            self.cells[0] += value
 
 
-class State:
+class State(Field):
     """What the program is doing, and since when."""
 
-    def __init__(self, size):
-        self.kind, self.size, self.memory, self.offset = "state %d" % size, size, None, 0
-
     def enter(self, text):
-        text = text.encode()[: self.size - 8]
-        memory = self.memory or self.renew()
-        struct.pack_into("=Q%ds" % (self.size - 8), memory, self.offset, int(time.time() * 1000), text)
+        whole = struct.pack("=Q%ds" % (self.size - 8), int(time.time() * 1000), _encoded(text))
+        with self.files.own():
+            self.cells[:] = whole
 
     def leave(self):
-        struct.pack_into("=Q", self.memory or self.renew(), self.offset, 0)
+        with self.files.own():
+            self.cells[:8] = bytes(8)
 
 
-class Histogram:
+class Histogram(Field):
     """How many values were up to each of the bounds, and the sum of all."""
 
     def __init__(self, bounds):
-        self.bounds, self.size, self.memory, self.offset = sorted(bounds), 8 * (len(bounds) + 2), None, 0
-        self.kind = "histogram %d %s" % (self.size, ",".join(repr(float(bound)) for bound in self.bounds))
+        # There is a count above the last bound anyway.
+        self.bounds = sorted({float(bound) for bound in bounds if math.isfinite(bound)})
+        size = 8 * (len(self.bounds) + 2)
+        super().__init__("histogram %d %s" % (size, ",".join(map(repr, self.bounds))), size, "Q")
+
+    def move(self, memory):
+        self.cells, self.sum = memory[:-8].cast("Q"), memory[-8:].cast("d")
 
     def add(self, value):
-        self._add("=Q", bisect.bisect_left(self.bounds, value), 1)
-        self._add("=d", len(self.bounds) + 1, value)
-
-    def _add(self, code, index, value):
-        memory, place = self.memory or self.renew(), self.offset + 8 * index
-        struct.pack_into(code, memory, place, struct.unpack_from(code, memory, place)[0] + value)
+        """NaN is left out: it belongs to no bound, and the sum would never be a number again."""
+        if not math.isnan(value):
+            with self.files.own():
+                self.sum[0] += value
+                self.cells[bisect.bisect_left(self.bounds, value)] += 1
 
 
 class Metrics:
+    """All that have one path publish together: the agent reads one pair of files of a process."""
+
+    usual, by_path = None, {}
+
     def __init__(self, path=None):
-        default = os.path.join(os.environ.get("XDG_RUNTIME_DIR") or "/tmp", "cantal.%d.%d" % (os.getuid(), os.getpid()))
-        # Programs that this one starts must not take its files for theirs.
-        self.path = self.shared = path or os.environ.pop("CANTAL_PATH", None) or default
-        self.fields, self.lines, self.lock, self.renewing = [], [], None, {}
+        if not path:
+            default = os.path.join(os.environ.get("XDG_RUNTIME_DIR") or "/tmp", "cantal.%d.%d" % (os.getuid(), os.getpid()))
+            # Programs that this one starts must not take its files for theirs.
+            path = Metrics.usual = os.path.abspath(os.environ.pop("CANTAL_PATH", None) or Metrics.usual or default)
+        path = os.path.abspath(path)
+        self.files = Metrics.by_path.setdefault(path, Files(path))
+
+    @property
+    def path(self):
+        return self.files.path
 
     def counter(self, group, metric, **more):
         """A count that only grows."""
-        return self._field(Number("counter 8", "Q"), dict(more, group=group, metric=metric))
+        return self.files.field(Number("counter 8", 8, "Q"), dict(more, group=group, metric=metric))
 
     def level(self, group, metric, **more):
         """A whole quantity."""
-        return self._field(Number("level 8 signed", "q"), dict(more, group=group, metric=metric))
+        return self.files.field(Number("level 8 signed", 8, "q"), dict(more, group=group, metric=metric))
 
     def float(self, group, metric, **more):
         """A quantity with a fraction."""
-        return self._field(Number("level 8 float", "d"), dict(more, group=group, metric=metric))
+        return self.files.field(Number("level 8 float", 8, "d"), dict(more, group=group, metric=metric))
 
     def state(self, name, size=64):
         """What the program is doing: up to `size` - 8 bytes of text."""
-        return self._field(State(size), {"state": name})
+        if size % 8 or size < 8:
+            raise ValueError("the size of a state has to be a multiple of 8, and more than 8")
+        return self.files.field(State("state %d" % size, size, "B"), {"state": name})
 
     def histogram(self, group, metric, bounds, **more):
         """How values are spread: up to 100 bounds, of which a value counts at the first that is not less."""
-        return self._field(Histogram(bounds), dict(more, group=group, metric=metric))
-
-    def _field(self, field, about):
-        if field.size % 8 or field.size < 8:
-            raise ValueError("the size of a state has to be a multiple of 8, and more than 8")
-        field.renew = self._renew
-        self.fields.append(field)
-        self.lines.append("%s: %s\n" % (field.kind, json.dumps(about, sort_keys=True)))
-        return field
+        return self.files.field(Histogram(bounds), dict(more, group=group, metric=metric))
 
     def start(self):
-        """Makes the files. From here on the numbers can be changed, and no new ones added."""
-        self._publish()
-        if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._forked)
+        """Makes the files. From here on the numbers can be changed."""
+        self.files.start()
 
     def stop(self, pid=None):
         """Removes the files; a child that was forked leaves them to its parent."""
         if pid in (None, os.getpid()):
+            self.files.stop()
+
+
+def _encoded(text):
+    """What comes from a request or the name of a file need not be UTF-8."""
+    return str(text).encode("utf-8", "backslashreplace")
+
+
+class Files:
+    """The description and the values of this process."""
+
+    def __init__(self, path):
+        self.path = self.shared = path
+        # `held` has the lock by which others know that the files are in use. `named` is open for as long as they are published.
+        self.fields, self.held, self.named, self.pid, self.is_started = {}, None, None, None, False
+        # A handler of a signal or of the garbage collector may change a number while its thread is at another one.
+        self.lock, self.locks = threading.RLock(), {}
+        # uWSGI forks without telling Python.
+        self.hears_forks = hasattr(os, "register_at_fork") and "uwsgi" not in sys.modules
+
+    def field(self, field, about):
+        about = {name: _encoded(value).decode() for name, value in about.items()}
+        line, field.files = "%s: %s\n" % (field.kind, json.dumps(about, sort_keys=True)), self
+        with self.own() if self.is_started else self.lock:
+            known = self.fields.setdefault(line, field)
+            # With one too many the log of the agent says that some are left out.
+            if known is field and self.named and len(self.fields) <= MOST + 1:
+                self._try(self._describe)
+        return known
+
+    def start(self):
+        if not self.is_started:
+            atexit.register(self.stop)
+            if self.hears_forks:
+                os.register_at_fork(after_in_child=self._forked)
+        with self.own() if self.is_started else self.lock:
+            self.is_started, self.pid = True, os.getpid()
+            if not self.named:
+                self._publish()
+
+    def stop(self):
+        if self.pid == os.getpid() and self.named:
+            self.named.close()
+            self.named = None
             for ending in (".meta", ".values"):
-                self._remove(ending)
+                try:
+                    os.unlink(self.path + ending)
+                except FileNotFoundError:
+                    pass
+
+    def own(self):
+        """The lock for a change. After a fork the memory belongs to the parent: both would lose counts if they wrote at once."""
+        if self.pid and (self.hears_forks or self.pid == os.getpid()):
+            return self.lock
+        if not self.is_started:
+            raise RuntimeError("call start() of the metrics before a number is changed")
+        # By the process: the lock of the parent may have been held at the fork.
+        self.lock = self.locks.setdefault(os.getpid(), threading.RLock())
+        with self.lock:
+            if self.pid != os.getpid():
+                self._forked(os.getpid())
+                for field in list(self.fields.values()):
+                    field.move(memoryview(bytearray(field.size)))
+                self._try(self._publish)
+        return self.lock
+
+    def _forked(self, pid=None):
+        files, self.held, self.named, self.pid = (self.held, self.named), None, None, pid
+        for file in filter(None, files):
+            file.close()
+
+    def _try(self, action):
+        """No request shall fail since it cannot be counted, as in a worker that has fewer rights than its parent."""
+        try:
+            action()
+        except OSError as error:
+            print("cantal: numbers of process %d are not published: %s" % (os.getpid(), error), file=sys.stderr)
 
     def _publish(self):
-        size = max(sum(field.size for field in self.fields), 8)
         own = "%s.%d" % (self.shared, os.getpid())
         for path in glob.glob(glob.escape(self.shared) + ".*.values"):
             self._claim(path[: -len(".values")])
-        if not self._claim(self.shared) or not self._create(self.shared, size):
+        if not self._claim(self.shared) or not self._create(self.shared):
             self._claim(own)
-            self._create(own, size)
+            self._create(own)
         # By its last name, under which others find the memory of a process.
-        with open(self.path + ".values", "r+b") as file:
-            offset, memory = 0, (Owned if "uwsgi" in sys.modules else mmap.mmap)(file.fileno(), size)
-        if isinstance(memory, Owned):
-            memory.pid = os.getpid()
-        for field in self.fields:
-            field.offset, field.memory = offset, memory
+        self.named = open(self.path + ".values", "r+b", buffering=0)
+        self._describe()
+
+    def _describe(self):
+        """Gives all fields their places. Those that have one keep it."""
+        fields = list(self.fields.items())
+        size = sum(field.size for _, field in fields)
+        # Written, since a hole on a full disk would end the program later.
+        while self.named.seek(0, os.SEEK_END) < size:
+            self.named.write(bytes(size - self.named.tell()))
+        offset, memory = 0, memoryview(mmap.mmap(self.named.fileno(), 0))
+        for _, field in fields:
+            field.move(memory[offset : offset + field.size])
             offset += field.size
         with open(self.path + ".tmp", "w") as file:
-            file.write("".join(self.lines))
+            file.write("".join(line for line, _ in fields))
         os.rename(self.path + ".tmp", self.path + ".meta")
-        atexit.register(self.stop, os.getpid())
 
     def _claim(self, path):
         """Removes what a program that has ended left there. False: one that lives publishes there."""
@@ -172,40 +269,17 @@ class Metrics:
             return False
         return True
 
-    def _create(self, path, size):
+    def _create(self, path):
         """Makes the file of the values, locked before it has its name. False: another program was quicker."""
         temporary = "%s.%d.tmp" % (self.shared, os.getpid())
-        self.path, self.lock = path, open(temporary, "w+b")
+        self.path, self.held = path, open(temporary, "w+b")
         try:
-            fcntl.flock(self.lock, fcntl.LOCK_EX)
-            self.lock.write(b"\0" * size)
-            self.lock.flush()
+            fcntl.flock(self.held, fcntl.LOCK_EX)
+            self.held.write(bytes(8))
+            self.held.flush()
             os.link(temporary, path + ".values")
         except FileExistsError:
             return False
         finally:
             os.unlink(temporary)
         return True
-
-    def _forked(self):
-        """The memory belongs to the parent: both would lose counts if they wrote at once."""
-        if self.lock:
-            self.lock.close()
-        for field in self.fields:
-            field.memory = None
-
-    def _renew(self):
-        if not self.lock:
-            raise RuntimeError("call start() of the metrics before a number is changed")
-        # By the process: a lock of the parent may have been held at the fork.
-        with self.renewing.setdefault(os.getpid(), threading.Lock()):
-            if not self.fields[0].memory:
-                self._forked()
-                self._publish()
-        return self.fields[0].memory
-
-    def _remove(self, ending):
-        try:
-            os.unlink(self.path + ending)
-        except FileNotFoundError:
-            pass
