@@ -107,11 +107,11 @@ cases = [
     (b"counter 8: " + a, u(1).ljust(4096, b"\0"), {"a": 1}),
     (b"counter 8: {}", u(1), {None: 1}),
     (b"", b"", {}),
-    # Keys that are no texts hide their own field only, and what is no text at all the file.
+    # Keys that are no texts hide their own field only; bytes that are not UTF-8 hide nothing.
     (b"counter 8: 5\ncounter 8: null\ncounter 8: [1]\ncounter 8: " + b'{"metric": {"x": "y"}}\ncounter 8: {"metric": 5}\ncounter 8: ' + a,
      u(0, 0, 0, 0, 0, 1), {"a": 1}),
     (b"counter 8: " + b"[" * 10000 + b"]" * 10000 + b'\ncounter 8: {"metric": "\\ud800"}\ncounter 8: ' + a, u(0, 0, 1), {"a": 1}),
-    (b'counter 8: {"metric": "\xff"}\ncounter 8: ' + a, u(1, 1), {}),
+    (b'counter 8: {"metric": "\xff"}\ncounter 8: ' + a, u(1, 1), {"\ufffd": 1, "a": 1}),
     (b"counter 8: " + a + b"\nlevel 8 signed: " + b + b"\nlevel 8 signed: " + c, u(2**64 - 1) + i(-2**63) + i(2**63 - 1),
      {"a": 2**64 - 1, "b": -2**63, "c": 2**63 - 1}),
     (b"level 8 float: " + a + b"\nlevel 8 float: " + b + b"\nlevel 8 float: " + c, f(float("nan")) + f(float("-inf")) + f(0.75),

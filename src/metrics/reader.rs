@@ -40,8 +40,8 @@ impl Files {
     /// The second one.
     pub fn metrics(&self) -> io::Result<Vec<(String, Value)>> {
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
-        let text = std::str::from_utf8(&self.meta).map_err(|_| invalid())?;
-        let fields = meta::parse(text).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+        let text = String::from_utf8_lossy(&self.meta);
+        let fields = meta::parse(&text).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
         let values = decode(&fields, &self.values).ok_or_else(invalid)?;
         Ok(values
             .filter_map(|(index, value)| Some((fields.get(index)?.json.clone(), value)))

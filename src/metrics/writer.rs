@@ -8,6 +8,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use super::meta::{self, Description, Kind, MAX_TEXT};
 use super::with;
@@ -149,6 +150,8 @@ fn named(path: &Path) -> impl FnOnce(io::Error) -> io::Error + '_ {
 /// What an earlier run left.
 struct Previous {
     text: String,
+    /// When that was written.
+    written: SystemTime,
     words: SharedWords,
 }
 
@@ -157,6 +160,7 @@ impl Previous {
     fn read(prefix: &Path) -> Option<Previous> {
         let mut text = String::new();
         let meta = open(&with(prefix, "meta"), false).ok()?;
+        let written = meta.metadata().and_then(|about| about.modified()).ok()?;
         meta.take(MAX_TEXT as u64 + 1).read_to_string(&mut text).ok()?;
         let fields = meta::parse(&text).ok()?;
         let words = |f: &meta::Field| match f.kind {
@@ -170,7 +174,7 @@ impl Previous {
         }
         let values = open(&with(prefix, "values"), true).ok()?;
         let words = SharedWords::map(&values, count).ok()?;
-        Some(Previous { text, words })
+        Some(Previous { text, written, words })
     }
 
     /// Counters by their line.
@@ -229,6 +233,10 @@ fn create(prefix: &Path, text: &str, metrics: &[Metric], old: Option<Previous>) 
     fs::rename(&temporary, &target).map_err(named(&target))?;
     let mut file = fresh(&temporary)?;
     file.write_all(text.as_bytes()).map_err(named(&temporary))?;
+    // By its date the agent knows that the counts have not begun at 0 just now.
+    if let Some(old) = old {
+        file.set_modified(old.written).map_err(named(&temporary))?;
+    }
     let target = with(prefix, "meta");
     fs::rename(&temporary, &target).map_err(named(&target))?;
     Ok(words)

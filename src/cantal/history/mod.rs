@@ -282,6 +282,17 @@ impl History {
         self.push(place, kind, bits);
     }
 
+    /// Says of a count that it was 0 in the pass before this one, unless more is known: then its first value is a change, too.
+    pub fn begin_at_zero(&mut self, key: &Key, kind: Kind) {
+        if self.passes.len() < 2 || self.places.contains_key(key.as_bytes()) {
+            return;
+        }
+        let place = self.place(key.0.clone(), kind, 0);
+        if let Some((_, Some(series))) = place.and_then(|place| self.series.get_mut(place as usize)) {
+            series.last -= 1;
+        }
+    }
+
     /// Adds a value to a series, unless it has one of this pass.
     fn push(&mut self, place: u32, kind: Kind, bits: u64) {
         let Some((_, Some(series))) = self.series.get_mut(place as usize) else {

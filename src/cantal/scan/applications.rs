@@ -45,6 +45,10 @@ struct Application {
     start_time: u64,
     name: Option<String>,
     files: Option<Files>,
+    /// Those that it has removed or replaced in this pass.
+    former: Option<Files>,
+    /// It has had some.
+    had_files: bool,
     /// They have to be opened: there are none yet, or others, or another process has the same ones.
     is_waiting: bool,
     /// They are on a disk of the network, and come as copies.
@@ -67,6 +71,8 @@ pub struct Applications {
     /// Answers of the helper that were not looked at yet.
     answers: Vec<(Wanted, io::Result<Found>)>,
     seen: Seen,
+    /// Files that are read for the last time in this pass.
+    ended: Vec<Files>,
     pass: u64,
     buffer: Vec<u8>,
     /// Processes with readable files.
@@ -120,8 +126,12 @@ impl Applications {
     pub fn record(&mut self, processes: &BTreeMap<u32, Tracked>, helper: &mut Helper, history: &mut History) {
         self.pass += 1;
         let start_time = |pid: &u32| processes.get(pid).map(|tracked| tracked.process.start_time);
-        self.known
-            .retain(|pid, known| start_time(pid) == Some(known.start_time));
+        self.known.retain(|pid, known| {
+            let runs = start_time(pid) == Some(known.start_time);
+            self.ended
+                .extend(known.files.take_if(|_| !runs && !known.is_waiting));
+            runs
+        });
         let mut seen = Seen::default();
         for pid in self.known.keys().copied().collect::<Vec<u32>>() {
             let Some(process) = processes.get(&pid).map(|tracked| &tracked.process) else {
@@ -158,12 +168,26 @@ impl Applications {
             };
             match application.take(found, process, self.pass) {
                 Ok(()) => self.read(process, &mut seen, history),
+                Err(e) if e.kind() == io::ErrorKind::NotFound && wanted.prefix.is_relative() => {
+                    let why = "the path has to begin with /".to_string();
+                    self.remarks.extend(application.remark(process, Some(why)));
+                }
                 // Not there yet, or not any more.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => self
                     .remarks
                     .extend(application.remark(process, Some(e.to_string()))),
             }
+        }
+        // Last, so that newer files of the same process count, and those that another one goes on with only once.
+        self.ended
+            .extend(self.known.values_mut().filter_map(|known| known.former.take()));
+        for files in self
+            .ended
+            .drain(..)
+            .filter(|files| !seen.files.contains(&files.identity))
+        {
+            files.record_last(&mut self.buffer, history);
         }
         let all = self.known.values();
         self.readable = all.filter(|application| application.files.is_some()).count();
@@ -192,7 +216,7 @@ impl Applications {
                 let short = "the .values file is shorter than its description says";
                 let long = "it publishes too many numbers: the first 10000 are read";
                 let wrong = (!is_whole).then_some(short).or(files.is_cut.then_some(long));
-                wrong.map(String::from)
+                wrong.map(String::from).or_else(|| files.left_out.clone())
             }
             Err(e) => Some(e.to_string()),
         };
@@ -208,6 +232,8 @@ impl Application {
             start_time: 0,
             name: None,
             files: None,
+            former: None,
+            had_files: false,
             is_waiting: true,
             is_remote: false,
             is_asked: false,
@@ -247,6 +273,7 @@ impl Application {
         }
         (self.next, self.pause) = (0, 0);
         if !files.read(buffer)? {
+            self.former = Some(files);
             return Ok(None);
         }
         seen.insert(files.identity);
@@ -274,7 +301,8 @@ impl Application {
         self.files = None;
         let found = found?;
         self.is_remote = found.is_copy;
-        self.files = Some(Files::new(found, self.name.as_deref(), process)?);
+        self.files = Some(Files::new(found, self.name.as_deref(), process, !self.had_files)?);
+        self.had_files = true;
         Ok(())
     }
 

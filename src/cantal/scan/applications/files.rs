@@ -1,15 +1,16 @@
 //! A pair of open metric files, and what is in them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::SystemTime;
 
 use super::opener::Found;
 use super::MAX_VALUES;
-use crate::cantal::history::{History, Key, Slot};
+use crate::cantal::history::{History, Key, Kind, Slot};
 use crate::cantal::scan::processes::Process;
-use crate::metrics::meta::{self, Field, MAX_TEXT};
+use crate::metrics::meta::{self, Field, BOUND, MAX_TEXT, SUM};
 use crate::metrics::values::decode;
 use crate::sys::at;
 use crate::sys::fs::Time;
@@ -37,14 +38,22 @@ pub struct Files {
     keys: Vec<Option<(Key, Slot)>>,
     /// There are more numbers than are read.
     pub is_cut: bool,
+    /// Which others are not, and why.
+    pub left_out: Option<String>,
+    /// When its new counts began at 0, if that is known.
+    made: Option<SystemTime>,
+    /// Its values have been recorded.
+    is_recorded: bool,
 }
 
 impl Files {
-    /// Reads the description. Errors say what is wrong with it.
-    pub fn new(found: Found, name: Option<&str>, process: &Process) -> io::Result<Files> {
+    /// Reads the description. Errors say what is wrong with it. `is_first`: the process had no files before.
+    pub fn new(found: Found, name: Option<&str>, process: &Process, is_first: bool) -> io::Result<Files> {
         let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         let described = at::fstat(found.meta.as_fd())?;
-        let meta = Kept::from(File::from(found.meta));
+        let (meta, values) = (File::from(found.meta), File::from(found.values));
+        let made = (!found.is_copy).then(|| made(&meta, &values, is_first)).flatten();
+        let meta = Kept::from(meta);
         let mut text = Vec::new();
         let most = usize::try_from(described.size).unwrap_or(MAX_TEXT).min(MAX_TEXT);
         let length = meta.start(&mut text, most + 1)?.len();
@@ -55,21 +64,23 @@ impl Files {
             text.truncate(end.ok_or_else(|| wrong("the description has a line of more than a MiB".into()))?);
         }
         let is_long = text.len() as u64 != described.size;
-        let text = String::from_utf8(text).map_err(|_| wrong("the description is not UTF-8".into()))?;
+        // One name in another encoding shall not cost all the others.
+        let text = String::from_utf8_lossy(&text);
         let parsed = meta::parse_first(&text).map_err(|e| wrong(format!("the description: {e}")))?;
         let (mut fields, is_cut) = (parsed.0, parsed.1 || is_long);
         let key = |field: &Field| key(&field.json, process, name).filter(|_| field.is_readable());
-        let keys = fields
+        let keys: Vec<_> = fields
             .iter()
             .map(|field| key(field).map(|key| (key, Slot::default())))
             .collect();
+        let left_out = left_out(&fields, &keys);
         fields.iter_mut().for_each(|field| field.json = String::new());
         let length = fields.iter().map(|field| field.length).sum();
         if length > MAX_VALUES {
             return Err(wrong("the values are larger than a MiB".into()));
         }
         Ok(Files {
-            values: Kept::from(File::from(found.values)),
+            values: Kept::from(values),
             meta: File::from(meta).into(),
             written: (described.size, described.mtime),
             identity: found.identity,
@@ -78,6 +89,9 @@ impl Files {
             fields,
             keys,
             is_cut,
+            left_out,
+            made,
+            is_recorded: false,
         })
     }
 
@@ -99,15 +113,92 @@ impl Files {
 
     /// False: the bytes are too few.
     pub fn record(&mut self, bytes: &[u8], history: &mut History) -> bool {
-        let values = decode(&self.fields, bytes);
-        let is_whole = values.is_some();
-        for (index, value) in values.into_iter().flatten() {
+        let Some(values) = decode(&self.fields, bytes) else {
+            return false;
+        };
+        if !std::mem::replace(&mut self.is_recorded, true) && self.are_new(history) {
+            let counts = (0..self.fields.len()).filter_map(|index| self.count(index));
+            counts.for_each(|(key, kind)| history.begin_at_zero(key, kind));
+        }
+        for (index, value) in values {
             if let Some(Some((key, slot))) = self.keys.get_mut(index) {
                 history.record_at(slot, || key.clone(), value);
             }
         }
-        is_whole
+        true
     }
+
+    /// Records what was counted between the last scan and the end of the program, or of its files: workers that are replaced every
+    /// few seconds do much of their work then. Levels have ended with it.
+    pub fn record_last(&self, buffer: &mut Vec<u8>, history: &mut History) {
+        if !self.is_recorded || self.is_copy {
+            return;
+        }
+        let bytes = self.values.start(buffer, self.length).unwrap_or_default();
+        let (Ok(meta), Ok(values)) = (at::fstat(self.meta.as_fd()), at::fstat(self.values.as_fd())) else {
+            return;
+        };
+        // Values that outlive their description may have another one by now.
+        if (meta.size, meta.mtime) != self.written || (meta.nlink == 0 && values.nlink > 0) {
+            return;
+        }
+        for (index, value) in decode(&self.fields, bytes).into_iter().flatten() {
+            if let Some((key, _)) = self.count(index) {
+                history.record_at(&mut Slot::default(), || key.clone(), value);
+            }
+        }
+    }
+
+    /// Whether they were made since the last scan, or so shortly before it that it has not found them.
+    fn are_new(&self, history: &History) -> bool {
+        let mut times = history.times();
+        let pause = times
+            .next()
+            .zip(times.next())
+            .map(|(now, before)| now.abs_diff(before));
+        let age = self.made.and_then(|made| made.elapsed().ok());
+        age.zip(pause)
+            .is_some_and(|(age, pause)| age.as_millis() <= 2 * u128::from(pause))
+    }
+
+    /// The series of a field, if it is a counter or the sum of a histogram.
+    fn count(&self, index: usize) -> Option<(&Key, Kind)> {
+        let (key, _) = self.keys.get(index)?.as_ref()?;
+        match self.fields.get(index)?.kind {
+            meta::Kind::Counter => Some((key, Kind::Counter)),
+            meta::Kind::Float if key.get(BOUND) == Some(SUM) => Some((key, Kind::Float)),
+            _ => None,
+        }
+    }
+}
+
+/// When the description was written; for a new process when its values were made, if that is earlier: it may go on with the counts
+/// of the one before.
+fn made(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
+    let described = meta.metadata().ok()?.modified().ok()?;
+    let born = values.metadata().and_then(|about| about.created()).ok();
+    Some(
+        born.filter(|_| is_first)
+            .map_or(described, |born| born.min(described)),
+    )
+}
+
+/// For the log: the first field that gives no series.
+fn left_out(fields: &[Field], keys: &[Option<(Key, Slot)>]) -> Option<String> {
+    let mut known = BTreeSet::new();
+    fields.iter().zip(keys).find_map(|(field, key)| {
+        let why = match key {
+            _ if field.kind == meta::Kind::Pad => return None,
+            Some((key, _)) if known.insert(key) => return None,
+            Some(_) => "an earlier one has the same names",
+            None if field.is_readable() => {
+                "its names and their values have to be texts, of 2000 bytes together"
+            }
+            None => "its type is unknown, or a histogram without up to 100 finite bounds that rise",
+        };
+        let about: String = field.json.chars().filter(|c| !c.is_control()).take(200).collect();
+        Some(format!("the number {about} is left out: {why}"))
+    })
 }
 
 /// The key of a field: what its description says, and whose it is. `None`: it is not an object of texts, or

@@ -299,3 +299,94 @@ fn files_that_change_while_they_are_read_do_no_harm() {
     });
     assert!(found > 0);
 }
+
+/// Files with a counter and a level of that value.
+fn write_pair(prefix: &Path, value: u64) {
+    std::fs::write(with(prefix, ".values"), value.to_ne_bytes().repeat(2)).unwrap();
+    let (meta, text) = (
+        with(prefix, ".meta"),
+        "counter 8: {\"metric\":\"a\"}\nlevel 8 signed: {\"metric\":\"b\"}",
+    );
+    if !meta.exists() {
+        std::fs::write(meta, text).unwrap();
+    }
+}
+
+#[test]
+fn what_a_worker_counts_before_its_first_scan_and_after_its_last_is_not_lost() {
+    for (age, first) in [(0, vec![Some(0)]), (3600, vec![])] {
+        let dir = Temp::new();
+        let prefix = dir.0.join("app");
+        write_pair(&prefix, 5);
+        // Old files have counted for longer than the agent knows.
+        let meta = File::options().write(true).open(with(&prefix, ".meta")).unwrap();
+        let made = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
+        meta.set_modified(made).unwrap();
+        let (mut shop, mut buffer) = (application(&prefix), Vec::new());
+        let mut history = History::new(crate::cantal::history::tests::LIMITS);
+        history.begin(0);
+        history.begin(60_000);
+        assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
+        shop.files.as_mut().unwrap().record(&buffer, &mut history);
+        write_pair(&prefix, 8);
+        drop(dir);
+        history.begin(120_000);
+        assert!(shop.read(&mut BTreeSet::new(), &mut buffer, 2).unwrap().is_none());
+        shop.former.unwrap().record_last(&mut buffer, &mut history);
+        let pid = process().pid.to_string();
+        let samples = |metric| {
+            let key = [("appname", "shop"), ("metric", metric), ("pid", &*pid)];
+            history.get(&key).unwrap().samples(9)
+        };
+        assert_eq!(samples("a"), [vec![Some(8), Some(5)], first].concat());
+        assert_eq!(samples("b"), [None, Some(5)]);
+    }
+}
+
+#[test]
+fn a_number_that_is_left_out_is_named_and_costs_no_other() {
+    let dir = Temp::new();
+    let prefix = dir.0.join("app");
+    std::fs::write(with(&prefix, ".values"), [0; 64]).unwrap();
+    for (line, why) in [
+        (&b"counter 8: {\"metric\":\"caf\xe9\"}\npad 8"[..], ""),
+        (
+            b"counter 8: {\"status\":200}",
+            "{\"status\":200} is left out: its names and",
+        ),
+        (
+            b"counter 8: {\"metric\":\"a\"}",
+            "an earlier one has the same names",
+        ),
+        (b"histogram 32 1,inf: {}", "finite bounds"),
+    ] {
+        let text = [b"counter 8: {\"metric\":\"a\"}\n", line].concat();
+        std::fs::write(with(&prefix, ".meta"), text).unwrap();
+        let mut history = History::new(crate::cantal::history::tests::LIMITS);
+        let mut shop = application(&prefix);
+        assert!(look(&mut shop, &mut history).unwrap() && value(&history, "a").is_some());
+        let said = shop.files.unwrap().left_out.unwrap_or_default();
+        assert!(said.contains(why) && said.is_empty() == why.is_empty(), "{said}");
+    }
+}
+
+#[test]
+fn counts_that_lithos_takes_over_from_its_last_run_are_no_growth() {
+    let dir = Temp::new();
+    let prefix = dir.0.join("app");
+    let all = [
+        Metric::counter("web", "starts"),
+        Metric::counter("mail", "starts"),
+    ];
+    Writer::open(&prefix, &all[..1]).unwrap().add(0, 500);
+    let meta = File::options().write(true).open(with(&prefix, ".meta")).unwrap();
+    meta.set_modified(std::time::UNIX_EPOCH).unwrap();
+    Writer::open(&prefix, &all).unwrap();
+    let (mut shop, mut buffer) = (application(&prefix), Vec::new());
+    let mut history = History::new(crate::cantal::history::tests::LIMITS);
+    history.begin(0);
+    history.begin(60_000);
+    assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
+    shop.files.unwrap().record(&buffer, &mut history);
+    assert!(history.series().all(|view| view.samples(9).len() == 1));
+}
