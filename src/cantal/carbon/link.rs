@@ -14,6 +14,9 @@ const PAUSE: (u64, u64) = (100, 30_000);
 /// For so long a name may be looked up, a connection be opened, or a server not read, milliseconds.
 const PATIENCE: u64 = 30_000;
 
+/// Time between two looks whether the name of an open connection has another address, milliseconds.
+const RECHECK: u64 = 60_000;
+
 /// See the module.
 pub struct Link {
     host: String,
@@ -27,6 +30,9 @@ pub struct Link {
     rest: Vec<u8>,
     /// Pause before the next attempt.
     pause: u64,
+    /// `getent` while there is a connection, and when it is run next.
+    recheck: Option<Child>,
+    next_recheck: u64,
 }
 
 /// Numbers are moments of the steady clock.
@@ -53,6 +59,8 @@ impl Link {
             untried: Vec::new(),
             rest: Vec::new(),
             pause: PAUSE.0,
+            recheck: None,
+            next_recheck: now + RECHECK,
         }
     }
 
@@ -98,7 +106,8 @@ impl Link {
             State::Open(..) => self.flush(now).map_err(|e| e.to_string()),
             _ => Ok(()),
         };
-        let mut why = result.err()?;
+        let moved = || "its name has another address now".to_string();
+        let mut why = result.err().or_else(|| self.has_moved(now).then(moved))?;
         while let Some(address) = self.untried.pop() {
             why = self.connect(address, now).err()?;
         }
@@ -109,8 +118,33 @@ impl Link {
         Some(why)
     }
 
+    /// Whether the name no longer has the address of the connection: the old server may go on listening. Without an answer it has.
+    fn has_moved(&mut self, now: u64) -> bool {
+        let State::Open(stream, _) = &self.state else {
+            return false;
+        };
+        let done = self
+            .recheck
+            .take_if(|child| !matches!(child.try_wait(), Ok(None)));
+        if let Some(output) = done.and_then(|child| child.wait_with_output().ok()) {
+            let all = names::listed(&String::from_utf8_lossy(&output.stdout));
+            return !all.is_empty() && stream.peer_addr().is_ok_and(|peer| !all.contains(&peer.ip()));
+        }
+        if now >= self.next_recheck && self.host.parse::<IpAddr>().is_err() {
+            self.stop_asking();
+            self.next_recheck = now + RECHECK;
+            self.recheck = names::getent(&self.host).stdout(Stdio::piped()).spawn().ok();
+        }
+        false
+    }
+
     fn stop_asking(&mut self) {
-        if let State::Asking(child, _) = &mut self.state {
+        let mut recheck = self.recheck.take();
+        let asking = match &mut self.state {
+            State::Asking(child, _) => Some(child),
+            _ => None,
+        };
+        for child in asking.into_iter().chain(&mut recheck) {
             // It may have ended already.
             let _ = child.kill();
             let _ = child.wait();
@@ -214,5 +248,27 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.stop_asking();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    #[test]
+    fn a_connection_is_left_when_its_name_has_another_address() {
+        let poller = Poller::new().unwrap();
+        for (address, moved) in [("127.0.0.1:0", false), ("127.0.0.2:0", true)] {
+            let server = TcpListener::bind(address).unwrap();
+            let address = server.local_addr().unwrap();
+            let mut link = Link::new("localhost", address.port(), &poller, 1, 0);
+            link.state = State::Open(TcpStream::connect(address).unwrap(), 0);
+            assert!(link.turn(&Events::new(), RECHECK - 1).is_none() && link.recheck.is_none());
+            assert_eq!(link.turn(&Events::new(), RECHECK), None);
+            link.recheck.as_mut().unwrap().wait().unwrap();
+            assert_eq!(link.turn(&Events::new(), RECHECK).is_some(), moved);
+            assert_eq!(link.is_open(), !moved);
+        }
     }
 }
