@@ -65,7 +65,9 @@ Y
     mkdir config
     printf 'rules:\n  full: {metric: x}\n' > config/alerts.yaml
     agent 1 --config-dir "$PWD/config"
-    grep -q 'alerts.yaml: rule full needs `above` or `below`: 0 rules are in force' 1.log
+    grep -q 'alerts.yaml: rule full needs `above` or `below`, or `missing`: 0 rules are in force' 1.log
+    run cantal alerts --agent "$(at 1)"
+    [[ $status != 0 && $output == *'warning: rules-refused: alerts.yaml cannot be used'* ]]
 }
 
 @test "a misspelt metric is told at once" {

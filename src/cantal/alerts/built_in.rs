@@ -18,8 +18,9 @@ const DISK_READ_ONLY: &str = "disk-read-only";
 const MEMORY_LOW: &str = "memory-low";
 const OUT_OF_MEMORY: &str = "out-of-memory";
 const CLOCK_OFF: &str = "clock-off";
+const RULES_REFUSED: &str = "rules-refused";
 pub const MACHINE_SILENT: &str = "machine-silent";
-pub const NAMES: [&str; 9] = [
+pub const NAMES: [&str; 10] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE,
@@ -29,6 +30,7 @@ pub const NAMES: [&str; 9] = [
     OUT_OF_MEMORY,
     CLOCK_OFF,
     MACHINE_SILENT,
+    RULES_REFUSED,
 ];
 
 const VERWALTER: [(&str, &str); 1] = [("program", "verwalter")];
@@ -79,6 +81,13 @@ fn alert(
         calm: waits.1 * MINUTE,
         ..Alert::new(rule, Key::new(key), severity, value, text)
     }
+}
+
+/// Else all would seem well while nothing is looked at. The reason is left to the log: it may quote a secret of `run`.
+pub(super) fn refused(rules: usize) -> Alert {
+    let file = super::config::FILE;
+    let text = format!("{file} cannot be used, the log of the agent says why: {rules} rules are in force");
+    alert(RULES_REFUSED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
 /// How bad it is that only so much is left of all, and the percentage. `None`: it is enough.

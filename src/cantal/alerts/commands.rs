@@ -1,4 +1,5 @@
-//! Runs the command of the operator about alerts, without waiting for it.
+//! Runs the command of the operator about alerts, without waiting for it. Those about one alert run one after another: else its end
+//! could be told before its beginning, which is still being tried.
 
 use std::collections::VecDeque;
 use std::os::unix::process::CommandExt;
@@ -8,6 +9,7 @@ use nix::sys::signal::{killpg, Signal};
 use nix::unistd::Pid;
 
 use super::Alert;
+use crate::cantal::history::Key;
 
 /// Commands that may run at once, and that may wait for their turn.
 const AT_ONCE: usize = 20;
@@ -18,10 +20,10 @@ const PATIENCE: u64 = 300_000;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Commands {
-    /// With the name of the rule.
-    waiting: VecDeque<(String, Command)>,
+    /// With the rule and the key of the alert.
+    waiting: VecDeque<((String, Key), Command)>,
     /// … and the moment of the start, by the steady clock.
-    running: Vec<(String, Child, u64)>,
+    running: Vec<((String, Key), Child, u64)>,
     /// How many found no room since the last turn.
     lost: usize,
 }
@@ -45,7 +47,8 @@ impl Commands {
             .env("CANTAL_TEXT", text)
             .stdin(Stdio::null())
             .process_group(0);
-        self.waiting.push_back((alert.rule.clone(), command));
+        self.waiting
+            .push_back(((alert.rule.clone(), alert.key.clone()), command));
     }
 
     /// Collects those that have ended, and starts others. Returns lines for the log.
@@ -54,7 +57,7 @@ impl Commands {
         let mut say =
             |rule: &str, what: String| lines.push(format!("The command about the alert {rule} {what}"));
         self.running
-            .retain_mut(|(rule, child, started)| match child.try_wait() {
+            .retain_mut(|((rule, _), child, started)| match child.try_wait() {
                 Ok(None) => {
                     if now.saturating_sub(*started) >= PATIENCE {
                         say(
@@ -73,12 +76,14 @@ impl Commands {
                 _ => false,
             });
         while self.running.len() < AT_ONCE {
-            let Some((rule, mut command)) = self.waiting.pop_front() else {
+            let is_free = |(id, _): &(_, _)| self.running.iter().all(|(other, ..)| other != id);
+            let next = self.waiting.iter().position(is_free);
+            let Some((id, mut command)) = next.and_then(|at| self.waiting.remove(at)) else {
                 break;
             };
             match command.spawn() {
-                Ok(child) => self.running.push((rule, child, now)),
-                Err(e) => say(&rule, format!("cannot be started: {e}")),
+                Ok(child) => self.running.push((id, child, now)),
+                Err(e) => say(&id.0, format!("cannot be started: {e}")),
             }
         }
         if let lost @ 1.. = std::mem::take(&mut self.lost) {
@@ -94,7 +99,6 @@ impl Commands {
 mod tests {
     use super::super::config::Severity;
     use super::*;
-    use crate::cantal::history::Key;
     use crate::sys::fs::tests::Temp;
     use crate::sys::monotonic;
 
@@ -109,13 +113,35 @@ mod tests {
         said
     }
 
+    fn alert(disk: usize) -> Alert {
+        let key = Key::new(&[("disk", &disk.to_string())]);
+        Alert::new("full", key, Severity::Warning, 1.0, String::new())
+    }
+
+    #[test]
+    fn the_end_of_an_alert_waits_for_its_beginning_and_other_alerts_do_not() {
+        let (dir, mut commands) = (Temp::new(), Commands::default());
+        let line = |before: &str| format!("cd {}; {before}; echo $CANTAL_TEXT >> told", dir.0.display());
+        commands.push(
+            &line("until test -s told; do sleep 0.05; done"),
+            &alert(0),
+            "begin".into(),
+        );
+        commands.push(&line("true"), &alert(0), "end".into());
+        commands.push(&line("true"), &alert(1), "other".into());
+        assert!(finish(&mut commands, 0).is_empty());
+        assert_eq!(
+            std::fs::read_to_string(dir.0.join("told")).unwrap(),
+            "other\nbegin\nend\n"
+        );
+    }
+
     #[test]
     fn all_of_many_get_their_turn_also_behind_some_that_hang() {
         let (dir, mut commands) = (Temp::new(), Commands::default());
-        let alert = Alert::new("full", Key::new(&[]), Severity::Warning, 1.0, String::new());
-        (0..AT_ONCE).for_each(|_| commands.push("sleep 1000; true", &alert, String::new()));
+        (0..AT_ONCE).for_each(|number| commands.push("sleep 1000; true", &alert(number), String::new()));
         let line = format!("echo $CANTAL_TEXT >> {}/told", dir.0.display());
-        (0..30).for_each(|number| commands.push(&line, &alert, number.to_string()));
+        (0..30).for_each(|number| commands.push(&line, &alert(number), number.to_string()));
         assert_eq!((commands.turn(0), commands.waiting.len()), (vec![], 30));
         let said = finish(&mut commands, PATIENCE);
         assert_eq!(
@@ -129,7 +155,7 @@ mod tests {
                 .count(),
             30
         );
-        commands.push("exit 3", &alert, String::new());
+        commands.push("exit 3", &alert(0), String::new());
         let failed = "The command about the alert full has failed, exit status: 3: see `run` in alerts.yaml";
         assert_eq!(finish(&mut commands, 0), [failed]);
     }

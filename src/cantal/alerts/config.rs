@@ -1,7 +1,8 @@
 //! The rules: `alerts.yaml` in the configuration directory.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use crate::config::Document;
 pub const FILE: &str = "alerts.yaml";
 const DURATION: Kind = Kind::Duration {
     min: 0,
-    max: 86_400_000,
+    max: 40 * 86_400_000,
 };
 
 keys! {
@@ -74,6 +75,8 @@ keys! {
         above: Option<Limit>,
         /// It is wrong below this number.
         below: Option<Limit>,
+        /// It is wrong when there is no such series.
+        missing: bool,
         /// Wait so long before it is an alert.
         after: u64 as DURATION = 0,
         /// Tell checkers that it is a `warning`, or `critical`.
@@ -106,31 +109,36 @@ impl Typed for Severity {
     const MISSING: Default = Default::Text("critical");
 }
 
-/// A number, which may have a fraction.
+/// A number, which may have a fraction. What is none becomes NaN, and is refused where the name of its rule is known.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "String")]
+#[serde(from = "String")]
 pub struct Limit(pub f64);
 
 impl Typed for Limit {
     const KIND: Kind = Kind::Text;
 }
 
-impl TryFrom<String> for Limit {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Limit, String> {
-        let number = text.parse().ok().filter(|n: &f64| n.is_finite());
-        let wrong = || format!("{text:?}: above and below are numbers, such as 0.5");
-        number.map(Limit).ok_or_else(wrong)
+impl From<String> for Limit {
+    fn from(text: String) -> Limit {
+        Limit(text.parse().unwrap_or(f64::NAN))
     }
 }
 
 /// Reads the rules; without the file there are none. Errors are for the log.
 pub fn load(folder: &Path) -> Result<Config, String> {
-    let path = folder.join(FILE);
-    match path.exists() {
-        true => check(&path.display().to_string(), Document::read(&path)),
-        false => Ok(Config::default()),
+    // A link to nothing, or a folder that cannot be entered, is not the same as no file.
+    let is_there = |path: &PathBuf| {
+        !path
+            .symlink_metadata()
+            .is_err_and(|e| e.kind() == ErrorKind::NotFound)
+    };
+    match [FILE, "alerts.yml"]
+        .map(|name| folder.join(name))
+        .into_iter()
+        .find(is_there)
+    {
+        Some(path) => check(&path.display().to_string(), Document::read(&path)),
+        None => Ok(Config::default()),
     }
 }
 
@@ -150,15 +158,15 @@ pub fn check(name: &str, file: Document) -> Result<Config, String> {
             ));
         }
     }
-    let useless = config
-        .rules
-        .iter()
-        .find(|(_, rule)| rule.above.is_none() && rule.below.is_none());
-    match useless {
-        Some((rule, _)) => Err(format!(
-            "{name}: rule {} needs `above` or `below`",
-            rule.escape_debug()
-        )),
-        None => Ok(config),
+    for (called, rule) in &config.rules {
+        let why = match (rule.above, rule.below) {
+            (None, None) if !rule.missing => " needs `above` or `below`, or `missing`",
+            (above, below) if above.iter().chain(&below).any(|limit| !limit.0.is_finite()) => {
+                ": above and below are numbers without a unit, such as 0.5 or 2e9; with `of` they are percent"
+            }
+            _ => continue,
+        };
+        return Err(format!("{name}: rule {}{why}", called.escape_debug()));
     }
+    Ok(config)
 }

@@ -17,6 +17,8 @@ mod machines;
 #[cfg(test)]
 mod ordinary_day;
 mod rules;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -52,6 +54,8 @@ pub struct Alert {
     pub text: String,
     /// It comes from no rule of `alerts.yaml`.
     pub is_built_in: bool,
+    /// There is no series for the rule: `key` is what it asks for.
+    pub is_missing: bool,
     /// Long enough.
     pub is_on: bool,
     /// Since when, by the steady clock.
@@ -79,6 +83,7 @@ impl Alert {
             value,
             text,
             is_built_in: false,
+            is_missing: false,
             is_on: false,
             since: 0,
             seen: 0,
@@ -159,6 +164,8 @@ impl Open {
 #[derive(Debug, Default)]
 pub struct Alerts {
     config: Config,
+    /// The file was refused when it was read last.
+    is_refused: bool,
     built_in: BuiltIn,
     of_built_in: Open,
     of_rules: Open,
@@ -174,7 +181,9 @@ impl Alerts {
     /// Reads the rules. If they are wrong, those before stay in force; the text is for the log.
     pub fn load(&mut self, folder: &Path) -> Option<String> {
         self.next = 0;
-        match config::load(folder) {
+        let loaded = config::load(folder);
+        self.is_refused = loaded.is_err();
+        match loaded {
             Ok(config) => self.config = config,
             Err(why) => return Some(format!("{why}: {} rules are in force", self.rules())),
         }
@@ -239,7 +248,10 @@ impl Alerts {
     fn check(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Alert> {
         let config = &self.config;
         let is_wanted = |alert: &Alert| config.wants(alert);
-        let found = self.built_in.find(facts, now);
+        let mut found = self.built_in.find(facts, now);
+        found
+            .wrong
+            .extend(self.is_refused.then(|| built_in::refused(config.rules.len())));
         let mut changes = self.of_built_in.update(found, is_wanted, now.steady);
         if now.steady < self.next {
             return changes;
@@ -265,193 +277,5 @@ fn rounded(value: f64) -> String {
     match value.abs() < 1000.0 {
         true => text.parse().unwrap_or(value).to_string(),
         false => format!("{value:.0}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::Value;
-    use crate::sys::fs::tests::Temp;
-
-    const RULES: &str = "
-rules:
-  disk-full: {metric: filesystem.available, of: filesystem.size, below: 10, after: 30s}
-  errors: {metric: errors, with: {group: web}, above: 2.5, severity: warning}
-";
-
-    fn facts(history: &History) -> Facts<'_> {
-        Facts {
-            history,
-            disks: &[],
-            clock: None,
-            runs: &|_| true,
-        }
-    }
-
-    pub fn alerts(text: &str) -> (Alerts, Option<String>) {
-        let dir = Temp::new();
-        std::fs::write(dir.0.join(config::FILE), text).unwrap();
-        let mut alerts = Alerts::default();
-        let wrong = alerts.load(&dir.0);
-        (alerts, wrong)
-    }
-
-    #[test]
-    fn alerts_begin_after_their_time_and_end() {
-        let (mut alerts, wrong) = alerts(RULES);
-        assert_eq!((wrong, alerts.rules()), (None, 2));
-        let mut history = History::new(LIMITS);
-        let mut said = Vec::new();
-        for pass in 0..100u64 {
-            let now = Now {
-                wall: 1_000_000 + pass * 2000,
-                steady: pass * 2000,
-            };
-            history.begin(now.steady);
-            // Two disks; only one becomes full, for a minute and a half.
-            for (place, free) in [
-                ("/", 500),
-                ("/srv", if (20..65).contains(&pass) { 50 } else { 500 }),
-            ] {
-                let mut record = |metric, value| {
-                    history.record(
-                        &[("metric", metric), ("mountpoint", place)],
-                        Value::Integer(value),
-                    )
-                };
-                record("filesystem.available", free);
-                record("filesystem.size", 1000);
-            }
-            // Three a second, of another group as many.
-            for group in ["web", "mail"] {
-                history.record(
-                    &[("group", group), ("metric", "errors"), ("pid", "7")],
-                    Value::Counter(pass * 6),
-                );
-            }
-            for alert in alerts.check(&facts(&history), now) {
-                let place = alert.key.get("mountpoint").or(alert.key.get("group")).unwrap();
-                said.push(format!(
-                    "{pass} {} {place} {} {}",
-                    alert.rule, alert.is_on, alert.value
-                ));
-            }
-        }
-        assert_eq!(
-            said,
-            [
-                "5 errors web true 3",
-                "35 disk-full /srv true 5",
-                "75 disk-full /srv false 5"
-            ]
-        );
-        assert_eq!(
-            alerts.iter().map(|alert| alert.severity).collect::<Vec<_>>(),
-            [Severity::Warning]
-        );
-    }
-
-    #[test]
-    fn a_program_that_has_crashed_is_not_well() {
-        let (mut alerts, _) = alerts("rules:\n  queue: {metric: queue, above: 100}\n");
-        let mut history = History::new(LIMITS);
-        let mut said = Vec::new();
-        for pass in 0..60u64 {
-            let now = Now {
-                wall: 1_000_000 + pass * 2000,
-                steady: pass * 2000,
-            };
-            history.begin(now.steady);
-            // The first process ends while it is wrong; another one takes its place later, and is well.
-            let number = match pass {
-                0..20 => Some(("7", 500)),
-                40.. => Some(("8", 5)),
-                _ => None,
-            };
-            if let Some((pid, length)) = number {
-                let key = [("group", "web"), ("metric", "queue"), ("pid", pid)];
-                history.record(&key, Value::Integer(length));
-            }
-            let changes = alerts.check(&facts(&history), now).into_iter();
-            said.extend(changes.map(|alert| (pass, alert.is_on)));
-        }
-        assert_eq!(said, [(0, true), (40, false)]);
-    }
-
-    #[test]
-    fn a_number_that_swings_around_its_limit_is_told_once() {
-        let (mut alerts, _) = alerts("rules:\n  hot: {metric: heat, above: 90, after: 1m}\n");
-        let (mut history, mut said) = (History::new(LIMITS), Vec::new());
-        for pass in 0..60u64 {
-            let now = Now {
-                wall: 1_000_000 + pass * 10_000,
-                steady: pass * 10_000,
-            };
-            history.begin(now.steady);
-            let is_hot = pass < 10 || pass < 40 && pass % 3 == 0;
-            history.record(
-                &[("metric", "heat")],
-                Value::Float(if is_hot { 95.853486701 } else { 89.0 }),
-            );
-            let changes = alerts.check(&facts(&history), now);
-            said.extend(changes.iter().map(|alert| format!("{pass} {}", alert.sentence())));
-        }
-        assert_eq!(
-            said,
-            [
-                "6 Alert hot: metric=heat is 95.85",
-                "45 Alert hot has ended: metric=heat"
-            ]
-        );
-    }
-
-    #[test]
-    fn rules_without_a_series_are_told_at_the_first_look() {
-        let (mut alerts, _) = alerts(
-            "rules:
-  a: {metric: filesystem.availabel, below: 1}
-  b: {metric: queue, of: qeueu, above: 1}
-  c: {metric: queue, with: {group: mail}, above: 1}
-  d: {metric: raid.disks, below: 1}
-  e: {metric: queue, with: {group: web}, above: 1}",
-        );
-        let mut history = History::new(LIMITS);
-        history.begin(1);
-        history.record(
-            &[("group", "web"), ("metric", "queue"), ("pid", "7")],
-            Value::Integer(0),
-        );
-        alerts.check(&facts(&history), Now { wall: 9, steady: 1 });
-        let expected = [
-            "a: there is no metric filesystem.availabel; did you mean filesystem.available?",
-            "b: there is no metric qeueu; did you mean queue?",
-            "c: no series of queue has group=mail",
-            "d: nothing on this machine has the metric raid.disks so far",
-        ];
-        assert_eq!(
-            alerts.remarks(),
-            expected.map(|text| format!("alerts.yaml: rule {text}"))
-        );
-    }
-
-    #[test]
-    fn wrong_rules_are_told_with_their_place() {
-        for (text, part) in [
-            ("rules:\n  a: {metric: x}\n", "rule a needs `above`"),
-            (
-                "rules:\n  a: {metric: x, above: many}\n",
-                "above and below are numbers",
-            ),
-            ("ignore: [{rule: disk-ful}]\n", "did you mean disk-full?"),
-            ("ignore: [{mountpoint: /srv}]\n", "needs `rule`"),
-            ("rules:\n  a: {metrik: x, above: 1}\n", "alerts.yaml:2:"),
-        ] {
-            let (alerts, wrong) = alerts(text);
-            let wrong = wrong.unwrap();
-            assert!(wrong.contains(part) && alerts.rules() == 0, "{wrong}");
-        }
-        assert_eq!(Alerts::default().load(Path::new("/nowhere")), None);
     }
 }

@@ -18,6 +18,9 @@ const FRESH: u64 = 5;
 /// A number has to be right for as long as it had to be wrong, but no longer than this, milliseconds.
 const CALM: u64 = 300_000;
 
+/// Series are missing for at least so long before it is an alert: the agent takes some scans to find all, milliseconds.
+const FINDING: u64 = 20_000;
+
 /// A rule that cannot become an alert as things are.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Unmatched {
@@ -29,6 +32,7 @@ pub struct Unmatched {
 /// What is wrong by the rules.
 pub fn find(rules: &BTreeMap<String, Rule>, history: &History, now: Now) -> Findings {
     let mut found = Findings::default();
+    let mut missing: BTreeMap<_, _> = rules.iter().filter(|(_, rule)| rule.missing).collect();
     for view in history.series().filter(|view| view.last().1 <= FRESH) {
         let key = view.key();
         let Some(metric) = key.get("metric") else { continue };
@@ -36,6 +40,7 @@ pub fn find(rules: &BTreeMap<String, Rule>, history: &History, now: Now) -> Find
             .iter()
             .filter(|(_, rule)| rule.metric == metric && rule.fits(key));
         for (name, rule) in fitting {
+            missing.remove(name);
             let Some(value) = rule.value(&view, history, now) else {
                 continue;
             };
@@ -54,6 +59,9 @@ pub fn find(rules: &BTreeMap<String, Rule>, history: &History, now: Now) -> Find
             }
         }
     }
+    found
+        .wrong
+        .extend(missing.into_iter().map(|(name, rule)| rule.misses(name)));
     found
 }
 
@@ -116,6 +124,18 @@ pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmat
 }
 
 impl Rule {
+    /// The alert about having no series. It ends with the first one: a job may be there for some seconds a day.
+    fn misses(&self, name: &str) -> Alert {
+        let with = self.with.iter().map(|(name, value)| (&**name, &**value));
+        let key = Key::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
+        let text = format!("{} is missing", names(&key));
+        Alert {
+            is_missing: true,
+            after: self.after.max(FINDING),
+            ..Alert::new(name, key, self.severity, 0.0, text)
+        }
+    }
+
     fn fits(&self, key: &Key) -> bool {
         self.with.iter().all(|(name, value)| key.get(name) == Some(value))
     }

@@ -391,7 +391,7 @@ fn alerts(answer: &Json, json: bool) -> Result<i32, String> {
     for alert in all {
         let [rule, severity] =
             ["rule", "severity"].map(|name| clean(alert[name].as_str().unwrap_or_default()));
-        if alert["is_built_in"] == true {
+        if alert["is_built_in"] == true || alert["is_missing"] == true {
             let _ = writeln!(
                 text,
                 "{severity}: {rule}: {}",
