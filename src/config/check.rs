@@ -72,6 +72,10 @@ impl<'a> Checker<'a> {
                 other => {
                     let text = match scalar {
                         Kind::Path(_) => "Path expected",
+                        // `run: echo "Error: none"` is a mapping to YAML.
+                        _ if matches!(other, Ast::Map(..)) => {
+                            "Value must be scalar; a text with \": \" in it needs quotes around all of it"
+                        }
                         _ => "Value must be scalar",
                     };
                     self.invalid_at(self.place_of(&other), text)
