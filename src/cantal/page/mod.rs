@@ -40,7 +40,7 @@ const SCRIPTS: [(&str, Option<&str>, &str); 10] = [
     ("/verdict.js", None, include_str!("verdict.js")),
 ];
 
-const WAITING: &str = "<p class=\"quiet\">Asking the agent…</p><noscript>This page needs JavaScript; /api needs none.</noscript>";
+const WAITING: &str = "<p class=\"quiet\">Asking the agent… If this stays behind a proxy, add a slash to the address.</p><noscript>This page needs JavaScript; /api needs none.</noscript>";
 
 /// The answer to a request for a page or one of its files; `None`: it is for something else.
 pub fn page(request: &Request) -> Option<Response> {

@@ -57,7 +57,8 @@ pub fn asset(request: &Request) -> Option<Response> {
 pub fn at(path: &str) -> Response {
     static READY: OnceLock<[Ready; 5]> = OnceLock::new();
     let [cluster, role, events, logs, api] = READY.get_or_init(|| {
-        let waits = "<p class=\"quiet\">Loading …</p>";
+        let waits =
+            "<p class=\"quiet\">Loading … If this stays behind a proxy, add a slash to the address.</p>";
         [
             FRAME.page("/", "/cluster.js", waits),
             FRAME.page("/role/", "/role.js", waits),
