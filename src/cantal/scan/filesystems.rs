@@ -184,58 +184,108 @@ fn is_readonly(options: &[u8]) -> bool {
         .any(|option| option == b"ro" || option == b"emergency_ro")
 }
 
-/// Those of mountinfo that are on this machine, each at the shortest of its places. `first`: the mountinfo of the first process.
-fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
-    let place_and_options = |line| {
-        let mut fields = <[u8]>::split(line, |b| *b == b' ').skip(4);
-        Some((fields.next()?, is_readonly(fields.next()?)))
-    };
-    let first: BTreeMap<&[u8], bool> = first
-        .split(|b| *b == b'\n')
-        .filter_map(place_and_options)
-        .collect();
-    let (mut all, mut asking): (Vec<Mounted>, Vec<PathBuf>) = Default::default();
-    for line in mountinfo.split(|b| *b == b'\n') {
+/// A line of mountinfo (`proc_pid_mountinfo(5)`), as it is written there.
+struct Line<'a> {
+    id: &'a [u8],
+    parent: &'a [u8],
+    number: &'a [u8],
+    place: &'a [u8],
+    kind: &'a [u8],
+    device: &'a [u8],
+    /// This place, and the file system at all of them.
+    is_readonly: bool,
+    is_all_readonly: bool,
+}
+
+fn lines(mountinfo: &[u8]) -> impl Iterator<Item = Line<'_>> {
+    mountinfo.split(|b| *b == b'\n').filter_map(|line| {
         let fields: Vec<&[u8]> = line.split(|b| *b == b' ').collect();
-        let Some(dash) = fields.iter().position(|field| *field == b"-") else {
-            continue;
+        let (own, rest) = fields.split_at(fields.iter().position(|field| *field == b"-")?);
+        let (&[id, parent, number, _, place, options, ..], &[_, kind, device, of_all, ..]) = (own, rest)
+        else {
+            return None;
         };
-        let (Some(number), Some(place), [kind, device, options, ..]) = (
-            fields.get(2),
-            fields.get(4),
-            fields.get(dash + 1..).unwrap_or_default(),
-        ) else {
-            continue;
-        };
-        let text = |field: &[u8]| unescape(field).to_string_lossy().into_owned();
-        let mut disk = Mounted {
-            may_hang: false,
-            number: text(number),
-            // The kernel has made all of it read-only, or this place is mounted so.
-            is_readonly: is_readonly(options) || first.get(*place).copied().unwrap_or(false),
-            has_failed: is_readonly(options) && first.get(*place) == Some(&false),
-            device: text(device),
-            place: unescape(place).into(),
-            kind: text(kind),
-        };
-        let is_asking = ASKING.iter().any(|kind| disk.kind.starts_with(kind));
-        let has_device = disk.device.starts_with("/dev/") && !disk.kind.starts_with("fuse");
-        disk.may_hang = is_asking || asking.iter().any(|above| disk.place.starts_with(above));
-        // In containers, on routers and in WSL 1 the root is of a kind that is no disk elsewhere.
-        let is_root = disk.place == Path::new("/") && ROOTS.contains(&&*disk.kind);
-        let is_local = has_device || is_root || WITHOUT_DEVICE.contains(&&*disk.kind);
-        // Secrets of services have a file system each.
-        let is_small = disk.place.starts_with("/run/credentials");
-        // What lies below a later mount cannot be asked.
-        all.retain(|below| below.place != disk.place);
-        if is_asking && disk.place != Path::new("/") {
-            all.retain(|below| !below.place.starts_with(&disk.place));
-            asking.push(disk.place.clone());
-        }
-        if is_local && !is_small && !IMAGES.contains(&&*disk.kind) {
-            all.push(disk);
+        Some(Line {
+            id,
+            parent,
+            number,
+            place,
+            kind,
+            device,
+            is_readonly: is_readonly(options),
+            is_all_readonly: is_readonly(of_all),
+        })
+    })
+}
+
+/// Which mount is on which. The order of the lines does not tell: one that was moved is listed before the one that it is on.
+struct Tree<'a> {
+    by_id: BTreeMap<&'a [u8], &'a Line<'a>>,
+    /// The id of the last mount at each place of a parent. What is mounted over the root covers nothing: paths begin below it.
+    on: BTreeMap<(&'a [u8], &'a [u8]), &'a [u8]>,
+}
+
+impl<'a> Tree<'a> {
+    fn new(all: &'a [Line<'a>]) -> Tree<'a> {
+        let covering = all.iter().filter(|line| line.place != b"/");
+        Tree {
+            by_id: all.iter().map(|line| (line.id, line)).collect(),
+            on: covering
+                .map(|line| ((line.parent, line.place), line.id))
+                .collect(),
         }
     }
+
+    /// A mount, and those that it is reached through.
+    fn way(&self, line: &'a Line<'a>) -> impl Iterator<Item = &'a Line<'a>> + '_ {
+        let parent = |line: &&Line<'a>| self.by_id.get(line.parent).copied();
+        let all = std::iter::successors(Some(line), parent).take(self.by_id.len());
+        all.take_while(|line| line.place != b"/")
+    }
+
+    /// Whether its place leads to another mount, which is on it or on a directory above it.
+    fn is_covered(&self, line: &'a Line<'a>) -> bool {
+        let has_cover = |line: &Line<'a>| {
+            let places = (1..=line.place.len()).filter(|end| line.place.get(*end).is_none_or(|b| *b == b'/'));
+            let mut found = places.filter_map(|end| self.on.get(&(line.parent, line.place.get(..end)?)));
+            found.any(|id| *id != line.id)
+        };
+        self.on.contains_key(&(line.id, line.place)) || self.way(line).any(has_cover)
+    }
+}
+
+/// Those of mountinfo that are on this machine, each at the shortest of its places. `first`: the mountinfo of the first process.
+fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
+    // One place to write is enough to fill a disk, even a covered one: Nix and ostree show theirs read-only, and write elsewhere.
+    let (mut is_sealed, mut places) = (BTreeMap::new(), BTreeMap::new());
+    for line in lines(first) {
+        *is_sealed.entry(line.number).or_insert(true) &= line.is_readonly;
+        places.insert(line.place, line.is_readonly);
+    }
+    let lines: Vec<Line<'_>> = lines(mountinfo).collect();
+    let tree = Tree::new(&lines);
+    let root = lines.iter().rfind(|line| line.place == b"/").map(|line| line.id);
+    let is_asking = |line: &Line<'_>| ASKING.iter().any(|kind| line.kind.starts_with(kind.as_bytes()));
+    let text = |field: &[u8]| unescape(field).to_string_lossy().into_owned();
+    let all = lines.iter().filter_map(|line| {
+        let is_of = |kinds: &[&str]| kinds.iter().any(|kind| kind.as_bytes() == line.kind);
+        let has_device = line.device.starts_with(b"/dev/") && !line.kind.starts_with(b"fuse");
+        let is_root = Some(line.id) == root;
+        // In containers, on routers and in WSL 1 the root is of a kind that is no disk elsewhere.
+        let is_local = has_device || (is_root && is_of(&ROOTS)) || is_of(&WITHOUT_DEVICE);
+        // Secrets of services have a file system each.
+        let is_small = line.place == b"/run/credentials" || line.place.starts_with(b"/run/credentials/");
+        let is_hidden = || (line.place == b"/" && !is_root) || tree.is_covered(line);
+        (is_local && !is_small && !is_of(&IMAGES) && !is_hidden()).then(|| Mounted {
+            may_hang: is_asking(line) || tree.way(line).any(is_asking),
+            number: text(line.number),
+            is_readonly: line.is_all_readonly || is_sealed.get(line.number) == Some(&true),
+            has_failed: line.is_all_readonly && places.get(line.place) == Some(&false),
+            device: text(line.device),
+            place: unescape(line.place).into(),
+            kind: text(line.kind),
+        })
+    });
     let mut found: Vec<Mounted> = Vec::new();
     for disk in all {
         let length = |place: &Path| place.as_os_str().len();
@@ -301,6 +351,18 @@ mod tests {
             let line = format!("22 1 8:1 / / {mount},relatime - ext4 /dev/sda1 {kernel}\n");
             let disk = &disks(line.as_bytes(), line.as_bytes())[0];
             assert_eq!((disk.is_readonly, disk.has_failed), expected, "{line}");
+        }
+    }
+
+    /// prometheus/node_exporter#3261
+    #[test]
+    fn a_disk_is_read_only_when_all_its_places_are() {
+        let nix =
+            "30 1 8:2 / /nix/store rw - ext4 /dev/sda2 rw\n31 30 8:2 / /nix/store ro - ext4 /dev/sda2 rw";
+        let ostree = "30 1 8:2 /deploy / ro - xfs /dev/sda2 rw\n31 30 8:2 /var /var rw - xfs /dev/sda2 rw";
+        for text in [nix, ostree] {
+            let found = |text: &str| disks(text.as_bytes(), text.as_bytes())[0].is_readonly;
+            assert!(!found(text) && found(&text.replace(" rw - ", " ro - ")), "{text}");
         }
     }
 
