@@ -44,6 +44,21 @@ measured() {
     measured
 }
 
+@test "a service that restarts in a new group of the same name keeps its numbers" {
+    busy '^cgroup2?$'
+    measured
+    # As between two scans.
+    kill -STOP "${AGENTS[0]}"
+    kill "$BUSY"
+    wait "$BUSY" || true
+    for group in "${GROUPS_MADE[@]}"; do eventually rmdir "$group"; done
+    GROUPS_MADE=()
+    busy '^cgroup2?$'
+    kill -CONT "${AGENTS[0]}"
+    eventually holds 1 /all_metrics.json "[m for m in a['metrics'] if m['key'] == {'cgroup': '$NAME', 'metric': 'user_time', 'pid': '$BUSY'}]"
+    eventually eval "cantal query cgroup.cpu.usage cgroup=$NAME --agent $(at 1) | grep $NAME"
+}
+
 @test "files that a group has written are not memory that it needs" {
     busy '^cgroup2?$'
     [ "$(stat -f -c %T .)" != tmpfs ] || skip "files are memory here"

@@ -13,6 +13,8 @@ use crate::sys::proc::{field, number, Kept};
 
 /// Passes without a process after which a group is forgotten.
 const GONE: u64 = 2;
+/// Passes between two looks for files that a group did not have: controllers are switched on while it runs.
+const LOOK: u64 = 30;
 
 /// Files that are read every so many passes: limits seldom change, and the kernel has to add up a lot for
 /// `memory.stat`.
@@ -154,6 +156,7 @@ fn named(all: &[Membership]) -> Option<String> {
     Some(parts.into_iter().map(stem).collect::<Vec<_>>().join("."))
 }
 
+#[derive(Default)]
 struct Group {
     files: Vec<GroupFile>,
     /// Its memory when `memory.stat` was read last, bytes.
@@ -162,6 +165,8 @@ struct Group {
     working_set: Slot,
     /// Pass in which a process was last in it.
     seen: u64,
+    /// Pass in which its files were last looked for.
+    looked: u64,
 }
 
 /// An open file with what is in it.
@@ -170,6 +175,27 @@ struct GroupFile {
     file: Kept,
     is_slow: bool,
     measures: Vec<(&'static Measure, Place, Slot, Option<Value>)>,
+}
+
+impl GroupFile {
+    /// Takes its numbers. Returns whether it was opened anew: a service that restarts gets a new group of the same name.
+    fn read(&mut self, buffer: &mut Vec<u8>) -> bool {
+        let mut text = self.file.all(buffer);
+        let is_gone = text
+            .as_ref()
+            .is_err_and(|e| e.raw_os_error() == Some(libc::ENODEV));
+        let new = is_gone.then(|| Kept::open(&self.path).ok()).flatten();
+        let is_new = new.is_some();
+        if let Some(new) = new {
+            self.file = new;
+            text = self.file.all(buffer);
+        }
+        for ((_, grows, ..), place, _, value) in &mut self.measures {
+            let number = text.as_ref().ok().and_then(|text| place.find(text));
+            *value = number.map(|n| if *grows { Value::Counter(n) } else { level(n) });
+        }
+        is_new
+    }
 }
 
 /// The groups with processes in them.
@@ -193,21 +219,28 @@ impl Groups {
     pub fn see(&mut self, name: &str, text: Option<&[u8]>, pass: u64) {
         if let Some(group) = self.known.get_mut(name) {
             group.seen = pass;
-            return;
+            if pass < group.looked + LOOK {
+                return;
+            }
         }
         let Some(text) = text else { return };
         let all = memberships(&String::from_utf8_lossy(text));
-        let mut files: Vec<GroupFile> = Vec::new();
+        let mut group = self.known.remove(name).unwrap_or_default();
+        (group.seen, group.looked) = (pass, pass);
         for measure in &MEASURES {
+            let mut known = group.files.iter().flat_map(|file| &file.measures);
+            if known.any(|((metric, ..), ..)| *metric == measure.0) {
+                continue;
+            }
             let Some((path, place)) = self.file(measure, &all) else {
                 continue;
             };
             let measured = (measure, place, Slot::default(), None);
-            if let Some(known) = files.iter_mut().find(|known| known.path == path) {
+            if let Some(known) = group.files.iter_mut().find(|known| known.path == path) {
                 known.measures.push(measured);
             } else if let Ok(file) = Kept::open(&path) {
                 let is_slow = SLOW_FILES.iter().any(|name| path.ends_with(name));
-                files.push(GroupFile {
+                group.files.push(GroupFile {
                     path,
                     file,
                     is_slow,
@@ -215,12 +248,6 @@ impl Groups {
                 });
             }
         }
-        let group = Group {
-            files,
-            memory: 0,
-            working_set: Slot::default(),
-            seen: pass,
-        };
         self.known.insert(name.to_string(), group);
     }
 
@@ -244,21 +271,18 @@ impl Groups {
         self.known.retain(|_, group| pass - group.seen < GONE);
         for (index, (name, group)) in self.known.iter_mut().enumerate() {
             let (mut memory, mut cache) = (None, 0);
+            // The last process may have been killed, which only a slow file tells.
+            let mut wants_all = group.seen != pass || (pass + index as u64) % SLOW == 0;
             for file in &mut group.files {
                 let is_new = file.measures.iter().all(|(.., value)| value.is_none());
                 let is_stat = file.path.ends_with("memory.stat");
                 let has_moved =
                     is_stat && memory.is_some_and(|now| group.memory.abs_diff(now) > now / 16 + MOVED);
-                if !file.is_slow || is_new || has_moved || (pass + index as u64) % SLOW == 0 {
+                if !file.is_slow || is_new || has_moved || wants_all {
                     if is_stat {
                         group.memory = memory.unwrap_or(0);
                     }
-                    let text = file.file.all(&mut self.buffer).unwrap_or_default();
-                    for ((_, grows, ..), place, _, value) in &mut file.measures {
-                        *value = place
-                            .find(text)
-                            .map(|n| if *grows { Value::Counter(n) } else { level(n) });
-                    }
+                    wants_all |= file.read(&mut self.buffer);
                 }
                 for ((metric, ..), _, slot, value) in &mut file.measures {
                     match (*metric, &value) {
@@ -305,6 +329,34 @@ mod tests {
             Some(900)
         );
         assert_eq!(kernel("kernel_stack 20\nslab_reclaimable 7\nslab 80\n"), Some(80));
+    }
+
+    /// google/cadvisor#3015
+    #[test]
+    fn a_limit_that_is_set_later_and_the_kill_of_the_last_process_are_seen() {
+        let top = crate::sys::fs::tests::Temp::new();
+        std::fs::create_dir(top.0.join("web")).unwrap();
+        let write = |file: &str, text: &str| std::fs::write(top.0.join("web").join(file), text).unwrap();
+        let mounts = format!("30 1 0:26 / {} rw - cgroup2 cgroup2 rw", top.0.display());
+        let mut groups = Groups::new(mounts.as_bytes());
+        let mut history = History::new(crate::cantal::history::tests::LIMITS);
+        let mut killed = |pass, runs: bool| {
+            history.begin(pass * 2000);
+            if runs {
+                groups.see("web", Some(b"0::/web"), pass);
+            }
+            groups.record(&mut history, pass);
+            let key = [("cgroup", "web"), ("metric", "cgroup.memory.killed")];
+            history.get(&key).map(|view| view.last())
+        };
+        assert_eq!(killed(1, true), None);
+        write("memory.events", "oom 0\noom_kill 0\n");
+        assert_eq!(
+            (2..=33).filter_map(|pass| killed(pass, true)).last(),
+            Some((0, 0))
+        );
+        write("memory.events", "oom 1\noom_kill 1\n");
+        assert_eq!(killed(34, false), Some((1, 0)));
     }
 
     #[test]
