@@ -16,7 +16,7 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use chips::Spinning;
+use chips::Sleeper;
 
 use super::helper::{longer_pause, Answer, Helper, Question};
 use crate::cantal::history::{History, Key, Slot};
@@ -100,7 +100,7 @@ struct Device {
     attributes: Vec<Attribute>,
     /// Passes between two questions at least.
     least_pause: u64,
-    spinning: Option<Spinning>,
+    sleeper: Option<Sleeper>,
     turns: Turns,
 }
 
@@ -172,7 +172,7 @@ impl Attributes {
             if asked.is_some() || !is_due {
                 continue;
             }
-            if device.spinning.as_mut().is_some_and(|disk| !disk.has_worked()) {
+            if device.sleeper.as_mut().is_some_and(|one| !one.is_awake()) {
                 device.forget();
                 device.turns.next = pass + device.least_pause;
                 continue;
@@ -288,7 +288,7 @@ impl Device {
     /// Goes on with what was known before the last look.
     fn inherit(&mut self, old: Device) {
         self.turns = old.turns;
-        self.spinning = self.spinning.take().map(|new| old.spinning.unwrap_or(new));
+        self.sleeper = self.sleeper.take().map(|new| old.sleeper.unwrap_or(new));
         for old in old.attributes {
             match self.attributes.iter_mut().find(|new| new.file == old.file) {
                 Some(new) if new.key == old.key => *new = old,

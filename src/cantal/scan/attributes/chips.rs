@@ -14,6 +14,8 @@ const MILLIONTHS: Unit = Parts(1e6);
 const OF_DISK: u64 = 30;
 /// Models of disks that are never asked. Those of Azure's machines are slow for seconds after each question.
 const SPARED: [&str; 1] = ["Microsoft NVMe Direct Disk"];
+/// Drivers of graphics cards. Other chips that are suspended, as small ones on I2C, are so between any two questions.
+const GRAPHICS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
 
 /// Endings of the files of a sensor by the letters before its number.
 const SENSOR: [(&str, &str, &str, Unit); 11] = [
@@ -35,33 +37,37 @@ const SENSOR: [(&str, &str, &str, Unit); 11] = [
     ("power", "average", "sensor.power_average", MILLIONTHS),
 ];
 
-/// A disk that may be stopped to save power. To ask it for its temperature wakes it, or keeps it awake
-/// (Documentation/hwmon/drivetemp.rst).
+/// A device that may be stopped to save power. To ask it for its temperature wakes it, or keeps it awake.
 #[derive(Debug, Clone)]
-pub struct Spinning {
-    stat: PathBuf,
-    sectors: Vec<u64>,
+pub enum Sleeper {
+    /// Its `stat`, and the sectors that it had read and written (Documentation/hwmon/drivetemp.rst).
+    Disk(PathBuf, Vec<u64>),
+    /// Its `power/runtime_status`.
+    Graphics(PathBuf),
 }
 
-impl Spinning {
-    fn new(device: &Path) -> Option<Spinning> {
+impl Sleeper {
+    /// If it spins.
+    fn disk(device: &Path) -> Option<Sleeper> {
         let (_, disk) = entries(&device.join("block"), "").pop()?;
-        let mut spinning = Spinning {
-            stat: disk.join("stat"),
-            sectors: Vec::new(),
-        };
-        spinning.has_worked();
-        (line(&disk.join("queue/rotational")) == "1").then_some(spinning)
+        let mut sleeper = Sleeper::Disk(disk.join("stat"), Vec::new());
+        sleeper.is_awake();
+        (line(&disk.join("queue/rotational")) == "1").then_some(sleeper)
     }
 
-    /// Whether it has read or written since the last call. The kernel knows that without asking it.
-    pub fn has_worked(&mut self) -> bool {
-        let sectors = numbers(line(&self.stat).as_bytes())
-            .skip(2)
-            .step_by(4)
-            .take(2)
-            .collect();
-        std::mem::replace(&mut self.sectors, sectors) != self.sectors
+    /// For a disk: whether it has read or written since the last call. The kernel knows that without asking the device.
+    pub fn is_awake(&mut self) -> bool {
+        match self {
+            Sleeper::Disk(stat, before) => {
+                let sectors = numbers(line(stat).as_bytes())
+                    .skip(2)
+                    .step_by(4)
+                    .take(2)
+                    .collect();
+                std::mem::replace(before, sectors) != *before
+            }
+            Sleeper::Graphics(status) => !line(status).starts_with("suspend"),
+        }
     }
 }
 
@@ -214,9 +220,11 @@ impl Found {
                 );
             }
         }
-        if is_disk {
-            for (_, part) in self.devices.iter_mut().filter(|((known, _), _)| known == dir) {
-                (part.least_pause, part.spinning) = (OF_DISK, Spinning::new(&device));
+        for (_, part) in self.devices.iter_mut().filter(|((known, _), _)| known == dir) {
+            if is_disk {
+                (part.least_pause, part.sleeper) = (OF_DISK, Sleeper::disk(&device));
+            } else if GRAPHICS.contains(&&*driver) {
+                part.sleeper = Some(Sleeper::Graphics(device.join("power/runtime_status")));
             }
         }
     }

@@ -163,6 +163,22 @@ fn a_disk_that_may_sleep_is_asked_only_while_it_works() {
     assert_eq!(bench.temperature("scsi_0_0_0_0", "temp1"), None);
 }
 
+/// ClementTsang/bottom#1291: the second graphics card of a laptop was woken for its temperature.
+#[test]
+fn a_graphics_card_that_sleeps_is_not_asked() {
+    let root = Temp::new();
+    let card = chip(&root.0, 0, "amdgpu", ("pci", "0000:03:00.0"));
+    let small = chip(&root.0, 1, "ina3221", ("i2c", "1-0040"));
+    write(&small, &[("power/runtime_status", "suspended")]);
+    let mut bench = Bench::new(&root.0);
+    for (status, expected) in [("suspended", None), ("active", Some(40.0)), ("suspended", None)] {
+        write(&card, &[("power/runtime_status", status)]);
+        bench.passes(ROUND + 1);
+        assert_eq!(bench.temperature("pci_0000_03_00_0", "temp1"), expected);
+        assert_eq!(bench.temperature("i2c_1_0040", "temp1"), Some(40.0));
+    }
+}
+
 /// scylladb/scylladb#21163: each question made the disks of Azure slow for six seconds.
 #[test]
 fn other_disks_are_asked_once_a_minute_and_those_of_azure_never() {
