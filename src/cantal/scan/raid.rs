@@ -116,6 +116,8 @@ impl<'a> Array<'a> {
         let synced = self.synced.unwrap_or(self.blocks);
         for (metric, value) in [
             ("raid.wanted", self.wanted),
+            // A disk that was removed, or did not come up, has not failed.
+            ("raid.missing", self.wanted.saturating_sub(self.active)),
             ("raid.blocks", self.blocks),
             ("raid.synced", synced),
         ] {
@@ -166,6 +168,7 @@ mod tests {
             "md1 spare disks 1",
             "md1 recovering state 1",
             "md1 wanted 2",
+            "md1 missing 1",
             "md1 synced 167",
             "md2 active disks 2",
             "md2 active state 1",
