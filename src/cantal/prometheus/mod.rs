@@ -178,6 +178,8 @@ fn add_series(
             let now = (!names.2)
                 .then(|| machine.fresh.get(view.key()).copied())
                 .flatten();
+            // Whether a count has really begun anew is for the scan to tell.
+            let now = now.filter(|now| *now != 0.0 || kind != Kind::Counter);
             let value = now.unwrap_or_else(|| Number::new(kind, view.last().0).float());
             families.add_line(place, labels, value / metric.unit);
         }

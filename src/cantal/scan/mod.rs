@@ -163,22 +163,22 @@ impl Scan {
     /// Records the files about the whole machine. Returns whether there is memory on swap.
     fn record_machine(&mut self, history: &mut History) -> bool {
         let (mut swaps, mut started) = (false, None);
-        let estimates = &self.estimates;
+        let estimates = &mut self.estimates;
         let take = |(name, parse): &machine::Source, text: &[u8]| {
             match *name {
                 "meminfo" => swaps = kilobytes(text, "SwapTotal") != kilobytes(text, "SwapFree"),
                 "stat" => started = field(text, "btime").and_then(number),
                 _ => {}
             }
-            parse(text, &mut |pairs, value| {
-                history.record(pairs, estimates.correct(pairs, value));
-            });
+            parse(text, &mut |pairs, value| estimates.record(history, pairs, value));
         };
         let silence = self
             .sources
             .pass(&mut self.proc, self.pass, &mut self.buffer, take);
         self.remarks.extend(silence);
-        if let Some(started) = started.filter(|started| *started != self.units.boot_time) {
+        // The kernel computes it from two clocks, and on some machines it trembles by a second: others take that for a restart.
+        let is_other = |started: &u64| self.pass == 1 || started.abs_diff(self.units.boot_time) > 1;
+        if let Some(started) = started.filter(is_other) {
             self.units.boot_time = started;
             self.processes.set_boot_time(started);
         }

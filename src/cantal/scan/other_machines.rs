@@ -103,6 +103,44 @@ fn the_first_array_is_seen_without_a_restart() {
         .contains("node_md_disks_required{device=\"md0\"} 2")));
 }
 
+/// netdata/netdata#6077: all that the card had ever received was taken for the traffic of a second.
+#[test]
+fn zeros_of_an_interface_are_believed_when_they_last() {
+    let file = |bytes: u64| {
+        format!("==> proc/net/dev <==\nInter-|\n face |bytes errs|bytes\neth0: {bytes} {bytes} {bytes}\neth1: 0 0 0")
+    };
+    let mut machine = Machine::new(&file(900));
+    let mut counts = |bytes, passes| {
+        unpack(&file(bytes), &machine.root.0);
+        let shown = (0..passes).map(|_| machine.shown()).last().unwrap();
+        let lines = shown.lines().filter(|line| line.starts_with("node_network_"));
+        let mut found: Vec<&str> = lines
+            .filter_map(|line| line.split_once('"'))
+            .map(|(_, end)| end)
+            .collect();
+        found.sort_unstable();
+        found.dedup();
+        found.join(" ").replace("\"}", "")
+    };
+    assert_eq!(counts(900, 1), "eth0 900 eth1 0");
+    assert_eq!(counts(0, 2), "eth0 900 eth1 0");
+    assert_eq!(counts(950, 1), "eth0 950 eth1 0");
+    assert_eq!(counts(0, 40), "eth0 0 eth1 0");
+    assert_eq!(counts(70, 1), "eth0 70 eth1 0");
+    assert_eq!(counts(5, 1), "eth0 5 eth1 0");
+}
+
+/// prometheus/client_golang#289: rules that look for changes of it saw restarts.
+#[test]
+fn the_time_of_the_start_follows_a_clock_that_is_set_but_does_not_tremble() {
+    let mut machine = Machine::new("==> proc/stat <==\nbtime 1000");
+    for (told, expected) in [(1000, 1000), (1001, 1000), (999, 1000), (4600, 4600)] {
+        unpack(&format!("==> proc/stat <==\nbtime {told}"), &machine.root.0);
+        machine.shown();
+        assert_eq!(machine.scan.boot_time(), expected);
+    }
+}
+
 /// lxc/lxcfs#28: `stat` ends before `btime`. lxc/lxcfs#444: `uptime` is that of the container, while processes count from the start
 /// of the host.
 #[test]
