@@ -71,7 +71,7 @@ pub struct Applications {
     /// Answers of the helper that were not looked at yet.
     answers: Vec<(Wanted, io::Result<Found>)>,
     seen: Seen,
-    /// Files that are read for the last time in this pass.
+    /// Files of processes that have ended since the last pass.
     ended: Vec<Files>,
     pass: u64,
     buffer: Vec<u8>,
@@ -179,9 +179,7 @@ impl Applications {
                     .extend(application.remark(process, Some(e.to_string()))),
             }
         }
-        // Last, so that newer files of the same process count, and those that another one goes on with only once.
-        self.ended
-            .extend(self.known.values_mut().filter_map(|known| known.former.take()));
+        // Last, so that files that another process goes on with count only once.
         for files in self
             .ended
             .drain(..)
@@ -204,7 +202,13 @@ impl Applications {
             return;
         };
         let wrong = match application.read(&mut seen.files, &mut self.buffer, self.pass) {
-            Ok(None) => return,
+            Ok(None) => {
+                // Before the next ones are opened: the master of a server has those of one worker after another.
+                if let Some(former) = application.former.take() {
+                    former.record_last(&mut self.buffer, history);
+                }
+                return;
+            }
             Ok(Some(files)) => {
                 let count = seen.counts.entry(process.uid).or_default();
                 *count += files.fields.len();

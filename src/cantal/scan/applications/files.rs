@@ -11,7 +11,7 @@ use super::MAX_VALUES;
 use crate::cantal::history::{History, Key, Kind, Slot};
 use crate::cantal::scan::processes::Process;
 use crate::metrics::meta::{self, Field, BOUND, MAX_TEXT, SUM};
-use crate::metrics::values::decode;
+use crate::metrics::values::{decode, Value};
 use crate::sys::at;
 use crate::sys::fs::Time;
 use crate::sys::proc::Kept;
@@ -142,8 +142,17 @@ impl Files {
         if (meta.size, meta.mtime) != self.written || (meta.nlink == 0 && values.nlink > 0) {
             return;
         }
-        for (index, value) in decode(&self.fields, bytes).into_iter().flatten() {
-            if let Some((key, _)) = self.count(index) {
+        let values = decode(&self.fields, bytes).into_iter().flatten();
+        let counts: Vec<_> = values
+            .filter_map(|(index, value)| Some((self.count(index)?.0, value)))
+            .collect();
+        let has_grown = |(key, value): &(&Key, Value)| {
+            let known = history.get(&key.pairs().collect::<Vec<_>>());
+            matches!(value, Value::Counter(count) if known.is_some_and(|known| *count > known.last().0))
+        };
+        // Else this pass is left to newer files, as those of a script that replaces them for each change.
+        if counts.iter().any(has_grown) {
+            for (key, value) in counts {
                 history.record_at(&mut Slot::default(), || key.clone(), value);
             }
         }

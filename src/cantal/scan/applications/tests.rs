@@ -390,3 +390,36 @@ fn counts_that_lithos_takes_over_from_its_last_run_are_no_growth() {
     shop.files.unwrap().record(&buffer, &mut history);
     assert!(history.series().all(|view| view.samples(9).len() == 1));
 }
+
+#[test]
+fn a_master_has_the_last_counts_of_one_worker_before_the_first_of_the_next() {
+    let dir = Temp::new();
+    let (prefix, process) = (dir.0.join("app"), process());
+    let (mut all, mut history) = (
+        Applications::default(),
+        History::new(crate::cantal::history::tests::LIMITS),
+    );
+    all.known.insert(process.pid, application(&prefix));
+    let mut pass = || {
+        let mut seen = Seen::default();
+        history.begin(1);
+        all.read(&process, &mut seen, &mut history);
+        let shop = all.known.get_mut(&process.pid).unwrap();
+        shop.take(shop.wanted(&process).find(), &process, 1).unwrap();
+        all.read(&process, &mut seen, &mut history);
+        value(&history, "a").unwrap().0
+    };
+    let replace = |value| {
+        for ending in [".meta", ".values"] {
+            std::fs::remove_file(with(&prefix, ending)).unwrap();
+        }
+        write_pair(&prefix, value);
+    };
+    write_pair(&prefix, 50);
+    assert_eq!(pass(), 50);
+    write_pair(&prefix, 80);
+    replace(3);
+    assert_eq!([pass(), pass()], [80, 3]);
+    replace(4);
+    assert_eq!(pass(), 4, "nothing was counted in the old ones");
+}
