@@ -45,6 +45,26 @@ Y
     grep -q 'WARN.*Alert long-queue: group=web metric=queue' 1.log
 }
 
+@test "an alert outlives a crash of the agent: it is not told again, and its end is" {
+    mkdir config
+    # shellcheck disable=SC2016 # For the shell of the agent.
+    printf 'run: echo $CANTAL_STATE >> told\nbuilt-in: false\nrules: {old: {metric: uptime, above: 0}}\n' > config/alerts.yaml
+    start() { agent 1 --interval 200 --config-dir "$PWD/config" --storage-dir "$PWD/storage"; }
+    start
+    within 15 grep -q old storage/alerts.json
+    kill -9 "${AGENTS[0]}"
+    wait "${AGENTS[0]}" || true
+    start
+    alerts 2
+    sed -i /^rules/d config/alerts.yaml
+    kill -HUP "${AGENTS[1]}"
+    eventually grep -q ok told
+    diff told - <<< $'critical\nok'
+    kill "${AGENTS[1]}"
+    wait "${AGENTS[1]}"
+    [ "$(< storage/alerts.json)" = '[]' ]
+}
+
 @test "the command of the manual hands its letter to mail, outside of the rights of the agent" {
     mkdir config bin
     grep '^run: .* mail ' "$BATS_TEST_DIRNAME/../../docs/cantal.md" > config/alerts.yaml

@@ -139,7 +139,7 @@ impl Agent {
         Ok(agent)
     }
 
-    /// Reads what was kept before the last end: the history, and where others were.
+    /// Reads what was kept before the last end: the history, the alerts, and where others were.
     fn restore(&mut self, now: Now) {
         let Some(dir) = &self.options.storage else {
             return;
@@ -149,6 +149,7 @@ impl Agent {
             let known = storage.known_before().iter();
             known.for_each(|address| gossip.join(*address, now));
         }
+        self.known.alerts.restore(&storage.alerts_before(), now);
         self.known.storage = Some(storage);
         wrong.iter().for_each(|line| self.journal.warn(line));
     }

@@ -78,6 +78,9 @@ impl Known {
             .map(|(name, change)| Event::machine(now.wall, name, *change));
         let events = machines.chain(self.alerts.turn(&facts, now)).collect();
         self.record_alerts(now);
+        if let Some(storage) = &mut self.storage {
+            storage.keep_alerts(self.alerts.changes(), || self.alerts.saved(now));
+        }
         events
     }
 

@@ -57,11 +57,10 @@ impl Known {
             Ok(RemoveHost { host }) => host,
             Err(refusal) => return refusal,
         };
-        let Some(gossip) = &mut self.gossip else {
-            return Response::error(409, NO_CLUSTER);
-        };
-        match gossip.remove_host(&host, now) {
+        let gossip = self.gossip.as_mut().ok_or_else(|| NO_CLUSTER.to_string());
+        match gossip.and_then(|gossip| gossip.remove_host(&host, now)) {
             Ok(name) => Response::json(&json!({ "removed": name })),
+            Err(_) if self.alerts.forget_machine(&host) => Response::json(&json!({ "removed": host })),
             Err(why) => Response::error(409, &why),
         }
     }

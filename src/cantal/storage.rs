@@ -1,7 +1,7 @@
 //! Keeps the history on a disk, so that a restart loses none of it, and the addresses of other machines: a
-//! cluster finds itself again after all of it was off.
+//! cluster finds itself again after all of it was off. The alerts that are on are kept, too.
 //!
-//! A copy of this process writes it every five minutes, and the addresses soon after they have changed: a disk
+//! A copy of this process writes it every five minutes, and addresses and alerts soon after they have changed: a disk
 //! that is slow, full or gone does not stop the measuring.
 
 use std::io;
@@ -23,6 +23,7 @@ const LOOK: u64 = 5000;
 /// Names of the files. The second is as in cantal 0.6.
 const FILE: &str = "history";
 const PEERS: &str = "peers.json";
+const ALERTS: &str = "alerts.json";
 
 /// The last copy that was written whole, as `/status` shows it, which has its names in order.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -78,6 +79,11 @@ pub struct Storage {
     has_met: bool,
     /// What the file of addresses has, sorted.
     peers: Vec<SocketAddr>,
+    /// The alerts, once they have changed, and the number of that change.
+    alerts: Option<Vec<u8>>,
+    alerts_change: u64,
+    /// They have not been written yet.
+    are_alerts_new: bool,
     work: Option<(Isolated, u64)>,
     /// For `/status`.
     pub last: Option<Written>,
@@ -105,6 +111,9 @@ impl Storage {
             before,
             has_met: false,
             peers: Vec::new(),
+            alerts: None,
+            alerts_change: 0,
+            are_alerts_new: false,
             work: None,
             last: None,
         };
@@ -115,6 +124,27 @@ impl Storage {
     /// Addresses of the machines that were known before the start.
     pub fn known_before(&self) -> &[SocketAddr] {
         &self.before
+    }
+
+    /// The alerts that were on before the start; nothing if there is no such file.
+    pub fn alerts_before(&self) -> Vec<u8> {
+        std::fs::read(self.file.with_file_name(ALERTS)).unwrap_or_default()
+    }
+
+    /// Has the alerts written at the next look, if that is the number of a new change.
+    pub fn keep_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
+        if change != self.alerts_change {
+            (self.alerts, self.alerts_change, self.are_alerts_new) = (Some(text()), change, true);
+        }
+    }
+
+    /// Writes all there is; what fails does not keep the rest from being tried. Returns the size of the history.
+    fn save(&self, history: Option<&History>, now: Now) -> Result<Option<u64>, String> {
+        let file = self.file.with_file_name(ALERTS);
+        let alerts = self.alerts.as_ref().map(|text| replace(&file, text, 0o644));
+        let size = save(&self.file, history, self.addresses(), now)?;
+        let lost = |e| format!("{}: {e}: the alerts are not remembered", file.display());
+        alerts.transpose().map(|_| size).map_err(lost)
     }
 
     /// What is to be remembered while these machines are known.
@@ -183,13 +213,12 @@ impl Storage {
             self.before.clear();
         }
         let peers = self.with_those_before(peers());
-        if peers == self.peers && history.is_none() {
+        let are_alerts_new = std::mem::take(&mut self.are_alerts_new);
+        if peers == self.peers && history.is_none() && !are_alerts_new {
             return None;
         }
         self.peers = peers;
-        let work = Isolated::start(c"cantal_storage", |output| {
-            say(output, &save(&self.file, history, self.addresses(), now))
-        });
+        let work = Isolated::start(c"cantal_storage", |output| say(output, &self.save(history, now)));
         let work = work.and_then(|work| poller.add(work.fd(), self.token, Interest::Read).map(|()| work));
         match work {
             Ok(work) => {
@@ -209,7 +238,7 @@ impl Storage {
             work.end();
         }
         self.peers = self.with_those_before(peers);
-        save(&self.file, Some(history), self.addresses(), now).err()
+        self.save(Some(history), now).err()
     }
 }
 

@@ -90,6 +90,11 @@ pub(super) fn refused(rules: usize) -> Alert {
     alert(RULES_REFUSED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
+/// Whether a new agent finds it again. What is wrong only since it was otherwise before would seem to have ended.
+pub(super) fn is_found_anew(alert: &Alert) -> bool {
+    !alert.is_built_in || (alert.rule != DISK_READ_ONLY && alert.key.get("clock") != Some("ntp"))
+}
+
 /// How bad it is that only so much is left of all, and the percentage. `None`: it is enough.
 fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Severity, f64)> {
     let percent = (all > 0).then(|| 100.0 * left as f64 / all as f64)?;

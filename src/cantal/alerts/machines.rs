@@ -13,13 +13,43 @@ use crate::cantal::history::Key;
 /// learns within this time that it is its turn, milliseconds.
 const SUCCESSION: u64 = 23_000;
 
-/// By their names, with whether this machine has told of it.
+/// A machine that was silent before this agent began stays so for as long as agents ask for one, milliseconds.
+const REMEMBERED: u64 = 2 * 86_400_000;
+
+/// See the module.
 #[derive(Debug, Default)]
-pub struct Machines(BTreeMap<String, (Alert, bool)>);
+pub struct Machines {
+    /// By their names, with whether this machine has told of it.
+    silent: BTreeMap<String, (Alert, bool)>,
+    /// Those of them that only the agent before has known, and when they are forgotten.
+    restored: BTreeMap<String, u64>,
+    /// Grows with each change.
+    pub changes: u64,
+}
 
 impl Machines {
     pub fn iter(&self) -> impl Iterator<Item = &Alert> {
-        self.0.values().map(|(alert, _)| alert)
+        self.told().map(|(alert, _)| alert)
+    }
+
+    /// With whether this machine has told of it.
+    pub fn told(&self) -> impl Iterator<Item = (&Alert, bool)> {
+        self.silent.values().map(|(alert, is_told)| (alert, *is_told))
+    }
+
+    /// Takes over an alert that began `age` milliseconds ago.
+    pub fn restore(&mut self, alert: Alert, is_told: bool, age: u64, now: u64) {
+        if let Some(name) = alert.key.get("machine").map(String::from) {
+            self.restored
+                .insert(name.clone(), now + REMEMBERED.saturating_sub(age));
+            self.silent.insert(name, (alert, is_told));
+        }
+    }
+
+    /// Forgets one that was restored. False: there is none of that name.
+    pub fn forget(&mut self, name: &str) -> bool {
+        self.changes += 1;
+        self.restored.remove(name).is_some() && self.silent.remove(name).is_some()
     }
 
     /// Returns the alerts whose begin or end this machine has to tell. `speaks`: whether it tells what all see.
@@ -30,7 +60,13 @@ impl Machines {
         now: u64,
     ) -> Vec<Alert> {
         let mut told = Vec::new();
+        let over = self.restored.iter().find(|(_, until)| now >= **until);
+        if let Some(name) = over.map(|(name, _)| name.clone()) {
+            self.forget(&name);
+        }
         for (name, change) in changes {
+            self.restored.remove(name);
+            self.changes += u64::from(*change == Change::Silent || self.silent.contains_key(name));
             let text = Event::machine(0, name, *change).text;
             if *change == Change::Silent {
                 let key = Key::new(&[("machine", name)]);
@@ -40,8 +76,8 @@ impl Machines {
                     since: now,
                     ..Alert::new(MACHINE_SILENT, key, Severity::Critical, 1.0, text)
                 };
-                self.0.entry(name.clone()).or_insert((alert, false));
-            } else if let Some((alert, true)) = self.0.remove(name) {
+                self.silent.entry(name.clone()).or_insert((alert, false));
+            } else if let Some((alert, true)) = self.silent.remove(name) {
                 // The end comes from where the begin came: the machine that is back may be the one that speaks from now on.
                 told.push(Alert {
                     is_on: false,
@@ -50,8 +86,11 @@ impl Machines {
                 });
             }
         }
-        for (alert, is_told) in self.0.values_mut() {
-            if !*is_told && now < alert.since + SUCCESSION && speaks() {
+        for (name, (alert, is_told)) in &mut self.silent {
+            // An agent that has just begun has met no other yet, and would take itself for the one that speaks.
+            let is_new = now < alert.since + SUCCESSION && !self.restored.contains_key(name);
+            if !*is_told && is_new && speaks() {
+                self.changes += 1;
                 *is_told = true;
                 told.push(alert.clone());
             }

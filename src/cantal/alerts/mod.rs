@@ -17,6 +17,7 @@ mod machines;
 #[cfg(test)]
 mod ordinary_day;
 mod rules;
+mod saved;
 #[cfg(test)]
 mod tests;
 
@@ -173,6 +174,8 @@ pub struct Alerts {
     commands: Commands,
     /// When the rules are looked at; 0: they are new.
     next: u64,
+    /// How many of its own have begun, become worse or ended.
+    changes: u64,
     /// For the log.
     remarks: Vec<String>,
 }
@@ -220,10 +223,16 @@ impl Alerts {
         }
     }
 
+    /// Forgets a machine that was silent before this agent began, which knows nothing else of it. False: there is none of that name.
+    pub fn forget_machine(&mut self, name: &str) -> bool {
+        self.machines.forget(name)
+    }
+
     /// Looks at this machine after a scan, and lets the command of the operator run. Returns what has begun or ended.
     pub fn turn(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Event> {
         let mut events = Vec::new();
         for alert in self.check(facts, now) {
+            self.changes += 1;
             let text = alert.sentence();
             if let Some(command) = &self.config.run {
                 self.commands.push(command, &alert, text.clone());

@@ -226,3 +226,59 @@ fn a_file_that_cannot_be_used_is_an_alert_until_it_can() {
     std::fs::write(dir.0.join("alerts.yml"), RULES).unwrap();
     assert_eq!(load(), (vec![("rules-refused".into(), false)], 2));
 }
+
+#[test]
+fn after_a_restart_an_alert_is_not_told_again_and_its_end_is() {
+    let rules = "rules: {hot: {metric: heat, above: 90}}";
+    // What an agent tells in a minute, and leaves for the next one. It finds the number at its third scan.
+    let life = |saved: &[u8], heat| {
+        let ((mut alerts, _), mut history, mut said) = (alerts(rules), History::new(LIMITS), Vec::new());
+        let now = |steady| Now {
+            wall: 1_000_000 + steady,
+            steady,
+        };
+        alerts.restore(saved, now(0));
+        for steady in (0..60_000).step_by(2000) {
+            history.begin(steady);
+            if steady >= 4000 {
+                history.record(&[("metric", "heat")], Value::Float(heat));
+            }
+            let events = alerts.turn(&facts(&history), now(steady));
+            said.extend(events.into_iter().map(|event| event.is_wrong));
+        }
+        assert_eq!(alerts.changes(), said.len() as u64);
+        (said, alerts.saved(now(60_000)))
+    };
+    let (said, saved) = life(b"[{", f64::INFINITY);
+    assert_eq!(said, [true]);
+    let (said, saved) = life(&saved, 95.0);
+    assert!(said.is_empty());
+    assert_eq!(life(&saved, 20.0), (vec![false], b"[]".to_vec()));
+}
+
+#[test]
+fn a_machine_stays_silent_over_a_restart_until_it_answers_is_removed_or_forgotten() {
+    let now = |steady| Now {
+        wall: 1_000_000 + steady,
+        steady,
+    };
+    let mut before = Alerts::default();
+    before.hear(
+        &["a", "b", "c"].map(|name| (name.into(), Change::Silent)),
+        || true,
+        now(0),
+    );
+    let mut alerts = Alerts::default();
+    alerts.restore(&before.saved(now(0)), now(5000));
+    let told = alerts
+        .machines
+        .update(&[("a".into(), Change::Answers)], || true, 6000);
+    assert_eq!(
+        told.iter().map(|one| &*one.text).collect::<Vec<_>>(),
+        ["Machine a answers"]
+    );
+    assert!(alerts.forget_machine("b") && !alerts.forget_machine("a") && !before.forget_machine("c"));
+    assert_eq!(alerts.iter().count(), 1);
+    alerts.hear(&[], || true, now(2 * KEPT));
+    assert_eq!(alerts.iter().count(), 0);
+}
