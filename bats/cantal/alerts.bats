@@ -153,3 +153,23 @@ S
     PROGRAM=$!
     within 40 holds 1 /v2/alerts 'any("not applied the schedule, the scheduler fails" in one["text"] for one in a["waiting"] + a["alerts"])'
 }
+
+# bats test_tags=root
+@test "an array from which a disk was removed is an alert" {
+    cat > inner <<'S'
+. "$VAGGA_BATS/wait.bash"
+ip link set lo up
+# Not every kernel has the file, and none can be added to /proc.
+mkdir real
+mount --rbind /proc real
+mount -t tmpfs tmpfs /proc
+ln -s "$PWD"/real/{self,1,stat,meminfo} /proc
+array() { printf 'md%s : active raid1 %s\n      1046528 blocks super 1.2 %s\n\n' "$@"; }
+{ array 0 'sdb1[1] sda1[0]' '[2/2] [UU]'; array 1 'sda2[0]' '[2/1] [U_]'; } > /proc/mdstat
+cantal-agent --interval 200 --config-dir none 2> inner.log &
+says() { cantal alerts | grep -F "$1"; }
+eventually says "warning: raid-degraded: The array md1 lacks 1 of its disks"
+not says md0
+S
+    unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc bash -e inner 3>&-
+}

@@ -70,6 +70,7 @@ impl Known {
         let facts = Facts {
             history: &self.history,
             disks: self.scan.disks(),
+            degraded: self.scan.degraded(),
             clock: gossip.and_then(|gossip| gossip.clock_error(now)),
             runs: &|pid| self.scan.has_process(pid),
         };

@@ -15,17 +15,19 @@ const NOT_READY: &str = "not-ready";
 const SCHEDULE: &str = "schedule-not-applied";
 const DISK_FULL: &str = "disk-full";
 const DISK_READ_ONLY: &str = "disk-read-only";
+const RAID_DEGRADED: &str = "raid-degraded";
 const MEMORY_LOW: &str = "memory-low";
 const OUT_OF_MEMORY: &str = "out-of-memory";
 const CLOCK_OFF: &str = "clock-off";
 const RULES_REFUSED: &str = "rules-refused";
 pub const MACHINE_SILENT: &str = "machine-silent";
-pub const NAMES: [&str; 10] = [
+pub const NAMES: [&str; 11] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE,
     DISK_FULL,
     DISK_READ_ONLY,
+    RAID_DEGRADED,
     MEMORY_LOW,
     OUT_OF_MEMORY,
     CLOCK_OFF,
@@ -49,6 +51,8 @@ const UNCORRECTED: u64 = 16_000_000;
 pub struct Facts<'a> {
     pub history: &'a History,
     pub disks: &'a [Disk],
+    /// Arrays that lack disks, and how many.
+    pub degraded: &'a [(String, i64)],
     /// How far the clock is ahead of those of the cluster, milliseconds.
     pub clock: Option<i64>,
     /// Whether there is a process of that id.
@@ -116,6 +120,7 @@ impl BuiltIn {
     pub(super) fn find(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
         let mut found = self.programs(facts, now);
         found.wrong.extend(facts.disks.iter().flat_map(disk).flatten());
+        found.wrong.extend(facts.degraded.iter().map(array));
         let others = [
             memory(facts.history),
             self.killed(facts.history),
@@ -326,6 +331,18 @@ fn disk(disk: &Disk) -> [Option<Alert>; 2] {
         )
     });
     [room, files]
+}
+
+fn array((device, missing): &(String, i64)) -> Alert {
+    let text = format!("The array {device} lacks {missing} of its disks: see mdadm --detail /dev/{device}");
+    alert(
+        RAID_DEGRADED,
+        &[("device", device)],
+        Warning,
+        *missing as f64,
+        (0, 1),
+        text,
+    )
 }
 
 fn memory(history: &History) -> Option<Alert> {

@@ -160,6 +160,7 @@ fn told(config: &str, hours: (u64, u64), fault: impl Fn(&mut Machine, u64)) -> V
         let facts = Facts {
             history: &history,
             disks: &machine.disks,
+            degraded: &[],
             clock: Some(machine.clock.1),
             runs: &|pid| machine.lithos == Some(pid),
         };

@@ -15,6 +15,7 @@ fn facts(history: &History) -> Facts<'_> {
     Facts {
         history,
         disks: &[],
+        degraded: &[],
         clock: None,
         runs: &|_| true,
     }

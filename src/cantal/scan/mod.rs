@@ -81,6 +81,7 @@ pub struct Scan {
     estimates: Estimates,
     memory: Memory,
     filesystems: Filesystems,
+    degraded: Vec<(String, i64)>,
     attributes: Attributes,
     sockets: Sockets,
     processes: Processes,
@@ -115,6 +116,7 @@ impl Scan {
             memory,
             estimates: Estimates::default(),
             filesystems: Filesystems::new(proc.keep("self/mountinfo").ok(), proc.keep("1/mountinfo").ok()),
+            degraded: Vec::new(),
             attributes,
             sockets: Sockets::default(),
             processes: Processes::new(units, most.saturating_sub(RESERVE)),
@@ -162,12 +164,13 @@ impl Scan {
 
     /// Records the files about the whole machine. Returns whether there is memory on swap.
     fn record_machine(&mut self, history: &mut History) -> bool {
-        let (mut swaps, mut started) = (false, None);
+        let (mut swaps, mut started, mut degraded) = (false, None, Vec::new());
         let estimates = &mut self.estimates;
         let take = |(name, parse): &machine::Source, text: &[u8]| {
             match *name {
                 "meminfo" => swaps = kilobytes(text, "SwapTotal") != kilobytes(text, "SwapFree"),
                 "stat" => started = field(text, "btime").and_then(number),
+                "mdstat" => degraded = raid::degraded(text),
                 _ => {}
             }
             parse(text, &mut |pairs, value| estimates.record(history, pairs, value));
@@ -176,6 +179,7 @@ impl Scan {
             .sources
             .pass(&mut self.proc, self.pass, &mut self.buffer, take);
         self.remarks.extend(silence);
+        self.degraded = degraded;
         // The kernel computes it from two clocks, and on some machines it trembles by a second: others take that for a restart.
         let is_other = |started: &u64| self.pass == 1 || started.abs_diff(self.units.boot_time) > 1;
         if let Some(started) = started.filter(is_other) {
@@ -275,6 +279,11 @@ impl Scan {
     /// The file systems of the last pass.
     pub fn disks(&self) -> &[Disk] {
         &self.filesystems.disks
+    }
+
+    /// The arrays that lacked disks in the last pass, and how many.
+    pub fn degraded(&self) -> &[(String, i64)] {
+        &self.degraded
     }
 
     /// The present TCP connections. `None`: the kernel does not let us see it.

@@ -126,6 +126,19 @@ impl<'a> Array<'a> {
     }
 }
 
+/// The arrays that lack disks, and how many.
+pub fn degraded(content: &[u8]) -> Vec<(String, i64)> {
+    let mut found = Vec::new();
+    arrays(content, &mut |pairs, value| {
+        if let ([("device", device), ("metric", "raid.missing")], Value::Integer(count @ 1..)) =
+            (pairs, value)
+        {
+            found.push((device.to_string(), count));
+        }
+    });
+    found
+}
+
 /// `[2/1]`, `(16775552/195310144)`
 fn pair(word: &[u8], open: u8, close: u8) -> Option<(u64, u64)> {
     let inner = word.strip_prefix(&[open])?.strip_suffix(&[close])?;
