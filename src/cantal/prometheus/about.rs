@@ -10,6 +10,7 @@ use super::Type::{Counter, Gauge, Untyped};
 use super::TICKS;
 use crate::cantal::history::History;
 use crate::sys::calendar;
+use crate::sys::proc;
 
 /// What os-release(5) says of a system, in the order of node_exporter.
 const SYSTEM: [&str; 12] = [
@@ -100,7 +101,7 @@ impl Machine<'_> {
 
     fn about_agent(&self, families: &mut Families) {
         let limit = |resource| getrlimit(resource).map_or(f64::INFINITY, |(soft, _)| soft as f64);
-        let open = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
+        let open = proc::open_files();
         let mut tell = |name, about, value| families.tell(name, about, &[], value);
         tell(
             "process_max_fds",

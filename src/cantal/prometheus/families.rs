@@ -15,6 +15,8 @@ pub struct Families {
     places: BTreeMap<String, usize>,
     all: Vec<Family>,
     labels: String,
+    /// Room for [`write_labels`].
+    names: Vec<Range<usize>>,
 }
 
 struct Family {
@@ -60,7 +62,7 @@ impl Families {
         value: f64,
     ) {
         let start = self.labels.len();
-        write_labels(&mut self.labels, labels);
+        write_labels(&mut self.labels, &mut self.names, labels);
         let labels = start..self.labels.len();
         if let Some(family) = self.all.get_mut(place) {
             family.lines.push(Line { labels, value });
@@ -76,7 +78,9 @@ impl Families {
     pub fn print(&mut self, format: Format) -> String {
         let (places, all, labels) = (&self.places, &mut self.all, &self.labels);
         let labels = |line: &Line| labels.get(line.labels.clone()).unwrap_or_default();
-        let mut text = String::new();
+        // Not to be copied while it grows: a guess at the length of a name and a value.
+        let count: usize = all.iter().map(|family| family.lines.len() + 4).sum();
+        let mut text = String::with_capacity(self.labels.len() + 48 * count);
         for (name, place) in places {
             // OpenMetrics would take it for the time at which a count began.
             let counted = name.strip_suffix("_created").and_then(|name| places.get(name));
@@ -136,16 +140,22 @@ pub fn clean(name: &str) -> Cow<'_, str> {
     all.trim_end_matches('_').to_string().into()
 }
 
-/// Adds `{name="value",…}`, or nothing without labels.
-pub fn write_labels<'a>(text: &mut String, labels: impl IntoIterator<Item = (&'a str, &'a str)>) {
-    let mut known = Vec::new();
+/// Adds `{name="value",…}`, or nothing without labels. `known` gets the places of the names.
+pub fn write_labels<'a>(
+    text: &mut String,
+    known: &mut Vec<Range<usize>>,
+    labels: impl IntoIterator<Item = (&'a str, &'a str)>,
+) {
+    known.clear();
     for (name, value) in labels {
         let name = clean(name);
         // A name comes once, and begins with a letter.
-        if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || known.contains(&name) {
+        let is_it = |place: &Range<usize>| text.get(place.clone()) == Some(&name);
+        if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || known.iter().any(is_it) {
             continue;
         }
         text.push(if known.is_empty() { '{' } else { ',' });
+        known.push(text.len()..text.len() + name.len());
         text.push_str(&name);
         text.push_str("=\"");
         match value.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
@@ -158,7 +168,6 @@ pub fn write_labels<'a>(text: &mut String, labels: impl IntoIterator<Item = (&'a
             false => text.push_str(value),
         }
         text.push('"');
-        known.push(name);
     }
     if !known.is_empty() {
         text.push('}');

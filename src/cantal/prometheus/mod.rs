@@ -15,6 +15,7 @@ mod openmetrics;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 
 use super::history::{History, Key, Kind};
 use super::query::{describe, Number};
@@ -95,6 +96,49 @@ struct Metric<'a> {
     place: Option<usize>,
 }
 
+/// What of a key decides where its series goes.
+#[derive(Default)]
+struct Names<'a> {
+    metric: &'a str,
+    group: Option<&'a str>,
+    pid: Option<&'a str>,
+    device: Option<&'a str>,
+    bound: Option<&'a str>,
+}
+
+impl<'a> Names<'a> {
+    /// `None`: it has no metric.
+    fn of(pairs: &[(&str, &'a str)]) -> Option<Names<'a>> {
+        let (mut names, mut metric) = (Names::default(), None);
+        for &(name, value) in pairs {
+            match name {
+                "metric" => metric = Some(value),
+                "group" => names.group = Some(value),
+                "state" => names.group = names.group.or(Some(value)),
+                "pid" => names.pid = Some(value),
+                "device" => names.device = Some(value),
+                BOUND => names.bound = Some(value),
+                _ => {}
+            }
+        }
+        names.metric = metric?;
+        Some(names)
+    }
+}
+
+/// What tells metrics apart: metric, group and whether it is of a process; its kind; whether it is a part of a histogram.
+#[derive(PartialEq, Eq)]
+struct MetricId<'a>((&'a str, Option<&'a str>, bool), Kind, bool);
+
+/// It is computed for each series, and the rest seldom differs.
+impl Hash for MetricId<'_> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let (metric, group, _) = self.0;
+        hasher.write(metric.as_bytes());
+        hasher.write(group.unwrap_or_default().as_bytes());
+    }
+}
+
 /// The whole text.
 pub fn text(history: &History, machine: &Machine<'_>, format: Format) -> String {
     let (mut families, mut histograms) = (Families::default(), Histograms::default());
@@ -116,22 +160,29 @@ fn add_series(
     histograms: &mut Histograms,
 ) {
     // There are far fewer metrics than series.
-    let (mut metrics, mut pairs) = (HashMap::new(), Vec::new());
+    let (mut metrics, mut pairs) = (HashMap::with_capacity(1024), Vec::new());
     for view in history.series().filter(|view| view.last().1 <= FRESH) {
         let kind = view.kind();
         pairs.clear();
         pairs.extend(view.key().pairs());
-        let get = |name| pairs.iter().find(|pair| pair.0 == name).map(|pair| pair.1);
-        let Some(metric) = get("metric") else { continue };
-        let group = get("group").or_else(|| get("state"));
+        let Some(Names {
+            metric,
+            group,
+            pid,
+            device,
+            bound,
+        }) = Names::of(&pairs)
+        else {
+            continue;
+        };
         let is_part = || {
             metric.starts_with("disk.")
-                && get("device").is_some_and(|name| is_partition(name) && !is_whole(name, history))
+                && device.is_some_and(|name| is_partition(name) && !is_whole(name, history))
         };
         // Two of one thing with different words, of before and after a change, would spoil questions that join them.
         let is_over = || metric.ends_with(".info") && view.last().1 > 0;
-        // Interrupts are told of each processor.
-        if group.is_none() && (metric == "interrupts" || is_part() || is_over()) {
+        // Interrupts are told of each processor, and single processes not at all.
+        if group.is_none() && (pid.is_some() || metric == "interrupts" || is_part() || is_over()) {
             continue;
         }
         // Files that workers share go from one of them to another, and would count twice for some passes.
@@ -141,24 +192,26 @@ fn add_series(
                 .zip(pid.parse().ok())
                 .is_none_or(|(scan, pid)| scan.may_be_late(pid))
         };
-        if view.last().1 > 0 && !get("pid").is_none_or(is_late) {
+        if view.last().1 > 0 && !pid.is_none_or(is_late) {
             continue;
         }
-        let bound = get(BOUND).filter(|_| histograms::has_sum(view.key(), history));
-        let names = (metric, group, get("pid").is_some());
-        let known = metrics.entry((names, kind, bound.is_some())).or_insert_with(|| {
-            let (name, shown, unit, label) = family(names, kind)?;
-            let place = match bound {
-                Some(_) => None,
-                None => families.place(&name, shown, &help(names.0, group.is_some())),
-            };
-            Some(Metric {
-                name,
-                unit,
-                label,
-                place,
-            })
-        });
+        let bound = bound.filter(|_| histograms::has_sum(view.key(), history));
+        let names = (metric, group, pid.is_some());
+        let known = metrics
+            .entry(MetricId(names, kind, bound.is_some()))
+            .or_insert_with(|| {
+                let (name, shown, unit, label) = family(names, kind)?;
+                let place = match bound {
+                    Some(_) => None,
+                    None => families.place(&name, shown, &help(names.0, group.is_some())),
+                };
+                Some(Metric {
+                    name,
+                    unit,
+                    label,
+                    place,
+                })
+            });
         let Some(metric) = known else { continue };
         let labels = pairs.iter().filter_map(|&(name, value)| match name {
             "metric" | "group" | "state" => None,
@@ -172,7 +225,7 @@ fn add_series(
         let labels = labels.chain(metric.label);
         if let Some(bound) = bound {
             let mut text = String::new();
-            write_labels(&mut text, labels);
+            write_labels(&mut text, &mut Vec::new(), labels);
             histograms.add(&metric.name, &text, bound, &view);
         } else if let Some(place) = metric.place {
             let now = (!names.2)
@@ -288,174 +341,4 @@ fn family<'a>((metric, group, has_pid): (&'a str, Option<&str>, bool), kind: Kin
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::Value;
-
-    fn shown(format: Format, series: &[(&[(&str, &str)], Value)]) -> String {
-        let mut history = History::new(LIMITS);
-        history.begin(1000);
-        series
-            .iter()
-            .for_each(|(key, value)| history.record(key, value.clone()));
-        let machine = Machine {
-            host: "a\"b\\",
-            kernel: "6.1",
-            boot_time: 5,
-            time: 7.5,
-            scan: 0.0,
-            own: None,
-            fresh: HashMap::from([(Key::new(&[("metric", "load_avg_1min")]), 4.5)]),
-            kernel_now: None,
-        };
-        let text = text(&history, &machine, format);
-        let others = [
-            "# HELP",
-            "node_os_",
-            "node_time_zone",
-            "node_uname",
-            "_time_seconds ",
-            " process_",
-            "node_scrape",
-        ];
-        let rest = text
-            .lines()
-            .filter(|line| !line.starts_with("process_") && !others.iter().any(|part| line.contains(part)));
-        rest.map(|line| line.to_string() + "\n").collect()
-    }
-
-    #[test]
-    fn numbers_have_the_names_that_dashboards_ask_for() {
-        let series: &[(&[(&str, &str)], Value)] = &[
-            (&[("metric", "core.idle"), ("core", "0")], Value::Counter(5759)),
-            (
-                &[("metric", "core.guest_nice"), ("core", "0")],
-                Value::Counter(10),
-            ),
-            (&[("metric", "memory.Active(anon)")], Value::Integer(4096)),
-            (&[("metric", "memory.HugePages_Total")], Value::Integer(0)),
-            (&[("metric", "net.TcpExt.ListenDrops")], Value::Counter(3)),
-            (
-                &[("metric", "net.interface.tx.errs"), ("interface", "eth0")],
-                Value::Counter(1),
-            ),
-            (
-                &[("metric", "disk.read.time"), ("device", "sda")],
-                Value::Counter(100),
-            ),
-            (&[("metric", "rss"), ("pid", "7")], Value::Integer(1)),
-        ];
-        let expected = "# TYPE node_cpu_guest_seconds_total counter
-node_cpu_guest_seconds_total{cpu=\"0\",mode=\"nice\"} 0.1
-# TYPE node_cpu_seconds_total counter
-node_cpu_seconds_total{cpu=\"0\",mode=\"idle\"} 57.59
-# TYPE node_disk_read_time_seconds_total counter
-node_disk_read_time_seconds_total{device=\"sda\"} 0.1
-# TYPE node_memory_Active_anon_bytes gauge
-node_memory_Active_anon_bytes 4096
-# TYPE node_memory_HugePages_Total gauge
-node_memory_HugePages_Total 0
-# TYPE node_netstat_TcpExt_ListenDrops untyped
-node_netstat_TcpExt_ListenDrops 3
-# TYPE node_network_transmit_errs_total counter
-node_network_transmit_errs_total{device=\"eth0\"} 1
-";
-        assert_eq!(shown(Format::Text, series), expected);
-        let open = shown(Format::OpenMetrics, series);
-        assert!(
-            open.contains("# TYPE node_cpu_seconds counter\nnode_cpu_seconds_total{"),
-            "{open}"
-        );
-        assert!(
-            open.ends_with(
-                " unknown\nnode_netstat_TcpExt_ListenDrops 3\n# TYPE node_network_transmit_errs counter\n\
-            node_network_transmit_errs_total{device=\"eth0\"} 1\n# EOF\n"
-            ),
-            "{open}"
-        );
-    }
-
-    #[test]
-    fn parts_of_disks_are_left_out() {
-        for (device, expected) in [
-            ("sda1", true),
-            ("sdaa12", true),
-            ("xvda1", true),
-            ("nvme0n1p2", true),
-            ("mmcblk0p1", true),
-            ("sda", false),
-            ("nvme0n1", false),
-            ("mmcblk0", false),
-            ("dm-0", false),
-            ("md127", false),
-            ("sr0", false),
-        ] {
-            assert_eq!(is_partition(device), expected, "{device}");
-        }
-        let written = |device| [("device", device), ("metric", "disk.write.bytes")];
-        let series: &[(&[(&str, &str)], Value)] = &[
-            (&written("sda"), Value::Counter(5)),
-            (&written("sda1"), Value::Counter(5)),
-            // What is asked for now counts, not what was measured.
-            (&[("metric", "load_avg_1min")], Value::Float(0.5)),
-        ];
-        let expected = "# TYPE node_disk_written_bytes_total counter
-node_disk_written_bytes_total{device=\"sda\"} 5
-# TYPE node_load1 gauge
-node_load1 4.5
-";
-        assert_eq!(shown(Format::Text, series), expected);
-    }
-
-    #[test]
-    fn odd_names_of_programs_spoil_nothing() {
-        let program = |metric| {
-            [
-                ("group", "web"),
-                ("metric", metric),
-                ("pid", "7"),
-                ("a b", "x\n\"\\"),
-                ("a_b", "2"),
-                ("9", ""),
-            ]
-        };
-        let text = shown(
-            Format::Text,
-            &[
-                (&program("requests"), Value::Counter(1)),
-                (&program("re.quests"), Value::Integer(2)),
-                (&program("re quests"), Value::Integer(3)),
-                (&program("requests_total"), Value::Float(f64::INFINITY)),
-            ],
-        );
-        assert_eq!(
-            text.lines().filter(|line| line.starts_with("# TYPE")).count(),
-            2,
-            "{text}"
-        );
-        assert!(
-            text.contains("cantal_app_web_requests_total{a_b=\"x\\n\\\"\\\\\",pid=\"7\"} 1\n"),
-            "{text}"
-        );
-        let last = "cantal_app_web_re_quests{a_b=\"x\\n\\\"\\\\\",pid=\"7\"} 3\n";
-        assert!(
-            text.contains(last),
-            "of two with the same labels the last counts: {text}"
-        );
-        let series: &[(&[(&str, &str)], Value)] = &[
-            (&program("requests"), Value::Counter(1)),
-            (&program("requests_created"), Value::Integer(2)),
-            (&program("9 \u{1b}"), Value::Float(f64::NAN)),
-        ];
-        assert_eq!(openmetrics::check(&shown(Format::OpenMetrics, series)), Ok(()));
-        let names: Vec<_> = text
-            .lines()
-            .map(|line| line.rsplit_once(' ').unwrap().0)
-            .collect();
-        let mut once = names.clone();
-        once.sort_unstable();
-        once.dedup();
-        assert_eq!(once.len(), names.len(), "{text}");
-    }
-}
+mod tests;

@@ -20,8 +20,8 @@ use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 
 pub use process::{
-    boot_id, children, command_line, is_alive, is_ending, is_in_group, namespace_pids, program, running_name,
-    sockets, start_time, variable_of,
+    boot_id, children, command_line, is_alive, is_ending, is_in_group, namespace_pids, open_files, program,
+    running_name, sockets, start_time, variable_of,
 };
 pub use served::Served;
 pub use stat::Stat;

@@ -101,6 +101,15 @@ pub fn sockets(pid: i32) -> Vec<i32> {
         .collect()
 }
 
+/// How many descriptors this process has. Since Linux 6.2 that is the size of their directory, which is slow to list.
+pub fn open_files() -> u64 {
+    let dir = "/proc/self/fd";
+    match fs::metadata(dir).map_or(0, |about| about.len()) {
+        0 => fs::read_dir(dir).map_or(0, Iterator::count) as u64,
+        count => count,
+    }
+}
+
 /// Identity of this boot of the kernel; empty: it does not say.
 pub fn boot_id() -> String {
     // Read once: each start of a container asks.
@@ -129,6 +138,8 @@ mod tests {
         assert_eq!(program(me), std::env::current_exe().ok());
         assert_eq!(namespace_pids(me).unwrap().first(), Some(&(me as u64)));
         assert!(!command_line(me).unwrap().is_empty());
+        let many: Vec<_> = (0..100).map(|_| fs::File::open("/").unwrap()).collect();
+        assert!(open_files() > many.len() as u64);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         assert!(sockets(me).contains(&std::os::fd::AsRawFd::as_raw_fd(&listener)));
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();

@@ -1,0 +1,171 @@
+//! Answers for histories that are made up.
+
+use super::*;
+use crate::cantal::history::tests::LIMITS;
+use crate::metrics::values::Value;
+
+fn shown(format: Format, series: &[(&[(&str, &str)], Value)]) -> String {
+    let mut history = History::new(LIMITS);
+    history.begin(1000);
+    series
+        .iter()
+        .for_each(|(key, value)| history.record(key, value.clone()));
+    let machine = Machine {
+        host: "a\"b\\",
+        kernel: "6.1",
+        boot_time: 5,
+        time: 7.5,
+        scan: 0.0,
+        own: None,
+        fresh: HashMap::from([(Key::new(&[("metric", "load_avg_1min")]), 4.5)]),
+        kernel_now: None,
+    };
+    let text = text(&history, &machine, format);
+    let others = [
+        "# HELP",
+        "node_os_",
+        "node_time_zone",
+        "node_uname",
+        "_time_seconds ",
+        " process_",
+        "node_scrape",
+    ];
+    let rest = text
+        .lines()
+        .filter(|line| !line.starts_with("process_") && !others.iter().any(|part| line.contains(part)));
+    rest.map(|line| line.to_string() + "\n").collect()
+}
+
+#[test]
+fn numbers_have_the_names_that_dashboards_ask_for() {
+    let series: &[(&[(&str, &str)], Value)] = &[
+        (&[("metric", "core.idle"), ("core", "0")], Value::Counter(5759)),
+        (
+            &[("metric", "core.guest_nice"), ("core", "0")],
+            Value::Counter(10),
+        ),
+        (&[("metric", "memory.Active(anon)")], Value::Integer(4096)),
+        (&[("metric", "memory.HugePages_Total")], Value::Integer(0)),
+        (&[("metric", "net.TcpExt.ListenDrops")], Value::Counter(3)),
+        (
+            &[("metric", "net.interface.tx.errs"), ("interface", "eth0")],
+            Value::Counter(1),
+        ),
+        (
+            &[("metric", "disk.read.time"), ("device", "sda")],
+            Value::Counter(100),
+        ),
+        (&[("metric", "rss"), ("pid", "7")], Value::Integer(1)),
+    ];
+    let expected = "# TYPE node_cpu_guest_seconds_total counter
+node_cpu_guest_seconds_total{cpu=\"0\",mode=\"nice\"} 0.1
+# TYPE node_cpu_seconds_total counter
+node_cpu_seconds_total{cpu=\"0\",mode=\"idle\"} 57.59
+# TYPE node_disk_read_time_seconds_total counter
+node_disk_read_time_seconds_total{device=\"sda\"} 0.1
+# TYPE node_memory_Active_anon_bytes gauge
+node_memory_Active_anon_bytes 4096
+# TYPE node_memory_HugePages_Total gauge
+node_memory_HugePages_Total 0
+# TYPE node_netstat_TcpExt_ListenDrops untyped
+node_netstat_TcpExt_ListenDrops 3
+# TYPE node_network_transmit_errs_total counter
+node_network_transmit_errs_total{device=\"eth0\"} 1
+";
+    assert_eq!(shown(Format::Text, series), expected);
+    let open = shown(Format::OpenMetrics, series);
+    assert!(
+        open.contains("# TYPE node_cpu_seconds counter\nnode_cpu_seconds_total{"),
+        "{open}"
+    );
+    assert!(
+        open.ends_with(
+            " unknown\nnode_netstat_TcpExt_ListenDrops 3\n# TYPE node_network_transmit_errs counter\n\
+            node_network_transmit_errs_total{device=\"eth0\"} 1\n# EOF\n"
+        ),
+        "{open}"
+    );
+}
+
+#[test]
+fn parts_of_disks_are_left_out() {
+    for (device, expected) in [
+        ("sda1", true),
+        ("sdaa12", true),
+        ("xvda1", true),
+        ("nvme0n1p2", true),
+        ("mmcblk0p1", true),
+        ("sda", false),
+        ("nvme0n1", false),
+        ("mmcblk0", false),
+        ("dm-0", false),
+        ("md127", false),
+        ("sr0", false),
+    ] {
+        assert_eq!(is_partition(device), expected, "{device}");
+    }
+    let written = |device| [("device", device), ("metric", "disk.write.bytes")];
+    let series: &[(&[(&str, &str)], Value)] = &[
+        (&written("sda"), Value::Counter(5)),
+        (&written("sda1"), Value::Counter(5)),
+        // What is asked for now counts, not what was measured.
+        (&[("metric", "load_avg_1min")], Value::Float(0.5)),
+    ];
+    let expected = "# TYPE node_disk_written_bytes_total counter
+node_disk_written_bytes_total{device=\"sda\"} 5
+# TYPE node_load1 gauge
+node_load1 4.5
+";
+    assert_eq!(shown(Format::Text, series), expected);
+}
+
+#[test]
+fn odd_names_of_programs_spoil_nothing() {
+    let program = |metric| {
+        [
+            ("group", "web"),
+            ("metric", metric),
+            ("pid", "7"),
+            ("a b", "x\n\"\\"),
+            ("a_b", "2"),
+            ("9", ""),
+        ]
+    };
+    let text = shown(
+        Format::Text,
+        &[
+            (&program("requests"), Value::Counter(1)),
+            (&program("re.quests"), Value::Integer(2)),
+            (&program("re quests"), Value::Integer(3)),
+            (&program("requests_total"), Value::Float(f64::INFINITY)),
+        ],
+    );
+    assert_eq!(
+        text.lines().filter(|line| line.starts_with("# TYPE")).count(),
+        2,
+        "{text}"
+    );
+    assert!(
+        text.contains("cantal_app_web_requests_total{a_b=\"x\\n\\\"\\\\\",pid=\"7\"} 1\n"),
+        "{text}"
+    );
+    let last = "cantal_app_web_re_quests{a_b=\"x\\n\\\"\\\\\",pid=\"7\"} 3\n";
+    assert!(
+        text.contains(last),
+        "of two with the same labels the last counts: {text}"
+    );
+    let series: &[(&[(&str, &str)], Value)] = &[
+        (&program("requests"), Value::Counter(1)),
+        (&program("requests_created"), Value::Integer(2)),
+        (&program("9 \u{1b}"), Value::Float(f64::NAN)),
+    ];
+    assert_eq!(openmetrics::check(&shown(Format::OpenMetrics, series)), Ok(()));
+    let names: Vec<_> = text
+        .lines()
+        .map(|line| line.rsplit_once(' ').unwrap().0)
+        .collect();
+    let mut once = names.clone();
+    once.sort_unstable();
+    once.dedup();
+    assert_eq!(once.len(), names.len(), "{text}");
+}
