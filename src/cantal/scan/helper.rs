@@ -19,7 +19,7 @@ use super::{remote, sources};
 use crate::sys::passing::{Passage, LONGEST};
 use crate::sys::proc::Proc;
 use crate::sys::process::{wait, Child, WaitOptions};
-use crate::sys::{descriptors, handover, poll};
+use crate::sys::{descriptors, handover, memory, poll};
 
 /// Name of the process, which is this same executable.
 pub const NAME: &str = "cantal_files";
@@ -263,6 +263,8 @@ fn start(passage: Passage) -> io::Result<Child> {
 /// Entry point of the process; returns its exit code.
 pub fn main() -> i32 {
     let _ = nix::sys::prctl::set_name(c"cantal_files");
+    // The code of the start is most of what it would have. Failing, it only stays larger.
+    let _ = memory::give_back();
     match descriptors::inherited(DESCRIPTOR) {
         Some(fd) => drop(serve(&Passage::from(fd))),
         None => crate::cli::output::complain("cantal_files: it is started by cantal-agent\n"),
