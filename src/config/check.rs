@@ -9,6 +9,7 @@ use quire::Pos;
 
 use super::duration;
 use super::forms::{has_tag, id_range, is_network, length, name_fault, path_fault};
+use super::hints::{as_list, kind_name, some_keys, without_mark};
 use super::number;
 use super::problem::{Problem, Stage};
 use super::schema::{Default, Key, KeyRule, Kind, Structure, Variant};
@@ -449,35 +450,6 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// The first keys, those that must be there before others.
-fn some_keys(structure: &Structure) -> String {
-    const ENOUGH: usize = 5;
-    let is_required = |key: &&Key| matches!(key.default, Default::Required);
-    let (first, others): (Vec<&Key>, Vec<&Key>) = structure.iter().partition(is_required);
-    let keys = first.into_iter().chain(others).take(ENOUGH);
-    let names: Vec<String> = keys.map(|key| key.name.replace('_', "-")).collect();
-    names.join(", ")
-}
-
-/// The words of a scalar as a list, where that is what was meant and nothing has to be quoted.
-fn as_list(text: &str) -> Option<String> {
-    let special = |c: char| "[]{},:#&*!|>'\"%@`".contains(c) || c.is_control();
-    let words: Vec<&str> = text.split_whitespace().collect();
-    (!words.is_empty() && text.len() <= 60 && !text.contains(special))
-        .then(|| format!("[{}]", words.join(", ")))
-}
-
-/// What to write in place of `Alpine: v3.22` or `Alpine v3.22`, which have the name of a tag and no tag.
-fn without_mark(ast: &Ast, tags: &[&str]) -> Option<String> {
-    let (word, colon) = match ast {
-        Ast::Scalar(_, _, _, text) => (text.split_whitespace().next()?, ""),
-        Ast::Map(_, _, items) if items.len() == 1 => (items.keys().next()?.as_str(), ", without a colon"),
-        _ => return None,
-    };
-    let tag = tags.iter().find(|tag| tag.eq_ignore_ascii_case(word))?;
-    Some(format!("; write !{tag}{colon}"))
-}
-
 /// Null in any of its spellings: nothing, `~`, `null`, `Null`, `NULL`. The last two are null only where null
 /// is allowed; elsewhere they stay the text that they are in older configurations.
 fn is_null(ast: &Ast) -> bool {
@@ -491,13 +463,4 @@ fn is_null(ast: &Ast) -> bool {
 /// Manuals of lithos write `nil` for a flag that is neither on nor off. As a text it would be a text.
 fn is_nil(ast: &Ast, kind: &Kind) -> bool {
     matches!((ast, kind), (Ast::Scalar(_, _, ScalarKind::Plain, text), Kind::Bool) if text == "nil")
-}
-
-fn kind_name(ast: &Ast) -> &'static str {
-    match ast {
-        Ast::Map(..) => "mapping",
-        Ast::Seq(..) => "sequence",
-        Ast::Scalar(..) => "scalar",
-        Ast::Null(..) => "null",
-    }
 }

@@ -13,6 +13,7 @@ pub mod document;
 pub mod duration;
 mod forms;
 pub mod guard;
+mod hints;
 pub mod json_schema;
 #[cfg(any(test, feature = "internals"))]
 pub mod json_view;

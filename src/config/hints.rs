@@ -1,0 +1,44 @@
+//! Parts of messages: what is there, and what to write instead.
+
+use quire::ast::Ast;
+
+use super::schema::{Default, Key, Structure};
+
+/// The first keys, those that must be there before others.
+pub fn some_keys(structure: &Structure) -> String {
+    const ENOUGH: usize = 5;
+    let is_required = |key: &&Key| matches!(key.default, Default::Required);
+    let (first, others): (Vec<&Key>, Vec<&Key>) = structure.iter().partition(is_required);
+    let keys = first.into_iter().chain(others).take(ENOUGH);
+    let names: Vec<String> = keys.map(|key| key.name.replace('_', "-")).collect();
+    names.join(", ")
+}
+
+/// The words of a scalar as a list, where that is what was meant and nothing has to be quoted.
+pub fn as_list(text: &str) -> Option<String> {
+    let special = |c: char| "[]{},:#&*!|>'\"%@`".contains(c) || c.is_control();
+    let words: Vec<&str> = text.split_whitespace().collect();
+    (!words.is_empty() && text.len() <= 60 && !text.contains(special))
+        .then(|| format!("[{}]", words.join(", ")))
+}
+
+/// What to write in place of `Alpine: v3.22` or `Alpine v3.22`, which have the name of a tag and no tag.
+pub fn without_mark(ast: &Ast, tags: &[&str]) -> Option<String> {
+    let (word, colon) = match ast {
+        Ast::Scalar(_, _, _, text) => (text.split_whitespace().next()?, ""),
+        Ast::Map(_, _, items) if items.len() == 1 => (items.keys().next()?.as_str(), ", without a colon"),
+        _ => return None,
+    };
+    let tag = tags.iter().find(|tag| tag.eq_ignore_ascii_case(word))?;
+    Some(format!("; write !{tag}{colon}"))
+}
+
+/// What YAML calls it.
+pub fn kind_name(ast: &Ast) -> &'static str {
+    match ast {
+        Ast::Map(..) => "mapping",
+        Ast::Seq(..) => "sequence",
+        Ast::Scalar(..) => "scalar",
+        Ast::Null(..) => "null",
+    }
+}
