@@ -215,3 +215,12 @@ left() {
     [ "$status" -eq 2 ]
     [[ "$stderr" == *"$PWD/images"* ]]
 }
+
+@test "two runs at once remove the same images without an error" {
+    mkdir -p images/old{10..60}/{a,b,c}/{a,b,c}
+    lithos_clean -C etc/master.yaml --delete-unused 3>&- &
+    lithos_clean -C etc/master.yaml --delete-unused
+    wait $!
+    [ -z "$(find images -maxdepth 1 -name 'old*')" ]
+    [ -d images/img.v1 ]
+}

@@ -173,9 +173,16 @@ fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
         }
     }
     // Under its name an image is whole, whenever this program is killed. What is left then goes with the next one.
-    match root.remove_all(DOOMED).and_then(|()| root.rename(image, DOOMED)) {
+    let removed = match root.remove_all(DOOMED).and_then(|()| root.rename(image, DOOMED)) {
         Ok(()) => root.remove_all(DOOMED),
         Err(_) => root.remove_all(image),
+    };
+    // Another run, such as that of the carrier, may be at the same work.
+    match removed {
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
+            area.dir.join(image).symlink_metadata().map_or(Ok(()), |_| Err(e))
+        }
+        removed => removed,
     }
 }
 
@@ -186,10 +193,11 @@ fn logs(options: &Options, area: &Area) -> Result<(), String> {
     }
     for log in &area.unneeded_logs {
         match options.action {
-            Action::Delete => {
-                std::fs::remove_file(log).map_err(|e| format!("can't delete {log:?}: {e}"))?;
-                said(options, log)?;
-            }
+            Action::Delete => match std::fs::remove_file(log) {
+                Err(e) if e.kind() == ErrorKind::NotFound => {}
+                Err(e) => return Err(format!("can't delete {log:?}: {e}")),
+                Ok(()) => said(options, log)?,
+            },
             _ => show(log)?,
         }
     }
