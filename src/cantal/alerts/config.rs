@@ -130,7 +130,7 @@ pub fn load(folder: &Path) -> Result<Config, String> {
     let is_there = |path: &PathBuf| {
         !path
             .symlink_metadata()
-            .is_err_and(|e| e.kind() == ErrorKind::NotFound)
+            .is_err_and(|e| matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
     };
     match [FILE, "alerts.yml"]
         .map(|name| folder.join(name))

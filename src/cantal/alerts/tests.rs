@@ -184,6 +184,7 @@ fn wrong_rules_are_told_with_their_place() {
         assert!(wrong.contains(part) && alerts.rules() == 0, "{wrong}");
     }
     assert_eq!(Alerts::default().load(Path::new("/nowhere")), None);
+    assert_eq!(Alerts::default().load(Path::new("/dev/null")), None);
 }
 
 #[test]
