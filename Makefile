@@ -140,7 +140,7 @@ install-files:
 	ln -f $(DESTDIR)$(PREFIX)/bin/cantal-agent $(DESTDIR)$(PREFIX)/bin/cantal
 	for name in $(LINKS); do ln -f $(DESTDIR)$(PREFIX)/bin/verwalter $(DESTDIR)$(PREFIX)/bin/verwalter_$$name; done
 	bin=$(DESTDIR)$(PREFIX)/bin; share=$(DESTDIR)$(PREFIX)/share; \
-	for tool in $$($$bin/lithos --link) $(CLUSTER); do \
+	for tool in lithos $$($$bin/lithos --link) $(CLUSTER); do \
 	    page=$$($$bin/$$tool --man-page) && \
 	    section=$$(printf '%s\n' "$$page" | sed -n '1s/^.TH [^ ]* \([0-9]\) .*/\1/p') && \
 	    install -d $$share/man/man$$section && printf '%s\n' "$$page" > $$share/man/man$$section/$$tool.$$section && \

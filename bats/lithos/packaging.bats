@@ -171,12 +171,19 @@ tree() { inside cat /run/lithos/master.pid; }
     # All tools of lithos are one file, and those of verwalter.
     [ "$(stat -c %h root/usr/bin/lithos)" = 10 ]
     [ root/usr/bin/verwalter_render -ef root/usr/bin/verwalter ]
-    for tool in $(root/usr/bin/lithos --link) cantal-agent verwalter verwalter_render; do
+    for tool in lithos $(root/usr/bin/lithos --link) cantal cantal-agent verwalter verwalter_render; do
         [[ $tool != lithos_* || root/usr/bin/$tool -ef root/usr/bin/lithos ]]
         [ -s "root/usr/share/bash-completion/completions/$tool" ]
         [ -s "root/usr/share/zsh/site-functions/_$tool" ]
         [ -s "root/usr/share/fish/vendor_completions.d/$tool.fish" ]
         gzip -dc root/usr/share/man/man[18]/"$tool".[18].gz | grep -q '^.SH OPTIONS'
+    done
+    for entry in 'lithos ps' 'lithos tree' 'cantal agent' 'verwalter deploy' 'verwalter plan'; do
+        tool=${entry% *} subcommand=${entry#* }
+        gzip -dc root/usr/share/man/man[18]/"$tool".[18].gz | grep -qw "^.SS $subcommand"
+        grep -q "^$subcommand)" "root/usr/share/zsh/site-functions/_$tool"
+        grep -q -- "-a $subcommand " "root/usr/share/fish/vendor_completions.d/$tool.fish"
+        grep -q " $subcommand) options=" "root/usr/share/bash-completion/completions/$tool"
     done
     [ -x root/usr/bin/vagga ]
     [ -e root/usr/share/man/man1/vagga.1.gz ]
@@ -220,7 +227,7 @@ tree() { inside cat /run/lithos/master.pid; }
     if command -v shellcheck >/dev/null; then
         shellcheck root/etc/init.d/* root/usr/share/doc/orchestration/examples/*.openrc
     fi
-    if command -v mandoc >/dev/null; then mandoc -T lint -W error root/usr/share/man/man[18]/lithos_*; fi
+    if command -v mandoc >/dev/null; then mandoc -T lint -W error root/usr/share/man/man[18]/lithos*; fi
 }
 
 # bats test_tags=root,young

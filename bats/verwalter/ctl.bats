@@ -34,6 +34,19 @@ daemon() {
 
 ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
 
+@test "the commands are also subcommands of verwalter, with options before or after them" {
+    daemon
+    eventually verwalter status --node "$NET.1"
+    run -0 verwalter --node "$NET.1" roles
+    [ "$output" = "$(ctl roles)" ]
+    rm note
+    verwalter render a --node "$NET.1"
+    eventually grep -qx one note
+    run -0 verwalter render --check-dir conf/templates/note/v1 '{"role": "a", "text": "checked"}'
+    [[ "$output" == *checked* ]]
+    run -0 verwalter plan --config-dir conf "$NET.1"
+}
+
 @test "a cluster is shown, told what to do, and set back" {
     daemon
     eventually ctl status

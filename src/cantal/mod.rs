@@ -52,14 +52,41 @@ use std::path::Path;
 use agent::Agent;
 use flags::{Options, TOOL};
 
+use crate::cli::subcommand::{asks_for_documentation, Subcommand};
+
+const AGENT: Subcommand = Subcommand {
+    name: "agent",
+    about: "Run the monitoring daemon",
+    tool: || TOOL.untyped(),
+    main: run_agent,
+};
+
 /// Entry point of the executable, which is another program when called `cantal`; returns the exit code.
 pub fn main() -> i32 {
     let called = std::env::args_os().next().unwrap_or_default();
     match Path::new(&called).file_name() {
-        Some(name) if name == "cantal" => return terminal::main(),
-        Some(name) if name == scan::HELPER => return scan::help(),
-        _ => {}
+        Some(name) if name == "cantal" => run_subcommand(),
+        Some(name) if name == scan::HELPER => scan::help(),
+        _ => run_agent(),
     }
+}
+
+fn run_subcommand() -> i32 {
+    let mut args: Vec<_> = std::env::args_os().skip(1).collect();
+    if args.is_empty() {
+        args.push("--help".into());
+    }
+    if asks_for_documentation(&args) {
+        let overview = terminal::TOOL.untyped().with_subcommands(&[AGENT]);
+        return overview.read(args).err().unwrap_or_default();
+    }
+    match args.split_first() {
+        Some((first, rest)) if first == AGENT.name => AGENT.exec(terminal::TOOL.name, rest),
+        _ => terminal::main(),
+    }
+}
+
+fn run_agent() -> i32 {
     TOOL.run(|parsed| {
         let agent = match Options::new(&parsed) {
             Ok(options) => Agent::start(options),

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::tool::VERSION_HELP;
+use super::tool::{HELP_HELP, VERSION_HELP};
 use super::{Arity, Flag, Positional, Tool, Value};
 
 /// The page of a tool, see man-pages(7) for the order of its sections.
@@ -58,7 +58,7 @@ fn paragraphs(text: &mut String, paragraphs: &[&str]) {
 }
 
 fn options<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
-    item(text, &["-h", "--help"], None, "Show the help and exit");
+    item(text, &["-h", "--help"], None, HELP_HELP);
     tool.flags.iter().for_each(|f| flag(text, f));
     item(text, tool.version_names, None, VERSION_HELP);
     tool.positionals.iter().for_each(|p| positional(text, p));

@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use std::fmt::Display;
 
 use super::output::{complain, print};
+use super::subcommand::INVOCATION;
 use super::{completion, manual, Arity, Flag, Grammar, Offer, Outcome, Parsed, Positional, Value};
+use crate::config::suggest;
 use crate::sys::start;
 
 /// A command of a tool that has several, `lithos_crypt encrypt`.
@@ -70,6 +72,9 @@ enum Opt<K> {
 
 /// What is said about the option that shows the version.
 pub(super) const VERSION_HELP: &str = "Show the version and exit";
+
+/// The description of `--help`.
+pub(super) const HELP_HELP: &str = "Show this help and exit";
 
 /// Column of explanations in the help.
 const COLUMN: usize = 24;
@@ -138,7 +143,10 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     /// Errors: what there is to say has been said (help, version, manual page, wrong usage), exit with this
     /// code.
     pub fn start(&self) -> Result<Parsed<K>, i32> {
-        self.read(std::env::args_os().skip(1).collect())
+        match INVOCATION.get() {
+            Some(invocation) => self.read(invocation.args.clone()),
+            None => self.read(std::env::args_os().skip(1).collect()),
+        }
     }
 
     /// The same for a command line that came another way, without the name of the program.
@@ -148,9 +156,17 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         if let Some(text) = self.installed_text(&args) {
             return Err(self.show(&text));
         }
+        if args.is_empty() && !self.commands.is_empty() {
+            complain(&self.overview_help());
+            return Err(self.usage_exit);
+        }
         let flags = self.all_flags();
         let grammar = self.grammar(&flags);
-        match self.settle(grammar.parse(&args))? {
+        let outcome = match grammar.parse(&args) {
+            Outcome::Help(_) if !self.commands.is_empty() => Outcome::Help(self.overview_help()),
+            outcome => outcome,
+        };
+        match self.settle(outcome)? {
             parsed if parsed.has(Opt::Version) => Err(self.show(&self.version())),
             parsed if self.commands.is_empty() => Ok(own(parsed)),
             parsed => self.command(&parsed.positionals),
@@ -164,10 +180,17 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         self.usage_exit
     }
 
+    /// The program name for usage lines: `lithos ps` or `lithos_ps`, whichever the user typed.
+    fn typed_name(&self) -> &'static str {
+        INVOCATION
+            .get()
+            .map_or(self.name, |invocation| &invocation.typed_name)
+    }
+
     fn grammar<'a>(&'a self, flags: &'a [Flag<Opt<K>>]) -> Grammar<'a, Opt<K>> {
         let several = !self.commands.is_empty();
         Grammar {
-            program: self.name,
+            program: self.typed_name(),
             about: self.about,
             flags,
             positionals: if several { COMMAND } else { self.positionals },
@@ -190,13 +213,14 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
             return Err(self.wrong("A command is required"));
         };
         let Some(command) = self.commands.iter().find(|c| c.name == name) else {
-            let known: Vec<&str> = self.commands.iter().map(|c| c.name).collect();
-            return Err(self.wrong(&format!(
-                "Unknown command {name}: expected one of {}",
-                known.join(", ")
-            )));
+            let known = self.commands.iter().map(|c| c.name);
+            let hint = match suggest::closest(name, known.clone()) {
+                Some(near) => format!("Did you mean {near}?"),
+                None => format!("The commands are {}", known.collect::<Vec<_>>().join(", ")),
+            };
+            return Err(self.wrong(&format!("Unknown command {name:?}\nhint: {hint}")));
         };
-        let program = format!("{} {name}", self.name);
+        let program = format!("{} {name}", self.typed_name());
         let grammar = Grammar {
             program: &program,
             about: command.about,
@@ -221,12 +245,36 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         }
     }
 
-    /// The help of the tool itself has a line for each command; every help ends with the exit codes.
-    fn completed(&self, mut help: String) -> String {
-        if help.contains("Options of the command") {
-            help.push_str(&self.commands_help());
-        }
+    /// Every help ends with the exit codes.
+    fn completed(&self, help: String) -> String {
         help + &self.exit_help()
+    }
+
+    /// The help of a tool that has commands. The commands come before the options.
+    fn overview_help(&self) -> String {
+        let name = self.typed_name();
+        let mut text = format!("Usage:\n  {name} COMMAND [OPTIONS]\n");
+        if !self.flags.is_empty() {
+            text += &format!("  {name} [OPTIONS]\n");
+        }
+        text += &format!(
+            "\n{}",
+            wrapped(String::new(), 0, &format!("{name} {}.", self.about))
+        );
+        let help = Flag::new(Opt::Version, &["-h", "--help"], HELP_HELP);
+        let flags = [vec![help], self.all_flags()].concat();
+        let terms = flags.iter().map(|flag| match flag.value {
+            Value::One(value) | Value::Many(value) => {
+                format!("{} {}", flag.names.join(","), value.to_uppercase())
+            }
+            Value::Flag | Value::Alone => flag.names.join(","),
+        });
+        let terms: Vec<String> = terms.collect();
+        let options = terms
+            .iter()
+            .zip(&flags)
+            .map(|(term, flag)| (term.as_str(), flag.help));
+        text + &self.commands_help() + &section("Options without a command", options)
     }
 
     /// A line for each command, as the end of a help.
@@ -284,28 +332,33 @@ fn section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> S
         if text.is_empty() {
             text = format!("\n{title}:\n");
         }
-        let mut line = format!("  {term:21}");
+        let mut line = format!("  {term:21} ");
         if line.len() > COLUMN {
-            text.push_str(&line);
+            text.push_str(line.trim_end());
             text.push('\n');
-            line = " ".repeat(COLUMN - 1);
+            line = " ".repeat(COLUMN);
         }
-        for word in meaning.split(' ') {
-            if line.len() + 1 + word.len() > WIDTH {
-                text.push_str(&line);
-                text.push('\n');
-                line = " ".repeat(COLUMN - 1);
-            }
-            line.push(' ');
-            line.push_str(word);
-        }
-        text.push_str(&line);
-        text.push('\n');
+        text.push_str(&wrapped(line, COLUMN, meaning));
     }
     text
 }
 
-fn with_key<K: Copy, T>(flag: &Flag<K>, key: T) -> Flag<T> {
+/// Appends `words` to `line`, and continues on lines that are indented by `indent` columns.
+fn wrapped(mut line: String, indent: usize, words: &str) -> String {
+    let mut text = String::new();
+    for word in words.split(' ') {
+        if line.len() > indent && line.len() + word.len() > WIDTH {
+            text.push_str(line.trim_end());
+            text.push('\n');
+            line = " ".repeat(indent);
+        }
+        line.push_str(word);
+        line.push(' ');
+    }
+    text + line.trim_end() + "\n"
+}
+
+pub(super) fn with_key<K: Copy, T>(flag: &Flag<K>, key: T) -> Flag<T> {
     Flag {
         key,
         names: flag.names,

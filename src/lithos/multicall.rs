@@ -1,54 +1,131 @@
-//! All tools of lithos in one executable that acts by the name it is called by: built once, one copy on the
-//! disk and in memory. `lithos --link` makes the names.
+//! All lithos programs in one executable. It selects the program by its file name (`lithos_ps`) or by a
+//! subcommand (`lithos ps`). `lithos --link` creates the file names.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::cli::output::{complain, print};
+use crate::cli::output::print;
+use crate::cli::subcommand::Subcommand;
+use crate::cli::{Flag, Manual, Tool};
 use crate::daemon::program;
 
-/// What a program does; the result is its exit code.
-type Main = fn() -> i32;
-
-/// Names and what they are.
-const TOOLS: &[(&str, Main)] = &[
-    ("lithos_check", super::check::main),
-    ("lithos_clean", super::clean::main),
-    ("lithos_cmd", super::cmd::main),
-    ("lithos_crypt", super::crypt::main),
-    ("lithos_knot", super::knot::main),
-    ("lithos_mkdev", super::mkdev::main),
-    ("lithos_ps", super::ps::main),
-    ("lithos_switch", super::switch::main),
-    ("lithos_tree", super::tree::main),
+/// The subcommand `NAME` is the program `lithos_NAME`.
+const SUBCOMMANDS: &[Subcommand] = &[
+    Subcommand {
+        name: "ps",
+        about: "List the running containers",
+        tool: || super::ps::flags::TOOL.untyped(),
+        main: super::ps::main,
+    },
+    Subcommand {
+        name: "check",
+        about: "Validate the configuration and images",
+        tool: || super::check::flags::TOOL.untyped(),
+        main: super::check::main,
+    },
+    Subcommand {
+        name: "switch",
+        about: "Replace a sandbox's processes file and apply it",
+        tool: || super::switch::flags::TOOL.untyped(),
+        main: super::switch::main,
+    },
+    Subcommand {
+        name: "cmd",
+        about: "Run a one-off command in a sandbox",
+        tool: || super::cmd::flags::TOOL.untyped(),
+        main: super::cmd::main,
+    },
+    Subcommand {
+        name: "clean",
+        about: "List or delete unused images",
+        tool: || super::clean::flags::TOOL.untyped(),
+        main: super::clean::main,
+    },
+    Subcommand {
+        name: "crypt",
+        about: "Encrypt or decrypt secrets",
+        tool: || super::crypt::flags::TOOL.untyped(),
+        main: super::crypt::main,
+    },
+    Subcommand {
+        name: "mkdev",
+        about: "Create the device nodes that containers see in /dev",
+        tool: || super::mkdev::flags::TOOL.untyped(),
+        main: super::mkdev::main,
+    },
+    Subcommand {
+        name: "tree",
+        about: "Run the supervisor daemon",
+        tool: || super::tree::options::TOOL.untyped(),
+        main: super::tree::main,
+    },
+    Subcommand {
+        name: "knot",
+        about: "Run a single container (normally started by the supervisor)",
+        tool: || super::knot::options::TOOL.untyped(),
+        main: super::knot::main,
+    },
 ];
 
-/// Entry point of the executable; returns the exit code, 127 for a name that is not a tool.
+/// Subcommands that re-execute themselves, and that other programs find by their command line.
+const DAEMONS: [&str; 2] = ["tree", "knot"];
+
+const TOOL: Tool<()> = Tool {
+    flags: &[Flag::new(
+        (),
+        &["--link"],
+        "Create the program names lithos_ps, lithos_tree and so on as hard links beside this executable",
+    )],
+    manual: Manual {
+        section: 8,
+        description: &[
+            "lithos runs containers from images on the local disk, restarts them when they fail, and enforces the limits that the \
+             operator sets for each sandbox. The supervisor is lithos tree; the other commands inspect it or change its configuration.",
+            "Each command is also installed as a program: lithos ps is the same as lithos_ps. The manual page of that program \
+             describes the command's files and exit codes.",
+        ],
+        lists: &[],
+        see_also: &[
+            "lithos_ps(8)", "lithos_check(8)", "lithos_switch(8)", "lithos_cmd(8)", "lithos_clean(8)", "lithos_crypt(1)",
+            "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
+        ],
+    },
+    ..Tool::new("lithos", "runs and supervises containers in production")
+};
+
+/// Entry point of the executable; returns the exit code.
 pub fn main() -> i32 {
     let mut args = std::env::args_os();
     let called = args.next().unwrap_or_default();
-    let name = Path::new(&called).file_name().unwrap_or_default();
-    if let Some((_, main)) = TOOLS.iter().find(|(tool, _)| name == *tool) {
-        return main();
+    let find = |name: &str| SUBCOMMANDS.iter().find(|subcommand| subcommand.name == name);
+    let file_name = Path::new(&called).file_name().and_then(|name| name.to_str());
+    if let Some(program) = file_name.and_then(|name| find(name.strip_prefix("lithos_")?)) {
+        return (program.main)();
     }
-    let names: Vec<&str> = TOOLS.iter().map(|(tool, _)| *tool).collect();
-    if args.next().is_some_and(|arg| arg == "--link") {
-        let made = program::own().and_then(|own| link(&own, &names));
-        let said = made.and_then(|()| print(&format!("{}\n", names.join("\n"))).map_err(|e| e.to_string()));
-        return match said {
-            Ok(()) => 0,
-            Err(e) => {
-                complain(&format!("Fatal error: {e}\n"));
-                1
-            }
-        };
+    let args: Vec<OsString> = args.collect();
+    let first = args.first().and_then(|word| word.to_str()).unwrap_or_default();
+    match find(first) {
+        Some(daemon) if DAEMONS.contains(&first) => daemon.exec(TOOL.name, &args[1..]),
+        Some(subcommand) => subcommand.run(TOOL.name, &args[1..]),
+        None if first == "--link" => link_all().map_or_else(|e| TOOL.fatal(&e), |()| 0),
+        None => match TOOL.with_subcommands(SUBCOMMANDS).read(args) {
+            Ok(_) => TOOL.wrong("The command must be the first argument"),
+            Err(exit) => exit,
+        },
     }
-    complain(&format!(
-        "Fatal error: call this program by the name of a tool: {}\n(`lithos --link` makes these names beside this program)\n",
-        names.join(", ")
-    ));
-    127
+}
+
+/// Creates the names of all programs and prints them.
+fn link_all() -> Result<(), String> {
+    let mut names: Vec<&str> = SUBCOMMANDS
+        .iter()
+        .map(|subcommand| (subcommand.tool)().name)
+        .collect();
+    names.sort_unstable();
+    link(&program::own()?, &names)?;
+    print(&format!("{}\n", names.join("\n"))).map_err(|e| e.to_string())
 }
 
 /// Makes names of the executable `own`, in its directory, also in place of older versions that run. They are

@@ -10,6 +10,7 @@ pub mod exchange;
 pub mod facts;
 pub mod instances;
 pub mod logs;
+mod multicall;
 mod plan;
 mod remote;
 pub mod render;
@@ -20,25 +21,7 @@ pub mod scheduler;
 mod simulate;
 pub mod template;
 
-use std::path::Path;
-
-/// Entry point of the executable, which has other jobs when called by other names; returns the exit code.
-pub fn main() -> i32 {
-    let called = std::env::args_os().next().unwrap_or_default();
-    if called == scheduler::worker::NAME {
-        return scheduler::worker::main();
-    }
-    if called == crate::carrier::process::NAME {
-        return daemon::carry();
-    }
-    match Path::new(&called).file_name().and_then(|name| name.to_str()) {
-        Some("verwalter_render") => render::main(),
-        Some("verwalter_ctl") => ctl::main(),
-        Some("verwalter_plan") => plan::main(),
-        Some("verwalter_simulate") => simulate::main(),
-        _ => daemon::main(),
-    }
-}
+pub use multicall::main;
 
 /// The programs with the tables of their options, for the reference page.
 #[cfg(any(test, feature = "internals"))]

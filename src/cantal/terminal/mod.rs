@@ -156,10 +156,11 @@ pub fn main() -> i32 {
     let mut args: Vec<_> = std::env::args_os().skip(1).collect();
     let is_command =
         |word: &str| word.starts_with('-') || TOOL.commands.iter().any(|command| command.name == word);
-    match args.first() {
-        Some(first) if !first.to_str().is_some_and(is_command) => args.insert(0, "show".into()),
-        Some(_) => {}
-        None => args.push("--help".into()),
+    if args
+        .first()
+        .is_some_and(|first| !first.to_str().is_some_and(is_command))
+    {
+        args.insert(0, "show".into());
     }
     let parsed = match crate::sys::start::begin().map(|()| TOOL.read(args)) {
         Ok(Ok(parsed)) => parsed,

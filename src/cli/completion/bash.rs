@@ -124,6 +124,24 @@ fn words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
         );
     }
     text.push_str("    esac\n");
+    command_words(text, tool);
+}
+
+/// Completes the positional arguments that follow a command.
+fn command_words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
+    let mut arms = String::new();
+    for command in tool.commands {
+        for (i, positional) in command.positionals.iter().enumerate() {
+            let (position, reply) = (pattern(i + 1, positional), reply(positional.offer));
+            let _ = writeln!(arms, "    {}:{position}) {reply};;", command.name);
+        }
+    }
+    if !arms.is_empty() {
+        let _ = write!(
+            text,
+            "    case ${{COMP_WORDS[1]}}:$n in\n    *:0) ;;\n{arms}    esac\n"
+        );
+    }
 }
 
 fn pattern(index: usize, positional: &Positional) -> String {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::super::tool::VERSION_HELP;
+use super::super::tool::{HELP_HELP, VERSION_HELP};
 use super::super::{Flag, Offer, Tool};
 
 /// One `complete` command for each option, command and argument.
@@ -11,7 +11,7 @@ pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     for flag in tool.flags {
         line(&mut text, tool.name, &flag_words(tool, flag));
     }
-    let help = format!("{} -d 'Show the help and exit'", spellings(&["-h", "--help"]));
+    let help = format!("{} -d {}", spellings(&["-h", "--help"]), quote(HELP_HELP));
     line(&mut text, tool.name, &help);
     let version = format!("{} -d {}", spellings(tool.version_names), quote(VERSION_HELP));
     line(&mut text, tool.name, &version);
@@ -36,9 +36,12 @@ fn commands<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
             tool.name,
             &format!("-n __fish_use_subcommand -a {name} -d {about}"),
         );
+        let seen = format!("-n '__fish_seen_subcommand_from {name}'");
         for flag in command.flags {
-            let seen = format!("-n '__fish_seen_subcommand_from {name}' ");
-            line(text, tool.name, &(seen + &flag_words(tool, flag)));
+            line(text, tool.name, &format!("{seen} {}", flag_words(tool, flag)));
+        }
+        for offer in command.positionals.iter().filter_map(|p| offered(p.offer)) {
+            line(text, tool.name, &format!("{seen} {offer}"));
         }
     }
 }

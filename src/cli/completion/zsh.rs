@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::super::tool::VERSION_HELP;
+use super::super::tool::{HELP_HELP, VERSION_HELP};
 use super::super::{Arity, Flag, Offer, Positional, Tool};
 use super::quote;
 
@@ -47,7 +47,7 @@ fn specifications<K: Copy + PartialEq>(
     positionals: &[Positional],
 ) -> Vec<String> {
     let mut all: Vec<String> = flags.iter().map(|f| flag(tool, f)).collect();
-    all.push(option(&["-h", "--help"], "Show the help and exit", "", false));
+    all.push(option(&["-h", "--help"], HELP_HELP, "", false));
     all.extend(positionals.iter().enumerate().map(|(i, p)| word(i + 1, p)));
     all
 }

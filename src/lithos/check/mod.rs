@@ -2,7 +2,7 @@
 //! file. Changes nothing but what is remembered of images; shows no secrets.
 
 mod explain;
-mod flags;
+pub(super) mod flags;
 mod host;
 mod places;
 mod view;

@@ -3,7 +3,7 @@
 
 mod area;
 mod candidates;
-mod flags;
+pub(super) mod flags;
 mod gather;
 mod held;
 mod retention;

@@ -1,7 +1,7 @@
 //! `lithos_cmd`: runs one command of a sandbox in the foreground. A small tree for a single container: it
 //! starts a knot, passes signals on, takes the outcome from the start channel and removes what remains.
 
-mod flags;
+pub(super) mod flags;
 
 use std::ffi::OsString;
 use std::io;

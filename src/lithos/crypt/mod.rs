@@ -1,7 +1,7 @@
 //! `lithos_crypt`: makes secrets for containers, and opens and checks them on an operator's machine; signs
 //! images. Needs no privilege and reads no configuration.
 
-mod flags;
+pub(super) mod flags;
 
 use std::fs;
 use std::io::{self, Read};

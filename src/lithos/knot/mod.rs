@@ -7,7 +7,7 @@ pub mod decide;
 mod launch;
 pub mod make;
 pub mod message;
-mod options;
+pub(super) mod options;
 mod watch;
 
 pub use launch::main;

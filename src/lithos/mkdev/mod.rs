@@ -1,6 +1,6 @@
 //! `lithos_mkdev DIR`: the device nodes that containers get as `/dev`. All of them are made, or none.
 
-mod flags;
+pub(super) mod flags;
 mod nodes;
 
 use std::io;

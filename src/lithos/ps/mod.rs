@@ -2,7 +2,7 @@
 //! configuration.
 
 mod figures;
-mod flags;
+pub(super) mod flags;
 mod json;
 mod known;
 mod monitor;

@@ -2,7 +2,7 @@
 //! reload.
 
 mod arrival;
-mod flags;
+pub(super) mod flags;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

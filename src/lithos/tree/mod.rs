@@ -8,7 +8,7 @@ pub mod containers;
 mod dry_run;
 pub mod lifecycle;
 mod metrics;
-mod options;
+pub(super) mod options;
 mod output_logs;
 mod supervisor;
 pub mod takeover;

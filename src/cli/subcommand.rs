@@ -1,0 +1,200 @@
+//! Runs the programs of a multi-call executable as subcommands: `lithos ps` for `lithos_ps`.
+
+use std::ffi::{CString, OsString};
+use std::sync::OnceLock;
+
+use super::output::complain;
+use super::tool::with_key;
+use super::{Arity, Command, Offer, Positional, Tool};
+use crate::sys::process;
+
+/// The command line of a program that runs as a subcommand.
+#[derive(Debug)]
+pub(super) struct Invocation {
+    /// The program name for usage lines, as the user typed it: `lithos ps`.
+    pub typed_name: String,
+    /// The arguments after that name.
+    pub args: Vec<OsString>,
+}
+
+/// Unset when the program was started under its own name.
+pub(super) static INVOCATION: OnceLock<Invocation> = OnceLock::new();
+
+/// A program that is also available as a subcommand.
+#[derive(Debug, Clone, Copy)]
+pub struct Subcommand {
+    /// The subcommand as typed: `ps`.
+    pub name: &'static str,
+    /// One line for the list of commands, without a full stop.
+    pub about: &'static str,
+    /// The program's command line, see [`Tool::untyped`].
+    pub tool: fn() -> Tool<()>,
+    /// The program's entry point, which returns the exit code.
+    pub main: fn() -> i32,
+}
+
+impl Subcommand {
+    /// Runs the program in this process. `parent` is the command before the subcommand's name.
+    pub fn run(&self, parent: &str, args: &[OsString]) -> i32 {
+        let typed_name = format!("{parent} {}", self.name);
+        run_as((self.tool)().name, &typed_name, args, self.main)
+    }
+
+    /// Replaces this process with the program's own file, which is installed beside this executable.
+    ///
+    /// Daemons need this. They re-execute `/proc/self/exe` with their original arguments, and other
+    /// programs, older releases included, recognize them by their process name and command line.
+    pub fn exec(&self, parent: &str, args: &[OsString]) -> i32 {
+        let tool = (self.tool)();
+        set_invocation(&format!("{parent} {}", self.name), args);
+        // Help and usage errors are printed here, while the typed name is still known.
+        if let Err(exit) = tool.start() {
+            return exit;
+        }
+        let path = match std::env::current_exe() {
+            Ok(own) => own.with_file_name(tool.name),
+            Err(e) => return tool.fatal(&format!("cannot locate the {parent} executable: {e}")),
+        };
+        let argv = [&[path.clone().into()], args].concat();
+        let environment: Vec<_> = std::env::vars_os().collect();
+        let error = process::exec(&path, &argv, &environment);
+        complain(&format!(
+            "Fatal error: cannot execute {}: {error}\nhint: {} must be a hard link to {parent} in the same directory\n",
+            path.display(),
+            tool.name
+        ));
+        127
+    }
+
+    /// The entry for the parent's help, manual page and completion. Nested commands, as in
+    /// `lithos crypt encrypt`, become a positional argument with the options of all of them.
+    fn command(&self) -> Command<()> {
+        let tool = (self.tool)();
+        let mut flags = tool.flags.to_vec();
+        for flag in tool.commands.iter().flat_map(|command| command.flags) {
+            if flags.iter().all(|known| known.names != flag.names) {
+                flags.push(*flag);
+            }
+        }
+        let nested: Vec<&str> = tool.commands.iter().map(|command| command.name).collect();
+        let positionals = match nested.is_empty() {
+            true => tool.positionals,
+            false => vec![Positional {
+                name: "command",
+                arity: Arity::Required,
+                help: format!("One of {}", nested.join(", ")).leak(),
+                offer: Offer::Words(nested.leak()),
+            }]
+            .leak(),
+        };
+        Command {
+            name: self.name,
+            about: self.about,
+            flags: flags.leak(),
+            positionals,
+        }
+    }
+}
+
+/// Calls `main` as if `program` had been started with `args`. Usage lines show `typed_name`.
+pub fn run_as(program: &str, typed_name: &str, args: &[OsString], main: fn() -> i32) -> i32 {
+    set_invocation(typed_name, args);
+    // `lithos_ps` recognizes `lithos_cmd` by its process name, and a `verwalter deploy` must not look like the daemon.
+    if let Ok(name) = CString::new(program) {
+        let _ = nix::sys::prctl::set_name(&name);
+    }
+    main()
+}
+
+fn set_invocation(typed_name: &str, args: &[OsString]) {
+    INVOCATION.get_or_init(|| Invocation {
+        typed_name: typed_name.to_string(),
+        args: args.to_vec(),
+    });
+}
+
+/// Whether the arguments ask for the help, the manual page or a completion script of the parent command.
+pub fn asks_for_documentation(args: &[OsString]) -> bool {
+    let options = ["-h", "--help", "--man-page", "--completion"];
+    args.first()
+        .is_some_and(|first| options.iter().any(|option| first == option))
+}
+
+// The tables are `'static`, so combining them leaks a few kilobytes once per process.
+impl<K: Copy + PartialEq> Tool<K> {
+    /// This table without the meanings of its options, so that tables of different programs can be combined.
+    pub fn untyped(&self) -> Tool<()> {
+        let untyped_flags = |flags: &[_]| -> &'static [_] {
+            let flags: Vec<_> = flags.iter().map(|flag| with_key::<K, ()>(flag, ())).collect();
+            flags.leak()
+        };
+        let commands = self.commands.iter().map(|command| Command {
+            name: command.name,
+            about: command.about,
+            flags: untyped_flags(command.flags),
+            positionals: command.positionals,
+        });
+        Tool {
+            flags: untyped_flags(self.flags),
+            positionals: self.positionals,
+            commands: commands.collect::<Vec<_>>().leak(),
+            stops: self.stops,
+            version_names: self.version_names,
+            names_version: self.names_version,
+            values: self.values,
+            usage_exit: self.usage_exit,
+            manual: self.manual,
+            ..Tool::new(self.name, self.about)
+        }
+    }
+}
+
+impl Tool<()> {
+    /// Adds subcommands to the help, manual page and completion. A subcommand replaces a command of the same
+    /// name and keeps that command's options.
+    pub fn with_subcommands(self, subcommands: &[Subcommand]) -> Tool<()> {
+        let mut commands = self.commands.to_vec();
+        let mut values = self.values.to_vec();
+        for subcommand in subcommands {
+            let mut command = subcommand.command();
+            if let Some(index) = commands.iter().position(|known| known.name == command.name) {
+                command.flags = [commands.remove(index).flags, command.flags].concat().leak();
+            }
+            commands.push(command);
+            values.extend((subcommand.tool)().values);
+        }
+        Tool {
+            commands: commands.leak(),
+            values: values.leak(),
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::samples::{MANY, ONE};
+    use super::*;
+
+    #[test]
+    fn subcommands_bring_their_options_and_nested_commands() {
+        let subcommand = |name, tool| Subcommand {
+            name,
+            about: "",
+            tool,
+            main: || 0,
+        };
+        let parent = MANY.untyped().with_subcommands(&[
+            subcommand("unlock", || ONE.untyped()),
+            subcommand("box", || MANY.untyped()),
+        ]);
+        let [lock, unlock, nested] = parent.commands else {
+            panic!("{:?}", parent.commands);
+        };
+        assert_eq!([lock.name, unlock.name, nested.name], ["lock", "unlock", "box"]);
+        assert_eq!(unlock.flags.len(), 1 + ONE.flags.len());
+        assert_eq!(unlock.positionals, ONE.positionals);
+        assert_eq!(nested.flags.len(), 2);
+        assert_eq!(nested.positionals[0].offer, Offer::Words(&["lock", "unlock"]));
+    }
+}

@@ -1,0 +1,185 @@
+//! Selects the program that the `verwalter` executable runs, by its file name or by a subcommand.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use super::{ctl, daemon, plan, render, scheduler, simulate};
+use crate::cli::subcommand::{asks_for_documentation, run_as, Subcommand};
+use crate::cli::{Flag, Tool, Value};
+
+const NAME: &str = "verwalter";
+
+/// Programs with a subcommand of their own. Each command of `verwalter_ctl` is a subcommand too.
+const SUBCOMMANDS: &[Subcommand] = &[
+    Subcommand {
+        name: "plan",
+        about: "Show what a scheduler would change, without applying it",
+        tool: || plan::flags::TOOL.untyped(),
+        main: plan::main,
+    },
+    Subcommand {
+        name: "simulate",
+        about: "Run a scheduler against a simulated cluster",
+        tool: || simulate::flags::TOOL.untyped(),
+        main: simulate::main,
+    },
+    Subcommand {
+        name: "render",
+        about: "Render a role again on a node (render ROLE), or render templates locally from JSON variables",
+        tool: || render::flags::TOOL.untyped(),
+        main: render::main,
+    },
+];
+
+/// Entry point of the executable; returns the exit code.
+pub fn main() -> i32 {
+    let mut args = std::env::args_os();
+    let called = args.next().unwrap_or_default();
+    if called == scheduler::worker::NAME {
+        return scheduler::worker::main();
+    }
+    if called == crate::carrier::process::NAME {
+        return daemon::carry();
+    }
+    match Path::new(&called).file_name().and_then(|name| name.to_str()) {
+        Some("verwalter_render") => render::main(),
+        Some("verwalter_ctl") => ctl::main(),
+        Some("verwalter_plan") => plan::main(),
+        Some("verwalter_simulate") => simulate::main(),
+        _ => dispatch(args.collect()),
+    }
+}
+
+fn dispatch(mut args: Vec<OsString>) -> i32 {
+    let overview = overview();
+    if let Some(index) = command_index(&overview, &args) {
+        // Options before the command belong to the command: `verwalter --node beta status`.
+        args[..=index].rotate_right(1);
+        return run_command(&args);
+    }
+    let is_unknown_command = args.first().is_some_and(|first| !is_option(first));
+    if is_unknown_command || asks_for_documentation(&args) {
+        return overview.read(args).err().unwrap_or_default();
+    }
+    daemon::main()
+}
+
+/// The daemon's options together with all subcommands.
+fn overview() -> Tool<()> {
+    let ctl = ctl::flags::TOOL.untyped();
+    let daemon = daemon::flags::TOOL.untyped();
+    let overview = Tool {
+        about: "schedules and deploys services on a cluster. Without a command, it runs the daemon",
+        commands: ctl.commands,
+        values: [daemon.values, ctl.values].concat().leak(),
+        ..daemon
+    };
+    overview.with_subcommands(SUBCOMMANDS)
+}
+
+/// The position of the subcommand. An option's value is never one, so `--hostname status` starts the daemon.
+fn command_index(overview: &Tool<()>, args: &[OsString]) -> Option<usize> {
+    let command_flags = overview.commands.iter().flat_map(|command| command.flags);
+    let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
+    let mut words = args.iter().enumerate();
+    while let Some((index, word)) = words.next() {
+        if !is_option(word) {
+            let is_command = overview.commands.iter().any(|command| word == command.name);
+            return is_command.then_some(index);
+        }
+        // `-n` takes a value only in subcommands. For the daemon it is --dry-run, and an option may follow.
+        let has_value = args.get(index + 1).is_some_and(|next| !is_option(next));
+        let takes_value = |flag: &&Flag<()>| matches!(flag.value, Value::One(_)) && is_flag(flag, word);
+        if has_value && flags.iter().any(takes_value) {
+            words.next();
+        }
+    }
+    None
+}
+
+/// Runs the subcommand that is the first of `args`.
+fn run_command(args: &[OsString]) -> i32 {
+    let run_ctl = || run_as(ctl::flags::TOOL.name, NAME, args, ctl::main);
+    let Some((name, rest)) = args.split_first() else {
+        return run_ctl();
+    };
+    if name == "render" && names_a_role(rest) {
+        return run_ctl();
+    }
+    if name == "render" && asks_for_documentation(rest) {
+        // The command has two forms. The renderer prints the help of the second one.
+        let ctl = Tool {
+            name: NAME,
+            manual: Tool::<()>::new("", "").manual,
+            ..ctl::flags::TOOL
+        };
+        let _ = ctl.read(vec![name.clone(), "--help".into()]);
+        let _ = crate::cli::output::print("\n");
+    }
+    match SUBCOMMANDS.iter().find(|subcommand| name == subcommand.name) {
+        Some(subcommand) => subcommand.run(NAME, rest),
+        None => run_ctl(),
+    }
+}
+
+/// Distinguishes `verwalter_ctl render ROLE` from `verwalter_render`, which takes a JSON object and shares no
+/// option with it.
+fn names_a_role(args: &[OsString]) -> bool {
+    let is_for_renderer = |word: &OsString| {
+        word.to_string_lossy().trim_start().starts_with('{')
+            || render::flags::TOOL.flags.iter().any(|flag| is_flag(flag, word))
+    };
+    !args.iter().any(is_for_renderer) && !args.iter().all(is_option)
+}
+
+fn is_option(word: &OsString) -> bool {
+    word.as_encoded_bytes().starts_with(b"-")
+}
+
+fn is_flag<K>(flag: &Flag<K>, word: &OsString) -> bool {
+    flag.names.iter().any(|name| word == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(line: &str) -> Vec<OsString> {
+        line.split_whitespace().map(OsString::from).collect()
+    }
+
+    #[test]
+    fn option_values_are_not_subcommands() {
+        for (line, index) in [
+            ("", None),
+            ("status", Some(0)),
+            ("plan status", Some(0)),
+            ("--node beta status", Some(2)),
+            ("-n nodes --json status", Some(3)),
+            ("--node=beta logs web", Some(1)),
+            ("--hostname status", None),
+            ("-n --hostname status", None),
+            ("--config-dir files --log-dir logs", None),
+            ("stauts status", None),
+        ] {
+            assert_eq!(command_index(&overview(), &words(line)), index, "{line}");
+        }
+    }
+
+    #[test]
+    fn render_takes_a_role_or_variables() {
+        for line in ["web", "--all web", "web --node beta"] {
+            assert!(names_a_role(&words(line)), "{line}");
+        }
+        for line in [
+            "",
+            "--help",
+            "{}",
+            "--vars-file v.json",
+            "--vars-file=v.json",
+            "-C web {}",
+        ] {
+            assert!(!names_a_role(&words(line)), "{line}");
+        }
+    }
+}
