@@ -126,3 +126,13 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     cmp new.yaml processes/app.yaml
     [ "$(ls -A processes)" = app.yaml ]
 }
+
+@test "removing a sandbox keeps a processes file that another sandbox uses" {
+    mv sandboxes/app.yaml sandboxes/renamed.yaml
+    echo 'config-file: app.yaml' >> sandboxes/renamed.yaml
+    : > new.yaml
+    switch app new.yaml
+    [ "$status" -eq 0 ]
+    [[ "$stderr" == *'sandbox app does not exist'* ]]
+    unchanged
+}

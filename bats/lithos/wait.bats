@@ -75,3 +75,23 @@ entry() { echo "$1: {image: img.v1, config: /config/${2:-$1}.yaml, variables: {}
     run lithos_switch --master "$L/master.yaml" --timeout 5 app "$L/new.yaml"
     [ "$status" -eq 2 ]
 }
+
+# bats test_tags=root
+@test "lithos_switch --wait: an empty file stops the containers of a removed sandbox and keeps their data" {
+    closes web 1
+    touch "$L/host/go"
+    entry web | processes
+    start_tree --log-level info
+    eventually running 1
+    rm "$L/sandboxes/app.yaml"
+    waited 60 "$(entry web)"
+    [ "$status" -eq 1 ]
+    running 1
+    waited 60
+    [ "$status" -eq 0 ]
+    running 0
+    [ -e "$L/host/go" ]
+    [ ! -e "$L/processes/app.yaml" ]
+    waited 60
+    [ "$status" -eq 0 ]
+}

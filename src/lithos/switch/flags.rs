@@ -51,6 +51,8 @@ pub const TOOL: Tool<Opt> = Tool {
              When anything is wrong with the new file nothing changes. Waits until the tree has read the new file.",
             "With --wait it returns with 0 when no process of replaced or removed entries is alive, and each new container is ready; \
              one without `ready` has then lived for its restart-timeout. Ctrl-C ends the waiting, not the switch.",
+            "If the sandbox file has been removed, a processes file without entries is still accepted: it stops the sandbox's containers. \
+             Persistent volumes are not touched.",
         ],
         lists: &[
             ("FILES", &[(DEFAULT_PATH, "The master file.")]),

@@ -3,6 +3,7 @@
 
 mod arrival;
 pub(super) mod flags;
+mod removal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -62,9 +63,16 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     // What is checked is what is installed, whatever becomes of the file meanwhile.
     let (bytes, mode) = content(new)?;
     let master: Master = config::read(&master_path).map_err(|problems| problems.to_string())?;
-    let sandbox = sandbox(name, &master, &master_path)?;
-    let target = sandbox.processes_file(name, &master, &master_path);
-    let processes = replace_checked(name, &master_path, &target, &bytes, mode)?;
+    let (target, processes) = if removal::is_requested(name, &master, &master_path, &bytes) {
+        (
+            removal::clear_processes(name, &master, &master_path)?,
+            Processes::new(),
+        )
+    } else {
+        let target = sandbox(name, &master, &master_path)?.processes_file(name, &master, &master_path);
+        let processes = replace_checked(name, &master_path, &target, &bytes, mode)?;
+        (target, processes)
+    };
     let arrival = Arrival::of(name, &processes, &master.runtime_dir, &master_path, patience);
     let arrival = Some(arrival).filter(|_| parsed.has(Opt::Wait));
     if parsed.has(Opt::Verbose) {

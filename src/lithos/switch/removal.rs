@@ -1,0 +1,46 @@
+//! Switching to an empty processes file after the sandbox file has been removed.
+//!
+//! When one commit removes an application's role and sandbox, the sandbox is gone before verwalter runs the role's last
+//! `lithos_switch`. That switch must still make the tree reload, because the reload stops the containers.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use crate::cli::output::complain;
+use crate::lithos::config::{self, sandboxes, Master, Processes, Sandbox};
+use crate::lithos::instance::is_component;
+
+/// Whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.
+pub fn is_requested(name: &str, master: &Master, master_path: &Path, content: &[u8]) -> bool {
+    let dir = master.sandboxes_dir(master_path);
+    let file = dir.join(format!("{name}.yaml"));
+    is_component(name)
+        && dir.is_dir()
+        && file
+            .symlink_metadata()
+            .is_err_and(|e| e.kind() == ErrorKind::NotFound)
+        && config::parse::<Processes>(name, content).is_ok_and(|processes| processes.is_empty())
+}
+
+/// Deletes the processes file of the removed sandbox and returns its path. Otherwise the old containers would start again as soon
+/// as a sandbox of the same name is added.
+pub fn clear_processes(name: &str, master: &Master, master_path: &Path) -> Result<PathBuf, String> {
+    complain(&format!(
+        "lithos_switch: warning: sandbox {name} does not exist; stopping any containers that are left of it\n"
+    ));
+    let target = master.processes_dir(master_path).join(format!("{name}.yaml"));
+    let dir = master.sandboxes_dir(master_path);
+    let others = sandboxes::list(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    // A renamed sandbox can keep its file through `config-file`.
+    let is_in_use = others.iter().any(|other| {
+        config::read::<Sandbox>(&other.path)
+            .is_ok_and(|sandbox| sandbox.processes_file(&other.name, master, master_path) == target)
+    });
+    if is_in_use {
+        return Ok(target);
+    }
+    match std::fs::remove_file(&target) {
+        Err(e) if e.kind() != ErrorKind::NotFound => Err(format!("cannot remove {}: {e}", target.display())),
+        _ => Ok(target),
+    }
+}
