@@ -71,7 +71,10 @@ impl Input {
         let removes = parsed.has(Opt::Remove);
         let input = Input {
             deployment: text(&variables, "deployment_id")?,
-            folder: check.map_or_else(|| folder(&config, &variables), |folder| Ok(folder.into()))?,
+            folder: check.map_or_else(
+                || folder(&config, &variables, removes),
+                |folder| Ok(folder.into()),
+            )?,
             config,
             logs: parsed.last(Opt::Logs).unwrap_or("/var/log/verwalter").into(),
             is_check: check.is_some(),
@@ -138,10 +141,16 @@ fn text(variables: &Map<String, Value>, name: &str) -> Result<String, Refusal> {
     }
 }
 
-fn folder(config: &Path, variables: &Map<String, Value>) -> Result<PathBuf, Refusal> {
+fn folder(config: &Path, variables: &Map<String, Value>, removes: bool) -> Result<PathBuf, Refusal> {
     let template = variables.get("template").and_then(Value::as_str);
     match template.and_then(|template| plain_relative(Path::new(template))) {
-        Some(folder) => Ok(config.join("templates").join(folder)),
+        Some(folder) => {
+            // The configuration that removes a role may also remove its template. Deployment keeps the replaced directory.
+            let [current, former] =
+                ["templates", ".templates.former"].map(|dir| config.join(dir).join(&folder));
+            let is_template_removed = removes && !current.exists() && former.is_dir();
+            Ok(if is_template_removed { former } else { current })
+        }
         None => {
             let hint = "the scheduler has to give the role a variable template, a directory below templates/";
             refuse(exit::NO_TEMPLATE, hint)
