@@ -77,6 +77,11 @@ impl Jinja {
                 let text: String = text.unwrap_or_default().trim().chars().take(200).collect();
                 format!("a variable is not there: {text}")
             }
+            (ErrorKind::OutOfFuel, _) => format!(
+                "rendering exceeds the limit of {} million steps; reduce nested loops, \
+                 for example by grouping the data in the scheduler",
+                FUEL / 1_000_000
+            ),
             (kind, None) => kind.to_string(),
             (_, Some(detail)) => detail.to_string(),
         };
