@@ -1,6 +1,7 @@
 //! From the schedule to the roles of one machine and their variables.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde_json::{Map, Value};
 
@@ -56,6 +57,32 @@ pub fn misfit(data: &Map<String, Value>) -> Option<String> {
     place_of_misfit(data)
         .map(|place| format!("`{place}` of the schedule counts for nothing: its keys have to be names"))
         .or_else(|| misspelt(data))
+}
+
+/// A warning for each template that a scheduled role names and that is missing from the configuration directory `config`.
+///
+/// A directory without `templates/` holds only a scheduler, so it gets no warnings.
+pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<String> {
+    let templates = config.join("templates");
+    let nodes = object(Some(data), "nodes").filter(|_| templates.is_dir());
+    let roles = nodes
+        .into_iter()
+        .flat_map(Map::keys)
+        .flat_map(|node| of_node(data, node, ""));
+    let used: BTreeSet<(String, String)> = roles
+        .filter_map(|(role, variables)| Some((role, variables.get("template")?.as_str()?.to_string())))
+        .collect();
+    let missing = used
+        .into_iter()
+        .filter(|(_, template)| !templates.join(template).is_dir());
+    missing
+        .map(|(role, template)| {
+            format!(
+                "warning: role {role:?} uses template {template:?}, which does not exist in {}",
+                templates.display()
+            )
+        })
+        .collect()
 }
 
 /// What the scheduler finds wrong with the cluster, by subject: every machine can tell it, as long as the schedule is in force.
@@ -169,6 +196,19 @@ mod tests {
             "what is not an object is skipped"
         );
         assert_eq!((&role["node"], &role["role"]), (&json!("other"), &json!("r")));
+    }
+
+    #[test]
+    fn missing_templates_are_reported_once_per_role() {
+        let config = crate::sys::fs::tests::Temp::new();
+        let node = json!({"roles": {"shop": {}, "blog": {"template": "blog/v1"}}});
+        let data = json!({"roles": {"shop": {"template": "shop/v2"}}, "nodes": {"a": node, "b": node}});
+        let warnings = || Vec::from_iter(missing_templates(data.as_object().unwrap(), &config.0));
+        assert!(warnings().is_empty());
+        std::fs::create_dir_all(config.0.join("templates/blog/v1")).unwrap();
+        let found = warnings();
+        assert_eq!(found.len(), 1);
+        assert!(found[0].contains(r#"role "shop" uses template "shop/v2", which does not exist"#));
     }
 
     #[test]

@@ -37,6 +37,9 @@ pub fn main() -> i32 {
         if let Some(why) = roles::misfit(&after) {
             complain(&(why + "\n"));
         }
+        for warning in roles::missing_templates(&after, config.as_ref()) {
+            complain(&(warning + "\n"));
+        }
         for (subject, why) in roles::problems(&after) {
             complain(&format!("{}\n", plain(&format!("{subject}: {why}"))));
         }

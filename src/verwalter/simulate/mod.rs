@@ -8,6 +8,7 @@ mod machines;
 mod script;
 mod world;
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::Path;
 
@@ -17,6 +18,7 @@ use self::flags::{Opt, FAILED, TOOL};
 use self::histories::{check, Rules};
 use self::script::{Condition, Histories, Step};
 use self::world::World;
+use super::roles;
 use super::schedule::difference::{changes, text};
 use super::scheduler::trial::Trial;
 use super::scheduler::worker::Report;
@@ -133,6 +135,7 @@ struct Story<'a> {
     past: Vec<Step>,
     /// For `--json`.
     lines: Vec<Value>,
+    printed_warnings: BTreeSet<String>,
 }
 
 impl Story<'_> {
@@ -145,6 +148,7 @@ impl Story<'_> {
             perhaps: Vec::new(),
             past: Vec::new(),
             lines: Vec::new(),
+            printed_warnings: BTreeSet::new(),
         }
     }
 
@@ -175,6 +179,11 @@ impl Story<'_> {
                 world.happen(event, &mut |state| run(trial, self.config, state))?;
                 if let Some(why) = world.misfit() {
                     complain(&(why + "\n"));
+                }
+                for warning in roles::missing_templates(&world.in_force(), self.config) {
+                    if self.printed_warnings.insert(warning.clone()) {
+                        complain(&(warning + "\n"));
+                    }
                 }
                 self.past.push(event.clone());
                 self.show(line, step, &before)?;
