@@ -129,7 +129,7 @@ impl Code {
         if let Some((_, text)) = TOOLBOX.iter().find(|(shipped, _)| *shipped == known) {
             return Ok(Source {
                 text: text.as_bytes(),
-                file: format!("{key}.lua"),
+                file: format!("{known}.lua"),
                 shipped: true,
             });
         }

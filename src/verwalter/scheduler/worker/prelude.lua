@@ -244,6 +244,8 @@ end
 
 local loaded = { _G = _G, string = string, table = table, math = math, utf8 = utf8 }
 local loading = {}
+-- Toolbox modules by file. A module has several names, and all of them must share its state.
+local toolbox = {}
 
 function require(name)
     if type(name) ~= "string" then error("bad argument #1 to 'require' (string expected, got " .. type(name) .. ")", 2) end
@@ -251,6 +253,7 @@ function require(name)
     if loading[name] then error("module '" .. name .. "' requires itself", 2) end
     local text, file, shipped = host.source(name)
     if not text then error(file, 2) end
+    if toolbox[file] then return toolbox[file] end
     local chunk, problem = rawload(text, "@" .. file, "t")
     if not chunk then error(problem, 0) end
     loading[name] = true
@@ -258,6 +261,7 @@ function require(name)
     loading[name] = nil
     if module == nil then module = true end
     loaded[name] = module
+    if shipped then toolbox[file] = module end
     return module
 end
 

@@ -424,3 +424,14 @@ fn the_page_about_the_toolbox_is_right() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(blocks.len() > 9 && checks > 60, "{} {checks}", blocks.len());
 }
+
+#[test]
+fn all_names_of_a_toolbox_module_share_one_instance() {
+    for alias in ["toolbox/modules/log", "toolbox/log.lua"] {
+        assert_eq!(
+            eval(&format!("require '{alias}' == require 'toolbox/log'")),
+            true,
+            "{alias}"
+        );
+    }
+}
