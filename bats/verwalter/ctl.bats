@@ -271,3 +271,22 @@ LUA
     measured() { curl -s "http://$NET.1:8379/v1/schedule.gron" | grep -q 'data.text = "multi_tip"'; }
     within 60 measured
 }
+
+@test "an action that the toolbox does not handle, or that names an unknown role, fails" {
+    cat > conf/scheduler/v1/main.lua <<'LUA'
+local cluster = require "toolbox/cluster"
+return { scheduler = function(state)
+    local plan = cluster.plan(state)
+    plan:role("a", { template = "note/v1", text = "one" })
+    plan:spread("a", "web", 1)
+    return plan:schedule()
+end }
+LUA
+    daemon
+    run -1 ctl action a restart
+    [[ $output == *'unknown action "restart"'* ]]
+    run -1 ctl action b balance
+    [[ $output == *'unknown role "b"'* ]]
+    run -0 ctl action a balance
+    [[ $output == *'the schedule did not change' ]]
+}

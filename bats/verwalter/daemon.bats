@@ -229,7 +229,8 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     mkdir bin
     cp "$(command -v verwalter)" bin/verwalter_ctl
     for n in 1 2 3; do [ "$(bin/verwalter_ctl nodes --node "$NET.$n" | grep -c answers)" = 3 ]; done
-    bin/verwalter_ctl action a press --node "$NET.$((leader % 3 + 1))"
+    run -1 bin/verwalter_ctl action a press --node "$NET.$((leader % 3 + 1))"
+    [[ $output == *'the scheduler handles no actions'* ]]
     bin/verwalter_ctl render a --all --node "$NET.$((leader % 3 + 1))"
     # An agent that was started anew, and finds nobody, makes no cluster of one machine.
     follower=$((leader % 3 + 1))

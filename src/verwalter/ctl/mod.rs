@@ -245,7 +245,21 @@ fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> 
         }
         [] => return Err("ROLE ACTION is expected".into()),
     };
-    press(node, &action, is_dry)
+    let leader = node.leader()?;
+    if is_dry {
+        return try_action(node, leader, &action);
+    }
+    let schedule_hash = |node: &mut Node| Some(node.remote.get(leader, "/v1/schedule").ok()?["hash"].take());
+    let before = schedule_hash(node);
+    let answer = node.remote.post(leader, "/v1/wait_action", &action)?;
+    if !answer.is_null() {
+        return say(true, &answer, |_| String::new());
+    }
+    // A custom scheduler may ignore an action or have nothing to do for it; both look the same from here.
+    if before.is_some() && schedule_hash(node) == before {
+        complain("note: the scheduler received the action, but the schedule did not change\n");
+    }
+    Ok(0)
 }
 
 /// Gives the leader's scheduler an action and prints its answer, or what it would change.

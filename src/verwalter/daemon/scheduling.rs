@@ -17,6 +17,7 @@ use crate::http::{Id, Response};
 use crate::sys::poller::Poller;
 use crate::verwalter::election::Member;
 use crate::verwalter::schedule::Schedule;
+use crate::verwalter::scheduler::worker::unhandled::UNHANDLED_KEY;
 use crate::verwalter::scheduler::{Event, Limits, Peer, Scheduler, State};
 
 /// A leader whose scheduler has failed for so long lets another machine try, ms.
@@ -170,8 +171,7 @@ impl Scheduling {
                 Event::Scheduled { schedule, answers } => {
                     decided.schedule = Some(schedule);
                     for (id, answer) in answers {
-                        let answer =
-                            answer.map_or_else(|| Response::new(204), |value| Response::json(&value));
+                        let answer = answer.map_or_else(|| Response::new(204), |value| response(&value));
                         decided
                             .answers
                             .extend(self.waiting.remove(&id).map(|client| (client, answer)));
@@ -193,6 +193,14 @@ impl Scheduling {
         let preview = self.previews.turn(&self.scheduler, now, present);
         decided.answers.extend(preview);
         decided
+    }
+}
+
+/// The HTTP response for the scheduler's answer to an action.
+fn response(answer: &Value) -> Response {
+    match answer[UNHANDLED_KEY].as_str() {
+        Some(error) => Response::error(422, error),
+        None => Response::json(answer),
     }
 }
 

@@ -103,6 +103,11 @@ impl Code {
         }
     }
 
+    /// The contents of the operator's Lua files.
+    pub fn texts(&self) -> impl Iterator<Item = &[u8]> {
+        self.files.values().map(Vec::as_slice)
+    }
+
     /// `scheduler.wasm`, which counts instead of `main.lua`.
     pub fn module(&self) -> Option<&[u8]> {
         self.module.as_deref()

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 use super::code::{self, Code};
 use super::convert::Marks;
 use super::outcome::{answers_of, schedule_of, Answers, Limits, Log, Outcome};
+use super::unhandled::SourceWords;
 use crate::sys::monotonic::processor_millis;
 use crate::verwalter::schedule::canonical;
 
@@ -27,6 +28,7 @@ pub struct Environment {
     log: Rc<RefCell<Log>>,
     end: Rc<Cell<u64>>,
     limits: Limits,
+    source_words: SourceWords,
 }
 
 impl Environment {
@@ -40,6 +42,7 @@ impl Environment {
                 "scheduler/v1/main.lua: there is no such file; it has to return a table with a function `scheduler`".into(),
             );
         }
+        let source_words = SourceWords::of(&code);
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::UTF8 | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new()).map_err(|e| explain(&e, limits))?;
         let log = Rc::new(RefCell::new(Log::default()));
@@ -69,6 +72,7 @@ impl Environment {
                     log,
                     end,
                     limits,
+                    source_words,
                 })
             }
             // What `require` makes of a file that returns nothing.
@@ -97,13 +101,17 @@ impl Environment {
     fn call(&self, state: &str) -> Result<(Map<String, Value>, Answers), String> {
         let state: Value = serde_json::from_str(state).map_err(|e| format!("the state is no JSON: {e}"))?;
         let explain = |e: Error| explain(&e, self.limits);
-        let state = self.state(&state).map_err(explain)?;
+        let table = self.state(&state).map_err(explain)?;
         let (schedule, text, said): (LuaValue, LuaValue, LuaValue) =
-            self.scheduler.call(state).map_err(explain)?;
+            self.scheduler.call(table).map_err(explain)?;
         if let LuaValue::String(text) = text {
             self.log.borrow_mut().line(&text.to_string_lossy());
         }
-        Ok((self.schedule(&schedule)?, answers_of(self.marks.to_json(&said)?)?))
+        let schedule = self.schedule(&schedule)?;
+        let mut answers = answers_of(self.marks.to_json(&said)?)?;
+        self.source_words
+            .reject_unhandled(&state, &schedule, &mut answers);
+        Ok((schedule, answers))
     }
 
     /// The state as a table; actions have whole numbers as keys.

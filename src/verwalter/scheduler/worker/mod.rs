@@ -12,6 +12,7 @@ mod lua;
 mod outcome;
 mod preview;
 pub mod query;
+pub mod unhandled;
 pub mod unread;
 #[cfg(feature = "wasm")]
 pub mod wasm;

@@ -1,0 +1,166 @@
+//! Finds the actions that a Lua scheduler has ignored, so that their senders get an error instead of silence.
+//!
+//! A scheduler may handle an action without returning an answer, so a missing answer proves nothing. The operator's source
+//! decides: if it never refers to the actions, only the actions of `toolbox/cluster` can have an effect.
+
+use std::collections::BTreeSet;
+
+use serde_json::{json, Map, Value};
+
+use super::code::Code;
+use super::outcome::Answers;
+use crate::verwalter::roles;
+
+/// The only key of the answer to an ignored action. Its value is the error message.
+pub const UNHANDLED_KEY: &str = "unhandled_action";
+
+/// Names through which a scheduler receives actions: `state.actions`, and the toolbox functions that pass them on.
+const ACTION_READERS: [&str; 3] = ["actions", "from_state", "state_by_role"];
+
+/// The identifiers and other words in the operator's Lua files.
+#[derive(Debug)]
+pub struct SourceWords(BTreeSet<String>);
+
+impl SourceWords {
+    /// Splits all files of `code` into words.
+    pub fn of(code: &Code) -> SourceWords {
+        SourceWords(code.texts().flat_map(words).collect())
+    }
+
+    fn mention(&self, name: &str) -> bool {
+        words(name.as_bytes()).all(|word| self.0.contains(&word))
+    }
+
+    /// Adds an error answer for each action in `state` that has no answer and had no effect on `schedule`.
+    pub fn reject_unhandled(&self, state: &Value, schedule: &Map<String, Value>, answers: &mut Answers) {
+        for (id, action) in state["actions"].as_object().into_iter().flatten() {
+            if answers.contains_key(id) {
+                continue;
+            }
+            if let Some(error) = self.check(&action["button"], state, schedule) {
+                answers.insert(id.clone(), json!({ UNHANDLED_KEY: error }));
+            }
+        }
+    }
+
+    fn check(&self, button: &Value, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
+        let parent = state["parents"][0].as_object();
+        let is_known = |role: &str| {
+            let mut schedules = parent.into_iter().chain([schedule]);
+            schedules.any(|schedule| roles::names(schedule).iter().any(|name| name == role))
+        };
+        let unknown_role = button["role"].as_str().filter(|role| !is_known(role));
+        let role_error = |role: &str| format!("unknown role {role:?}; `verwalter_ctl roles` lists the roles");
+        if ACTION_READERS.iter().any(|name| self.mention(name)) {
+            // A custom action may use a name that is not a role of the schedule.
+            let is_ignored = |role: &&str| {
+                parent == Some(schedule) && !self.mention(role) && state["runtime"].get(role).is_none()
+            };
+            return unknown_role.filter(is_ignored).map(role_error);
+        }
+        if !self.mention("toolbox") {
+            return Some(
+                "the scheduler handles no actions; it must read state.actions or use plan:spread of toolbox/cluster".into(),
+            );
+        }
+        unknown_role
+            .map(role_error)
+            .or_else(|| check_toolbox_action(button, state))
+    }
+}
+
+/// Returns an error unless `toolbox/cluster` acts on `button`.
+fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
+    let role = button["role"].as_str().unwrap_or_default();
+    let failed_version = &state["parents"][0]["upgrades"][role]["failed"];
+    // Any action that names the rolled-back version retries it.
+    if failed_version.is_string() && *failed_version == button["version"] {
+        return None;
+    }
+    match button["action"].as_str().unwrap_or_default() {
+        action @ ("drain" | "off") if !button["host"].is_string() => {
+            Some(format!("action {action:?} needs host=NODE"))
+        }
+        "balance" | "drain" | "move" | "off" => None,
+        "retry" => Some(format!(
+            "action \"retry\" needs the version that was rolled back; use `verwalter_ctl retry {role}`"
+        )),
+        action => Some(format!(
+            "unknown action {action:?}; this scheduler handles balance, drain, move, off and retry"
+        )),
+    }
+}
+
+fn words(text: &[u8]) -> impl Iterator<Item = String> + '_ {
+    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    words.map(|word| String::from_utf8_lossy(word).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOOLBOX_ONLY: &str = "local plan = require('toolbox/cluster').plan(state) -- no transactions";
+    const CUSTOM: &str =
+        "for _, action in pairs(state.actions) do if action.button.role == 'all-roles' then end end";
+
+    fn schedule() -> Value {
+        json!({"roles": {"shop": {}}, "upgrades": {"shop": {"failed": "v2"}}})
+    }
+
+    /// The error for `button`, or an empty string, after a run that turned [`schedule`] into `result`.
+    fn error(source: &str, button: &Value, result: &Value) -> String {
+        let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
+        let mut answers = Answers::new();
+        let words = SourceWords::of(&Code::from_texts(&[("main", source)]));
+        words.reject_unhandled(&state, result.as_object().unwrap(), &mut answers);
+        let error = answers.get("7").and_then(|answer| answer[UNHANDLED_KEY].as_str());
+        error.unwrap_or_default().into()
+    }
+
+    #[test]
+    fn a_toolbox_scheduler_accepts_only_toolbox_actions() {
+        for (button, expected) in [
+            (
+                json!({"role": "shop", "action": "restart"}),
+                "unknown action \"restart\"",
+            ),
+            (
+                json!({"role": "shpo", "action": "off", "host": "a"}),
+                "unknown role \"shpo\"",
+            ),
+            (json!({"role": "shop", "action": "off"}), "needs host=NODE"),
+            (
+                json!({"role": "shop", "action": "retry"}),
+                "verwalter_ctl retry shop",
+            ),
+            (
+                json!({"role": "shop", "action": "quick_switch", "version": "v1"}),
+                "unknown action",
+            ),
+        ] {
+            let found = error(TOOLBOX_ONLY, &button, &schedule());
+            assert!(found.contains(expected), "{button}: {found}");
+        }
+        for button in [
+            json!({"action": "balance"}),
+            json!({"action": "drain", "host": "a"}),
+            json!({"role": "shop", "action": "off", "host": "a"}),
+            json!({"role": "shop", "action": "move"}),
+            json!({"role": "shop", "action": "retry", "version": "v2"}),
+        ] {
+            assert_eq!(error(TOOLBOX_ONLY, &button, &schedule()), "", "{button}");
+        }
+        let balance = json!({"action": "balance"});
+        assert!(error("return {}", &balance, &schedule()).contains("handles no actions"));
+    }
+
+    #[test]
+    fn a_custom_scheduler_may_handle_any_action_without_answering() {
+        let button = |role: &str| json!({"role": role, "action": "restart"});
+        assert_eq!(error(CUSTOM, &button("shop"), &schedule()), "");
+        assert_eq!(error(CUSTOM, &button("all-roles"), &schedule()), "");
+        assert_eq!(error(CUSTOM, &button("new"), &json!({"state": "changed"})), "");
+        assert!(error(CUSTOM, &button("shpo"), &schedule()).contains("unknown role"));
+    }
+}
