@@ -99,7 +99,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     accept alpha 'free: 1M'
     mkdir "$CLUSTER/alpha/srv/images"
     carriers_start "${NAMES[@]}"
-    on alpha mount -t tmpfs -o size=8m tmpfs /srv/images
+    on alpha mount -t tmpfs -o size=8m,mode=700 tmpfs /srv/images
     run -0 deploy image --version v1
     first=$(image_of "$output")
     head -c 4M /dev/urandom > image/srv/more

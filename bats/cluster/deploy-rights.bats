@@ -68,13 +68,15 @@ alike() {
         local words=$1; shift
         run -1 spread image "$@"
         [[ $output == *"$words"* ]]
-        [ -z "$(find "$CLUSTER"/alpha/{lib/verwalter/carry,srv} -type f)" ]
+        [ -z "$(find "$CLUSTER"/alpha/{lib/verwalter/carry,srv} -type f ! -name revoked.json)" ]
     }
     refused 'this is the public key' --key ops.pub
     refused 'an owner adds it' --key stranger
     refused 'ci may deploy blog, not shop' --key ci
     sed -i 's/blog/shop/' "$key"
     refused 'not possible with a deploy key' --key ci --set 'note=$(id)'
+    refused 'cannot set variable "template" with a deploy key' --key ci --set template=proxy/v1
+    refused 'web/image must name a deployed image of shop' --key ci --set daemons/web/image=bank.v1
     refused 'not the name of a version' --key ci --version 'v1$(id)'
     configuration_new etc
     run -1 configure --key ci
@@ -130,7 +132,7 @@ alike() {
     rm etc/keys/ci.yaml
     mv etc/scheduler .
     run -0 configure
-    [ "$output" = $'keys: ci.yaml gone\nsandboxes: as it is\ntemplates: shop/v1/run.trm changed\nin force on 2 of 2 machines' ]
+    [ "$output" = $'keys: ci.yaml gone\nsandboxes: as it is\ntemplates: shop/v1/run.trm changed\nscheduler: not sent, keeping v1 (an empty scheduler/ would remove everything)\nin force on 2 of 2 machines' ]
     mv scheduler etc/
     [ -e "$CLUSTER/beta/etc/verwalter/.keys.former/ci.yaml" ]
     ENTRY=10.77.0.12 run -1 spread image --key ci --version v2
@@ -145,6 +147,77 @@ alike() {
     sed -i 's/version = newest/version = "other"/' etc/scheduler/v1/main.lua
     configure
     took 60 runs "new other $first" "${NAMES[@]}"
+}
+
+@test "removing keys/ revokes its keys, and the deployment fails until every node has confirmed that" {
+    empty "${NAMES[@]}"
+    carriers_start "${NAMES[@]}"
+    configure --wait 0
+    rm -r etc/keys
+    run -0 configure --partial --wait 0
+    [[ $output == *'keys: not sent, keeping ci.yaml'* ]]
+    mv etc/sandboxes .
+    run -1 configure
+    [[ $output == *'keys/ is missing, but alpha has ci.yaml'* ]]
+    mv sandboxes etc/
+    has_keys() { [ "$(ls "$CLUSTER/$1/etc/verwalter/keys")" = "$2" ]; }
+    has_keys alpha ci.yaml
+
+    machine_kill gamma
+    # A broken accept.yaml keeps the former rules, but not the former keys.
+    accept beta 'free: much'
+    run -11 configure --wait 0
+    [[ $output == 'keys: ci.yaml gone'*'gamma is unreachable and may still accept the revoked key ci'* ]]
+    for entry in 10.77.0.11 10.77.0.12; do
+        ENTRY=$entry run -1 spread image --key ci
+        [[ $output == *'an owner adds it'* ]]
+    done
+    run -11 configure --wait 0
+    machine_start gamma
+    took 60 has_keys gamma ''
+    took 60 configure --wait 0
+}
+
+@test "a configuration is verified, and a role is removed together with its sandbox and template" {
+    empty alpha
+    echo 'on-remove: [!Cmd [rm, /srv/runs]]' >> etc/templates/shop/v1/shop.render.yaml
+    carriers_start alpha
+    configure
+    run -0 spread image --version v1
+    took 60 runs "v1 $(image_of "$output")" alpha
+
+    echo 'false' >> etc/templates/shop/v1/run.trm
+    run -11 configure
+    [[ $output == *'alpha: role shop fails: '* ]]
+    run -11 configure
+    echo 'return {' > etc/scheduler/v1/main.lua
+    run -11 configure
+    [[ $output == *'the scheduler fails on alpha: '*main.lua* ]]
+
+    echo 'return { scheduler = function() return {} end }' > etc/scheduler/v1/main.lua
+    rm -r etc/sandboxes/shop.yaml etc/templates/shop
+    run -0 configure
+    [ "${lines[-1]}" = 'in force on 1 of 1 machines' ]
+    [ ! -e "$CLUSTER/alpha/srv/runs" ]
+    run ! says alpha 'Role shop'
+}
+
+@test "setuid files are refused while other users can enter the image-dir" {
+    carriers_new alpha beta
+    mkdir -m 755 "$CLUSTER/beta/srv/images"
+    chmod 755 "$CLUSTER/beta/srv"
+    carriers_start alpha beta
+    took 20 says beta 'Warning.*chmod 700 /srv/images'
+    ENTRY=10.77.0.12 run -1 spread image
+    [[ $output == *'beta: run `chmod 700 /srv/images` on this node'*'setuid or setgid file (/bin/tool)' ]]
+    # The same check applies to an image that comes from another node.
+    run -11 deploy image --wait 1s
+    image=$(image_of "$output")
+    took 20 says beta "Error.*chmod 700 /srv/images.*$image"
+    run ! has "$image" beta
+    chmod 700 "$CLUSTER/beta/srv/images"
+    took 30 has "$image" beta
+    run ! says beta 'Warning.*chmod'
 }
 
 @test "a machine with the key of the cluster and an owner of its own changes the configuration of no other" {

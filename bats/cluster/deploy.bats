@@ -163,7 +163,7 @@ SH
 @test "old images go, but not the last good one, nor what was copied by hand or is on its way" {
     carriers_new alpha
     images=$CLUSTER/alpha/srv/images
-    mkdir -p "$images/by.0123456789ab"
+    mkdir -m 700 "$images" "$images/by.0123456789ab"
     carriers_start alpha
     version() { echo "$1" > image/bin/tool && image_of "$(spread image --version "v$1")"; }
     first=$(version 1)

@@ -128,6 +128,9 @@ impl Who {
     }
 }
 
+/// Names of deploy keys by permission. A permission is `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry.
+pub type Grants = BTreeMap<String, String>;
+
 /// The rules of a machine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rules {
@@ -185,6 +188,27 @@ impl Rules {
         };
         rules.add_deploy_keys(&settings.config.join("keys"));
         Ok(Some(rules))
+    }
+
+    /// These rules with the deploy keys that are in `keys/` now. Revocation must work while `accept.yaml` is broken.
+    pub fn with_current_keys(&self, settings: &Settings) -> Rules {
+        let mut rules = self.clone();
+        rules.keys.retain(|_, who| who.is_owner());
+        rules.problems.clear();
+        rules.add_deploy_keys(&settings.config.join("keys"));
+        rules
+    }
+
+    /// The permissions of all deploy keys.
+    pub fn grants(&self) -> Grants {
+        let mut grants = Grants::new();
+        for (fingerprint, who) in &self.keys {
+            let until = who.until.as_ref().map_or("-".into(), Date::to_string);
+            for application in who.applications.iter().flatten() {
+                grants.insert(format!("{fingerprint} {application} {until}"), who.name.clone());
+            }
+        }
+        grants
     }
 
     fn add_deploy_keys(&mut self, dir: &Path) {

@@ -58,6 +58,28 @@ pub struct Orders {
     pub lacks_leader: Option<String>,
     /// Changes when files have changed by which the carrier goes.
     pub files: u64,
+    /// The effects of the configuration that was installed last.
+    pub activation: Activation,
+}
+
+/// Whether a node's scheduler and roles work with a newly installed configuration.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Activation {
+    /// The version of the configuration. Empty if none was installed recently.
+    pub version: String,
+    /// Whether this node is the leader.
+    pub is_leader: bool,
+    /// The hash of the schedule that the node applies.
+    pub schedule: String,
+    /// Whether the node is still loading files, running the scheduler or rendering roles.
+    pub is_pending: bool,
+    /// Why the scheduler cannot be loaded or run.
+    pub scheduler_error: Option<String>,
+    /// Roles that have failed since the installation, one line each.
+    pub failures: Vec<String>,
+    /// Problems of roles that do not count against this configuration, one line each.
+    pub warnings: Vec<String>,
 }
 
 /// What a role has to do with images on a machine.
@@ -126,6 +148,12 @@ pub struct Known {
     pub zones: BTreeMap<String, String>,
     /// What is wrong on this machine, one line each.
     pub errors: Vec<String>,
+    /// Releases with variables that are withheld from the scheduler, one line each.
+    pub restricted_releases: Vec<String>,
+    /// The `image-dir` of each application that this node accepts.
+    pub image_dirs: BTreeSet<PathBuf>,
+    /// The version of the newest configuration, once it is installed here.
+    pub configuration: Option<String>,
 }
 
 /// Where an image comes from, and why it stays.

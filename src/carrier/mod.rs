@@ -4,6 +4,7 @@
 //! | file | what |
 //! |---|---|
 //! | `accept`, `sandbox`, `pass` | who may send what, and where it belongs |
+//! | `release_variables`, `image_dir` | limits on the variables and the files of a release |
 //! | `record`, `numbers`, `told` | what travels beside `image::description` |
 //! | `reader`, `listing`, `pace` | what both sides do: read blocks, compare directories, keep to a rate |
 //! | `stock` | what is here, how it becomes complete, and what stays |
@@ -15,6 +16,7 @@
 
 pub mod accept;
 pub mod exchange;
+pub mod image_dir;
 pub mod lines;
 mod listing;
 pub mod numbers;
@@ -23,6 +25,7 @@ pub mod pass;
 pub mod process;
 mod reader;
 pub mod record;
+pub mod release_variables;
 pub mod sandbox;
 pub mod send;
 mod stock;

@@ -14,6 +14,7 @@ use crate::image::layout::Layout;
 use crate::image::signature::Signature;
 use crate::secrets::openssh;
 
+use super::image_dir;
 use super::record::{is_application, Record};
 
 /// Where lithos looks for sandboxes.
@@ -162,6 +163,7 @@ impl Sandbox {
                 record.said.version
             ));
         }
+        image_dir::check_privileged_files(&self.images, &record.image().name, layout)?;
         if self.keys.is_empty() {
             return Ok(());
         }

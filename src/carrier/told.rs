@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::lines::{State, Upgrade};
+use super::accept::Grants;
+use super::lines::{Activation, State, Upgrade};
 use super::listing::Listing;
 use super::record::Said;
 use super::sandbox::Ids;
@@ -30,6 +31,10 @@ pub struct News {
     pub receives: BTreeSet<String>,
     /// By application.
     pub runs: BTreeMap<String, Running>,
+    /// The permissions of the node's deploy keys. Release 0.10.0 does not send this field.
+    pub grants: Option<Grants>,
+    /// The effects of the node's latest configuration. Release 0.10.0 does not send this field.
+    pub activation: Option<Activation>,
 }
 
 impl News {
@@ -64,6 +69,8 @@ pub struct Terms {
     pub newest: Option<Said>,
     /// Of configuration: its directories as they are.
     pub directories: BTreeMap<String, Option<Listing>>,
+    /// For each directory that was deployed, all directories of that deployment. Release 0.10.0 does not send this field.
+    pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
 }
 
 /// What a machine lacks of a version that it is offered.
@@ -92,6 +99,8 @@ pub struct Course {
     pub upgrade: Option<Upgrade>,
     /// Versions of the application that were deployed after this one.
     pub newer: BTreeSet<String>,
+    /// For a configuration with `keys/`: the revoked keys that each node may still accept. Release 0.10.0 does not send this field.
+    pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
 }
 
 /// A machine in a [`Course`].
@@ -106,6 +115,8 @@ pub struct Machine {
     pub scheduled: Option<String>,
     /// The one that it has.
     pub runs: Option<Running>,
+    /// For a configuration: its effects on the node, unless the node runs release 0.10.0.
+    pub activation: Option<Activation>,
 }
 
 /// What a machine needs to become one of the cluster.

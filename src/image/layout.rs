@@ -232,6 +232,25 @@ impl Layout {
         self
     }
 
+    /// The same content with one more top-level directory, which is empty.
+    pub fn with_empty_directory(&self, name: &Path, attributes: Attributes) -> Result<Layout, String> {
+        let mut layout = self.clone();
+        let position = layout
+            .entries
+            .partition_point(|entry| order(entry, name, true) == Ordering::Less);
+        layout.entries.insert(
+            position,
+            Entry {
+                path: name.into(),
+                what: What::Dir,
+                attributes,
+            },
+        );
+        // Blocks refer to entries by position, so they have to be numbered again.
+        let description = layout.description();
+        Layout::read(&(description.index + &description.attributes))
+    }
+
     /// The image is one file with a file system in it.
     pub fn is_file(&self) -> bool {
         self.block_size != BLOCK_SIZE

@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::answers::Refused;
-use super::{reports, Carrier};
+use super::{configuration, reports, Carrier};
 use crate::carrier::accept::Who;
 use crate::carrier::record::{application_of, is_application, Record, CONFIGURATION};
 use crate::carrier::told::{Lacks, Terms};
-use crate::carrier::{listing, numbers, pass};
+use crate::carrier::{listing, numbers, pass, release_variables};
 use crate::cluster::Now;
 use crate::http::{Request, Response};
 use crate::image::description::LONGEST;
@@ -83,6 +83,7 @@ pub(super) fn terms(
         directories: directories
             .map(|(name, dir)| (name.clone(), listing::of(dir).ok().flatten()))
             .collect(),
+        deployed_together: (application == CONFIGURATION).then(|| carrier.stock.deployed_together()),
         ids: sandbox
             .as_ref()
             .map(|sandbox| sandbox.ids.clone())
@@ -147,7 +148,9 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
             "the description is that of another image than the version names".into(),
         ));
     }
-    sandbox.permit(&layout, &record).map_err(|why| (403, why))?;
+    sandbox
+        .permit(&layout, &record)
+        .map_err(|why| (403, format!("{here}: {why}")))?;
     let full = |why: String| (507, format!("{here}: {why}"));
     let stock = &mut carrier.stock;
     let is_new = stock.versions.get(&record.name()).is_none();
@@ -187,6 +190,12 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
     }
     if !who.is_owner() {
         record.is_plain().map_err(|why| (403, why))?;
+        if let Some((name, why)) = release_variables::violations(&record).next() {
+            return Err((
+                403,
+                format!("cannot set variable {name:?} with a deploy key: {why}"),
+            ));
+        }
     }
     let twin = carrier
         .stock
@@ -252,5 +261,9 @@ pub(super) fn follow(
         .get(&format!("{application}/{version}"))
         .cloned();
     let record = record.ok_or((404, "there is no such version here".to_string()))?;
-    Ok(Response::json(&reports::course(carrier, &record)))
+    let mut course = reports::course(carrier, &record);
+    if record.is_configuration() {
+        configuration::complete_status(carrier, &record, &mut course);
+    }
+    Ok(Response::json(&course))
 }

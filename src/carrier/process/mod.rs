@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `answers`, `entry` | what it answers to other machines, and to programs that deploy |
 //! | `questions` | what it asks of other machines, and what becomes of the answers |
+//! | `configuration` | the status of a configuration deployment on all nodes |
 //! | `reports` | what it tells them, verwalter, and who follows a version |
 
 mod answers;
+mod configuration;
 mod entry;
 mod questions;
 mod reports;
@@ -22,6 +24,7 @@ use super::pace::Pace;
 use super::record::Record;
 use super::stock::configuration::Installer;
 use super::stock::keeping::Keeping;
+use super::stock::revocations::Revocations;
 use super::stock::scheduled::Scheduled;
 use super::stock::Stock;
 use super::PIECE;
@@ -64,6 +67,7 @@ struct Carrier {
     stock: Stock,
     installer: Installer,
     keeping: Keeping,
+    revocations: Revocations,
     scheduled: Scheduled,
     exchange: Exchange,
     questions: BTreeMap<CallId, Ask>,
@@ -123,6 +127,7 @@ impl Carrier {
             stock: Stock::open(&dir)?,
             installer: Installer::open(&dir.join("installed.json")),
             keeping: Keeping::open(&dir.join("good.json")),
+            revocations: Revocations::open(&dir.join("revoked.json")),
             scheduled: Scheduled::new(&settings.schedule),
             settings,
             clock: Clock::default(),
@@ -204,15 +209,17 @@ impl Carrier {
     /// Reads rules and keys again. What is wrong leaves the former ones in force.
     fn renew(&mut self) {
         self.rules_error = self.keys.renew().err();
-        match Rules::read(&self.settings) {
-            Ok(Some(rules)) if rules != self.rules => {
-                (self.rules, self.is_changed) = (rules, true);
-                self.refusals.clear();
-                self.stock.versions.reconsider();
-                self.exchange.meet(&self.orders.machines);
-            }
-            Ok(_) => {}
-            Err(why) => self.rules_error = Some(why),
+        let rules = Rules::read(&self.settings).unwrap_or_else(|why| {
+            self.rules_error = Some(why);
+            None
+        });
+        let rules = rules.unwrap_or_else(|| self.rules.with_current_keys(&self.settings));
+        if rules != self.rules {
+            self.revocations.update(self.rules.grants(), &rules.grants());
+            (self.rules, self.is_changed) = (rules, true);
+            self.refusals.clear();
+            self.stock.versions.reconsider();
+            self.exchange.meet(&self.orders.machines);
         }
     }
 

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::{Map, Value};
+
 use super::Carrier;
 use crate::carrier::accept::Rules;
-use crate::carrier::lines::{Known, Note, Role};
+use crate::carrier::lines::{Known, Note, Role, State};
 use crate::carrier::record::{application_of, Record, CONFIGURATION};
+use crate::carrier::release_variables;
 use crate::carrier::told::{Course, Machine, News, Running};
 use crate::cluster::Now;
 
@@ -60,6 +63,8 @@ pub(super) fn news(carrier: &Carrier, mut runs: BTreeMap<String, Running>, now: 
         troubles: stock.troubles(),
         receives: stock.receives(now.steady),
         runs,
+        grants: Some(carrier.rules.grants()),
+        activation: Some(carrier.orders.activation.clone()),
     };
     for (application, (record, why)) in &carrier.refusals {
         // Until the next deployment.
@@ -131,8 +136,9 @@ pub(super) fn known(carrier: &Carrier) -> Known {
     for record in stock.versions.all().filter(|record| !record.is_configuration()) {
         let image = &record.image().name;
         if stock.is_needed(image) || ever.iter().any(|news| news.part(image) >= 1.0) {
+            let variables = scheduler_variables(&carrier.rules, record, &mut known.restricted_releases);
             let versions = known.versions.entry(record.said.application.clone()).or_default();
-            versions.insert(record.said.version.clone(), record.said.variables.clone().into());
+            versions.insert(record.said.version.clone(), variables.into());
         }
     }
     known.zones = ever
@@ -151,7 +157,28 @@ pub(super) fn known(carrier: &Carrier) -> Known {
         .cloned()
         .collect();
     known.errors.extend(carrier.exchange.distrusted());
+    known.image_dirs.clone_from(&stock.image_dirs);
+    let configuration = carrier.installer.running(stock);
+    known.configuration = configuration
+        .filter(|it| it.state == State::Runs)
+        .map(|it| it.version);
     known
+}
+
+/// The variables of a release that the scheduler may see. Release 0.10.0 stores and forwards records without checking names, so
+/// the check at upload is not enough. An unknown key counts as a deploy key, because it may be a revoked one.
+fn scheduler_variables(rules: &Rules, record: &Record, warnings: &mut Vec<String>) -> Map<String, Value> {
+    let refused: Vec<_> = release_variables::violations(record)
+        .map(|(name, _)| name)
+        .collect();
+    if refused.is_empty() || rules.is_by_owner(record) {
+        return record.said.variables.clone();
+    }
+    warnings.push(format!(
+        "ignoring the variables {refused:?} of release {}, because only an owner's key may set them",
+        record.name()
+    ));
+    release_variables::restricted(record)
 }
 
 pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
@@ -209,5 +236,38 @@ pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
             .or_else(|| roles.find_map(|(name, _)| upgrades.get(name)))
             .cloned(),
         newer: newer.map(|other| other.said.version.clone()).collect(),
+        unrevoked_keys: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::carrier::accept::tests::rules;
+    use crate::carrier::record::tests::{keys, said};
+    use crate::secrets::openssh;
+    use crate::sys::fs::tests::Temp;
+
+    #[test]
+    fn a_stored_release_sets_control_variables_only_if_an_owner_signed_it() {
+        let dir = Temp::new();
+        let rules = rules(&dir.0, "").unwrap().unwrap();
+        let [owner, other] = &keys()[..] else {
+            unreachable!()
+        };
+        for (signer, claimed_signer, is_kept) in
+            [(owner, owner, true), (other, other, false), (other, owner, false)]
+        {
+            let mut said = said("v7");
+            said.variables.insert("template".into(), "proxy/v1".into());
+            said.key = openssh::fingerprint(claimed_signer.public());
+            let mut warnings = Vec::new();
+            let variables = scheduler_variables(&rules, &Record::new(said, signer).unwrap(), &mut warnings);
+            assert_eq!(
+                (variables.contains_key("template"), warnings.is_empty()),
+                (is_kept, is_kept)
+            );
+            assert!(variables.contains_key("image") && variables.contains_key("n"));
+        }
     }
 }

@@ -5,11 +5,14 @@
 //! | `parcel` | what is sent: its description and its record, made for a machine |
 //! | `upload`, `progress` | the requests that bring it there, and their bar |
 //! | `outcome` | from what that machine says of the others to lines and an exit code |
+//! | `omitted`, `verification` | for configuration: directories that are not sent, and the effects of those that are |
 
+mod omitted;
 mod outcome;
 mod parcel;
 mod progress;
 mod upload;
+mod verification;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -21,10 +24,12 @@ use serde_json::{Map, Value};
 use self::outcome::{Follower, UNFINISHED};
 use self::parcel::Parcel;
 use self::upload::{Entry, Failure};
+use self::verification::Verification;
 use super::listing;
 use super::record::{Record, CONFIGURATION};
 use super::told::{Course, Terms};
 use crate::cli::output::{complain, print};
+use crate::image::layout::Layout;
 use crate::secrets::{file, PrivateKey};
 use crate::sys::monotonic;
 use crate::sys::poll::{self, Signals};
@@ -57,6 +62,8 @@ pub struct Deployment {
     pub rate: Option<u64>,
     /// Only tell what would be different.
     pub is_dry: bool,
+    /// Configuration directories are omitted on purpose, so a missing `keys/` revokes nothing.
+    pub is_partial: bool,
 }
 
 /// A deployment under way.
@@ -70,6 +77,10 @@ struct Sender<'a> {
     /// When a machine has answered last.
     heard: Option<u64>,
     follower: Option<Follower>,
+    /// Only for configuration.
+    verification: Option<Verification>,
+    /// Whether a key file on the first node is removed or changed.
+    changes_keys: bool,
 }
 
 impl Deployment {
@@ -84,6 +95,8 @@ impl Deployment {
             known: self.to.clone(),
             heard: None,
             follower: None,
+            verification: None,
+            changes_keys: false,
         };
         let mut refusal = None;
         while let Some(address) = sender.next.pop_front() {
@@ -145,7 +158,7 @@ impl Sender<'_> {
         let application = &self.deployment.application;
         let mut entry = Entry::new(address, self.key, self.deployment.rate).map_err(Failure::Refused)?;
         let terms: Terms = entry.get(&format!("/v1/terms/{application}"))?;
-        let is_first = self.heard.replace(monotonic::millis()).is_none();
+        self.heard = Some(monotonic::millis());
         for other in terms.others.values() {
             if !self.known.contains(other) {
                 self.known.push(*other);
@@ -163,19 +176,20 @@ impl Sender<'_> {
                 terms.machine
             )));
         }
+        if application == CONFIGURATION
+            && !self.deployment.is_partial
+            && omitted::revokes_all_keys(self.parcel.directories(), &terms).map_err(Failure::Refused)?
+        {
+            self.parcel
+                .add_empty_directory(omitted::KEYS)
+                .map_err(Failure::Refused)?;
+        }
         let (record, layout) = self
             .parcel
             .address(self.deployment, self.key, &terms)
             .map_err(Failure::Refused)?;
-        for (name, before) in terms
-            .directories
-            .iter()
-            .filter(|(name, _)| is_first && record.said.directories.contains(name))
-        {
-            say(&format!(
-                "{name}: {}",
-                listing::difference(before.as_ref(), &listing::below(&layout, name.as_ref()))
-            ));
+        if record.is_configuration() && self.follower.is_none() {
+            self.compare_directories(&record, &layout, &terms);
         }
         if self.deployment.is_dry {
             return Ok(0);
@@ -200,11 +214,31 @@ impl Sender<'_> {
         ended
     }
 
+    /// Prints how the configuration differs from that on the node, and notes whether it changes existing keys.
+    fn compare_directories(&mut self, record: &Record, layout: &Layout, terms: &Terms) {
+        let sent = &record.said.directories;
+        for (name, before) in terms.directories.iter().filter(|(name, _)| sent.contains(name)) {
+            let after = listing::below(layout, name.as_ref());
+            say(&format!(
+                "{name}: {}",
+                listing::difference(before.as_ref(), &after)
+            ));
+            let is_changed =
+                |(path, entry): (&String, &String)| path.ends_with(".yaml") && after.get(path) != Some(entry);
+            self.changes_keys |= name == omitted::KEYS && before.iter().flatten().any(is_changed);
+        }
+        omitted::notices(sent, terms).iter().for_each(|line| say(line));
+    }
+
     fn follow(&mut self, entry: &mut Entry, record: &Record) -> Result<i32, Failure> {
         let wait = self.deployment.wait.as_millis() as u64;
         let follower = self
             .follower
             .get_or_insert_with(|| Follower::new(&record.said, wait, monotonic::millis()));
+        if record.is_configuration() && self.verification.is_none() {
+            let deadline = (wait > 0).then(|| monotonic::millis() + wait);
+            self.verification = Some(Verification::new(&record.said, self.changes_keys, deadline));
+        }
         let fail = |e: std::io::Error| Failure::Refused(format!("signals: {e}"));
         let signals = Signals::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
         let ended = loop {
@@ -216,9 +250,17 @@ impl Sender<'_> {
                 ));
                 break Ok(128 + signal);
             }
-            let (lines, code) = match course {
-                Ok(course) => follower.step(&course, monotonic::millis()),
+            let course = match course {
+                Ok(course) => course,
                 Err(failure) => break Err(failure),
+            };
+            let now = monotonic::millis();
+            let (lines, code) = match (follower.step(&course, now), &mut self.verification) {
+                ((success, Some(0)), Some(verification)) => {
+                    let (lines, code) = verification.step(&course, success, now).unzip();
+                    (lines.unwrap_or_default(), code)
+                }
+                (progress, _) => progress,
             };
             lines.iter().for_each(|line| say(line));
             if let Some(code) = code {

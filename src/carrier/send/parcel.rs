@@ -73,6 +73,23 @@ impl Parcel {
         })
     }
 
+    /// The configuration directories that will be sent.
+    pub fn directories(&self) -> &[String] {
+        &self.directories
+    }
+
+    /// Adds an empty configuration directory, which replaces the directory of that name on all nodes.
+    pub fn add_empty_directory(&mut self, name: &str) -> Result<(), String> {
+        let attributes = Attributes {
+            mode: 0o755,
+            ..Attributes::default()
+        };
+        self.layout = self.layout.with_empty_directory(name.as_ref(), attributes)?;
+        self.directories.push(name.into());
+        self.directories.sort();
+        Ok(())
+    }
+
     /// Record and description for a machine. Errors: it would not take them.
     pub fn address(
         &mut self,

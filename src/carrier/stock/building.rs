@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -86,19 +86,6 @@ impl Building {
             .mode(0o700)
             .create(images.join(&temporary))
             .map_err(fail)?;
-        let is_open = fs::metadata(images).is_ok_and(|dir| dir.mode() & 0o001 != 0);
-        if is_open
-            && layout
-                .entries
-                .iter()
-                .any(|entry| entry.what != What::Dir && entry.attributes.mode & 0o6000 != 0)
-        {
-            log::warn!(
-                "all users of this machine can call the setuid programs of {}: chmod 700 {}",
-                image.name,
-                images.display()
-            );
-        }
         let images = Root::open(images).map_err(fail)?;
         let mut building = Building {
             have: vec![false; layout.blocks()],

@@ -5,10 +5,11 @@
 //! STORAGE/carry/index/IMAGE                      both texts of an image
 //! STORAGE/carry/configuration/IMAGE/             configuration as it has arrived
 //! STORAGE/carry/installed.json, good.json        which of it is in place; the images that ran well last
+//! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
 //! IMAGE-DIR/.carry.IMAGE/                        an image that is not complete
 //! ```
 //!
-//! All but `good.json` can be lost: it comes again from other machines.
+//! All but `good.json` and `revoked.json` can be lost: it comes again from other machines.
 
 mod building;
 pub mod configuration;
@@ -16,6 +17,7 @@ mod given;
 mod image;
 pub mod keeping;
 mod layouts;
+pub mod revocations;
 pub mod scheduled;
 mod versions;
 
@@ -59,6 +61,8 @@ pub struct Stock {
     pub layouts: Layouts,
     /// Applications whose images belong here.
     pub takes: BTreeSet<String>,
+    /// The `image-dir` of each of these applications.
+    pub image_dirs: BTreeSet<PathBuf>,
     /// Where configuration arrives.
     arrivals: PathBuf,
     /// By name.
@@ -98,6 +102,7 @@ impl Stock {
             versions: Versions::open(&versions),
             layouts: Layouts::new(&index),
             takes: BTreeSet::new(),
+            image_dirs: BTreeSet::new(),
             arrivals,
             images: BTreeMap::new(),
             needed: BTreeSet::new(),
@@ -119,6 +124,14 @@ impl Stock {
     /// The newest record that names an image.
     pub fn record_of(&self, image: &str) -> Option<&Rc<Record>> {
         self.images.get(image).map(|image| &image.record)
+    }
+
+    /// For each configuration directory, all directories of the deployment that it comes from.
+    pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
+        let origins = self.counting.iter();
+        origins
+            .map(|(name, record)| (name.clone(), record.said.directories.clone()))
+            .collect()
     }
 
     /// Those of all images.
@@ -148,6 +161,8 @@ impl Stock {
         let sandbox = |name: String| self.sandbox(rules, &name).ok().map(|sandbox| (name, sandbox));
         let sandboxes: BTreeMap<String, Sandbox> = names.filter_map(sandbox).collect();
         self.takes = sandboxes.keys().cloned().collect();
+        let applications = sandboxes.iter().filter(|(name, _)| *name != CONFIGURATION);
+        self.image_dirs = applications.map(|(_, sandbox)| sandbox.images.clone()).collect();
         let newest = self.takes.iter().filter(|name| *name != CONFIGURATION);
         let newest = newest.filter_map(|application| self.versions.of(application).first().copied());
         let newest: BTreeSet<String> = newest

@@ -309,6 +309,11 @@ impl Apply {
         self.images.is_settled() && roles.all(|role| matches!(role.state(), State::Applied))
     }
 
+    /// Whether templates have changed and the roles have not been compared with them yet.
+    pub fn has_template_changes(&self) -> bool {
+        self.watch.deadline().is_some()
+    }
+
     /// All roles of this machine, those included that are being removed, in the order of names.
     pub fn status(&self, now: u64) -> Vec<RoleStatus> {
         status::of(self, now)

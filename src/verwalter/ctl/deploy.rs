@@ -57,6 +57,7 @@ fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
         }
         true => CONFIGURATION,
         false if parsed.has(Opt::DryRun) => return Err("--dry-run is for --configuration".into()),
+        false if parsed.has(Opt::Partial) => return Err("--partial is for --configuration".into()),
         false => needed(Opt::Application, "--application NAME, or --configuration,")?,
     };
     if !is_application(application) && !parsed.has(Opt::Configuration) {
@@ -92,6 +93,7 @@ fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
         wait: wait.transpose()?.unwrap_or(WAIT),
         rate: rate.transpose()?,
         is_dry: parsed.has(Opt::DryRun),
+        is_partial: parsed.has(Opt::Partial),
     })
 }
 

@@ -42,6 +42,8 @@ pub enum Opt {
     Rate,
     /// `--configuration`
     Configuration,
+    /// `--partial`
+    Partial,
     /// `--owner`
     Owner,
     /// `--zone`
@@ -131,6 +133,11 @@ const CONFIGURATION: Flag<Opt> = Flag::new(
     &["--configuration"],
     "It is no image: the directories in it replace those of their names on all machines",
 );
+const PARTIAL: Flag<Opt> = Flag::new(
+    Opt::Partial,
+    &["--partial"],
+    "With --configuration: directories are omitted on purpose, so keep the deploy keys although keys/ is missing",
+);
 const OWNER: Flag<Opt> = Flag::new(
     Opt::Owner,
     &["--owner"],
@@ -199,7 +206,7 @@ pub const TOOL: Tool<Opt> = Tool {
         Command {
             name: "deploy",
             about: "Send an image or configuration to one machine, from which all others get it, and wait until it is in force",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, PARTIAL, DRY_RUN],
             positionals: &[Positional {
                 name: "PATH",
                 help: "The image: a directory, or a file with squashfs or erofs",
@@ -329,7 +336,7 @@ pub const TOOL: Tool<Opt> = Tool {
                 ("1", "No answer, or a refusal."),
                 ("2", "Wrong usage."),
                 ("10", "status: something is wrong. diff, files: something is different. --dry-run: something would change. drain: something has no other place. deploy: it went back to the former version."),
-                ("11", "deploy: the time is up, something is wrong and nothing has changed for a minute, or a newer version has taken its place."),
+                ("11", "deploy: the time is up, something is wrong and nothing has changed for a minute, or a newer version has taken its place. deploy --configuration: the scheduler or a role fails, or a node may still accept a revoked key."),
             ],
         )],
         see_also: &["verwalter(8)", "verwalter_plan(1)"],

@@ -10,14 +10,16 @@ use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
+use super::activation::InstalledConfiguration;
 use super::flags::Options;
 use super::in_force::InForce;
 use super::instances::Instances;
 use super::network::Network;
+use super::scheduling::Scheduling;
 use crate::carrier::accept::{Rules, FILE};
-use crate::carrier::lines::{Known, Lines, Orders, Role, Settings, State};
+use crate::carrier::lines::{Activation, Known, Lines, Orders, Role, Settings, State};
 use crate::carrier::process::{NAME, SOCKET};
-use crate::carrier::{sandbox, PORT_AFTER};
+use crate::carrier::{image_dir, sandbox, PORT_AFTER};
 use crate::sys::monotonic::millis;
 use crate::sys::poller::{Interest, Poller};
 use crate::sys::process::{spawn, wait, Child, Start, WaitOptions};
@@ -46,6 +48,7 @@ pub struct Carrier {
     /// There may be more to tell than it has got.
     is_owed: bool,
     known: Known,
+    configuration: Option<InstalledConfiguration>,
     /// Why nothing is taken although there is an `accept.yaml`.
     error: Option<String>,
     start_at: u64,
@@ -80,6 +83,7 @@ impl Carrier {
             tell_at: 0,
             is_owed: false,
             known: Known::default(),
+            configuration: None,
             error: None,
             start_at: 0,
             failures: 0,
@@ -139,7 +143,7 @@ impl Carrier {
     /// Hears what it knows, and tells it what is new. True: some machine has a whole image that it had not, or a version is new.
     pub fn turn(
         &mut self,
-        (network, in_force, instances): (&Network, &InForce, &Instances),
+        (network, in_force, instances, scheduling): (&Network, &InForce, &Instances, &Scheduling),
         said: bool,
         now: u64,
     ) -> bool {
@@ -165,11 +169,31 @@ impl Carrier {
                 }
             }
         }
+        let watched = self.configuration.as_ref().map(|installed| &installed.version);
+        if let Some(version) = self
+            .known
+            .configuration
+            .as_ref()
+            .filter(|version| Some(*version) != watched)
+        {
+            let previous = self.configuration.take();
+            self.configuration = Some(InstalledConfiguration::new(
+                version.clone(),
+                previous,
+                in_force,
+                now,
+            ));
+        }
         self.is_owed = now < self.tell_at;
         if !self.is_owed {
             self.tell_at = now + TELL;
             let orders = Orders {
                 files: self.files,
+                activation: self
+                    .configuration
+                    .as_mut()
+                    .and_then(|installed| installed.report(network, scheduling, in_force, now))
+                    .unwrap_or_default(),
                 ..orders(network, in_force, instances, now)
             };
             if orders != self.orders {
@@ -178,6 +202,10 @@ impl Carrier {
             }
         }
         self.is_owed |= !running.lines.flush();
+        self.is_owed |= self
+            .configuration
+            .as_ref()
+            .is_some_and(|installed| installed.is_new(now));
         is_news
     }
 
@@ -217,6 +245,25 @@ impl Carrier {
     /// Where another machine stands, if its carrier has told it.
     pub fn zone(&self, machine: &str) -> Option<String> {
         self.known.zones.get(machine).cloned()
+    }
+
+    /// A warning about image directories that other users can enter.
+    pub fn image_dir_warning(&self) -> Option<String> {
+        let open = self.known.image_dirs.iter().filter(|dir| image_dir::is_open(dir));
+        let open: Vec<String> = open.map(|dir| dir.display().to_string()).collect();
+        (!open.is_empty()).then(|| {
+            format!(
+                "run `chmod 700 {}` on this node; other users can enter an image-dir, so images with setuid files or \
+                 file capabilities are refused, and existing ones are exposed",
+                open.join(" ")
+            )
+        })
+    }
+
+    /// A warning about release variables that are withheld from the scheduler.
+    pub fn release_warning(&self) -> Option<String> {
+        let releases = &self.known.restricted_releases;
+        (!releases.is_empty()).then(|| releases.join("; "))
     }
 
     /// What is wrong.
@@ -289,6 +336,7 @@ fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64
             .unwrap_or_default(),
         lacks_leader: network.lacks_leader(now),
         files: 0,
+        activation: Activation::default(),
     }
 }
 

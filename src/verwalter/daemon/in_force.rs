@@ -271,6 +271,13 @@ impl InForce {
             && self.apply.is_settled()
     }
 
+    /// The hash of the schedule that [`InForce::status`] describes. `None` while a new schedule or new templates are being read.
+    pub fn current_schedule(&self) -> Option<&str> {
+        let is_reading =
+            self.adopted.is_some() || self.query_module.finds_roles() || self.apply.has_template_changes();
+        self.hash.as_deref().filter(|_| !is_reading)
+    }
+
     /// The roles of this machine.
     pub fn status(&self, now: u64) -> Vec<RoleStatus> {
         self.apply.status(now)

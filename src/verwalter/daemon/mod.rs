@@ -10,6 +10,7 @@
 //! | `charts` | what cantal knows about a role, for its page |
 //! | `in_force` | what is in force here |
 //! | `carrier` | the process that moves images |
+//! | `activation` | whether a newly installed configuration works |
 //! | `history` | what has happened in the cluster |
 //! | `instances` | how services fare, here and in the cluster |
 //! | `query_module` | the operators' own way from a schedule to roles |
@@ -20,6 +21,7 @@
 //! | `flags`, `stderr_log`, `own_metrics` | the command line, the log, metrics about this daemon |
 
 mod access;
+mod activation;
 mod api;
 mod carrier;
 mod charts;
@@ -366,7 +368,7 @@ impl Daemon {
 
     /// Lets the process that moves images know what is needed here. `said`: it has news.
     fn carry(&mut self, said: bool, now: Now) {
-        let known = (&self.network, &self.in_force, &self.instances);
+        let known = (&self.network, &self.in_force, &self.instances, &self.scheduling);
         if self.carrier.turn(known, said, now.steady) {
             self.scheduling.hurry(now);
         }

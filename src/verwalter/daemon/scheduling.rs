@@ -119,6 +119,11 @@ impl Scheduling {
         &self.scheduler
     }
 
+    /// Whether this node is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.epoch.is_some()
+    }
+
     /// What the last run has printed.
     pub fn log(&self) -> &str {
         self.scheduler.log()

@@ -79,6 +79,8 @@ fn warnings(daemon: &Daemon) -> BTreeMap<&'static str, String> {
     let all = [
         ("cluster-key", access::forgotten(daemon)),
         ("lithos", daemon.instances.unseen()),
+        ("image-dir", daemon.carrier.image_dir_warning()),
+        ("release-variables", daemon.carrier.release_warning()),
     ];
     all.into_iter()
         .filter_map(|(subject, why)| Some((subject, why?)))

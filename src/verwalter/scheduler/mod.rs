@@ -141,6 +141,8 @@ pub struct Scheduler {
     /// Waits for states or runs one.
     loaded: Option<Process>,
     run: Option<Run>,
+    /// The leader has loaded code that has not finished a run yet.
+    awaits_first_run: bool,
     shown: Shown,
 }
 
@@ -168,6 +170,7 @@ impl Scheduler {
             loading: None,
             loaded: None,
             run: None,
+            awaits_first_run: false,
             shown: Shown::default(),
         }
     }
@@ -222,6 +225,11 @@ impl Scheduler {
     /// The code cannot be loaded, so that this machine can decide nothing.
     pub fn is_refused(&self) -> bool {
         self.loaded.is_none() && self.shown.errors.contains_key("scheduler_load")
+    }
+
+    /// Whether the files have changed and the errors and the schedule do not reflect that yet.
+    pub fn is_reloading(&self) -> bool {
+        !self.looked || self.timing.has_unread_changes() || self.loading.is_some() || self.awaits_first_run
     }
 
     /// A run has begun and not ended: its result goes on from what was given to it.
@@ -388,6 +396,7 @@ impl Scheduler {
                     self.loaded = process;
                     // A run of the old code is begun again.
                     self.run = None;
+                    self.awaits_first_run = true;
                     self.timing.hurry(now);
                 } else {
                     self.timing.begun();
@@ -457,6 +466,7 @@ impl Scheduler {
             return self.failed(now, &report.error.unwrap_or_default());
         };
         let run = self.run.take()?;
+        self.awaits_first_run = false;
         self.shown.counts.succeeded += 1;
         self.shown.failing = None;
         self.shown.counts.time = now.saturating_sub(run.begun);
@@ -480,6 +490,7 @@ impl Scheduler {
 
     fn failed(&mut self, now: u64, why: &str) -> Option<Event> {
         let run = self.run.take()?;
+        self.awaits_first_run = false;
         self.shown.counts.failed += 1;
         self.shown.failing.get_or_insert(now);
         self.shown.counts.time = now.saturating_sub(run.begun);

@@ -99,6 +99,11 @@ impl Timing {
         self.again = Some(now + AGAIN);
     }
 
+    /// Whether a file has changed since the files were last read.
+    pub fn has_unread_changes(&self) -> bool {
+        self.changed.is_some()
+    }
+
     /// When to run.
     pub fn run_at(&self) -> Option<u64> {
         self.run

@@ -17,6 +17,7 @@ fn course(versions: [&str; 2]) -> Course {
             version: version.into(),
             state: State::Runs,
         }),
+        ..Machine::default()
     };
     let machines = ["alpha", "beta"]
         .map(String::from)

@@ -1,0 +1,83 @@
+//! Keeps the setuid files and file capabilities of images away from the other users of a node.
+//!
+//! Images are unpacked with their owners and modes. A local user who can reach such a file gains its privileges.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::image::layout::{Entry, Layout, What};
+
+/// Whether users other than the owner and root's group can enter `dir`. A missing directory is created with mode 0700.
+pub fn is_open(dir: &Path) -> bool {
+    let others_can_enter = |dir: &Path| {
+        dir.metadata()
+            .is_ok_and(|stat| stat.mode() & 0o001 != 0 || stat.mode() & 0o010 != 0 && stat.gid() != 0)
+    };
+    dir.canonicalize()
+        .is_ok_and(|dir| dir.ancestors().all(others_can_enter))
+}
+
+/// Refuses an image with privileged files while `dir` [is open](is_open).
+pub fn check_privileged_files(dir: &Path, image: &str, layout: &Layout) -> Result<(), String> {
+    // The contents of a squashfs or erofs image are mounted only inside containers.
+    if layout.is_file() || !is_open(dir) {
+        return Ok(());
+    }
+    match layout.entries.iter().find_map(|entry| Some((privilege(entry)?, &entry.path))) {
+        // Progress lines end at the first colon, so the fix must come before any.
+        Some((kind, path)) => Err(format!(
+            "run `chmod 700 {}` on this node; other users can enter that image-dir, and {image} contains {kind} (/{})",
+            dir.display(),
+            path.display().to_string().escape_debug()
+        )),
+        None => Ok(()),
+    }
+}
+
+fn privilege(entry: &Entry) -> Option<&'static str> {
+    let attributes = &entry.attributes;
+    if !matches!(entry.what, What::File { .. }) {
+        None
+    } else if attributes.mode & 0o6000 != 0 {
+        Some("a setuid or setgid file")
+    } else {
+        let has_capabilities = attributes
+            .more
+            .iter()
+            .any(|(name, _)| name == b"security.capability");
+        has_capabilities.then_some("a file with capabilities")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::description::Attributes;
+
+    #[test]
+    fn only_regular_files_carry_privileges() {
+        let file = What::File {
+            size: 0,
+            content: [0; 32],
+            first: 0,
+        };
+        for (what, mode, attribute, is_privileged) in [
+            (&file, 0o4755, "user.note", true),
+            (&file, 0o2755, "user.note", true),
+            (&file, 0o755, "security.capability", true),
+            (&file, 0o1755, "user.note", false),
+            (&What::Dir, 0o2775, "user.note", false),
+        ] {
+            let entry = Entry {
+                path: "bin/tool".into(),
+                what: what.clone(),
+                attributes: Attributes {
+                    mode,
+                    more: vec![(attribute.into(), vec![1])],
+                    ..Attributes::default()
+                },
+            };
+            assert_eq!(privilege(&entry).is_some(), is_privileged, "{entry:?}");
+        }
+    }
+}

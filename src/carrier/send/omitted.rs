@@ -1,0 +1,137 @@
+//! Decides what it means when a configuration lacks a directory that the cluster has.
+//!
+//! Git does not keep empty directories, so removing the last key also removes `keys/`. Scripts also deploy parts of a configuration
+//! on purpose. An omitted directory therefore stays and is reported, except where the operator has evidently removed `keys/`.
+
+use crate::carrier::told::Terms;
+
+/// The directory of deploy keys.
+pub const KEYS: &str = "keys";
+
+/// Whether `keys/` must be sent as an empty directory, which revokes all deploy keys. `sent` lists the directories that exist.
+///
+/// Returns an error if a revocation cannot be told from a partial deployment.
+pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> {
+    let is_sent = |name: &str| sent.iter().any(|sent| sent == name);
+    if is_sent(KEYS) || !terms.directories.contains_key(KEYS) {
+        return Ok(false);
+    }
+    let newest = terms.newest.as_ref().map(|newest| &newest.directories);
+    let origin = match &terms.deployed_together {
+        Some(origins) => origins.get(KEYS),
+        // Release 0.10.0 reports only the newest deployment.
+        None => newest.filter(|names| names.iter().any(|name| name == KEYS)),
+    };
+    let is_ambiguous = match origin {
+        Some(origin) if origin.iter().any(|name| is_sent(name)) => {
+            let omitted: Vec<&String> = origin
+                .iter()
+                .filter(|name| *name != KEYS && !is_sent(name))
+                .collect();
+            if omitted.iter().all(|name| files(terms, name).is_empty()) {
+                return Ok(true);
+            }
+            // Other directories can lose their last file too, but a complete configuration always has its scheduler.
+            !omitted.iter().any(|name| *name == "scheduler")
+        }
+        // The keys come from another source tree.
+        Some(_) => false,
+        None => terms.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
+    };
+    let keys = files(terms, KEYS);
+    if is_ambiguous && !keys.is_empty() {
+        return Err(format!(
+            "keys/ is missing, but {} has {}; to revoke all deploy keys, create an empty keys/ directory \
+             (in git, add keys/.gitkeep); to keep them, pass --partial",
+            terms.machine,
+            keys.join(", ")
+        ));
+    }
+    Ok(false)
+}
+
+/// A line for each directory that is not sent and has files on the node.
+pub fn notices(sent: &[String], terms: &Terms) -> Vec<String> {
+    let omitted = terms.directories.keys().filter(|name| !sent.contains(name));
+    let notice = |name: &String| {
+        let kept = files(terms, name);
+        (!kept.is_empty()).then(|| {
+            format!(
+                "{name}: not sent, keeping {} (an empty {name}/ would remove everything)",
+                kept.join(", ")
+            )
+        })
+    };
+    omitted.filter_map(notice).collect()
+}
+
+/// The top-level entries of a directory on the node, without hidden ones such as `.gitkeep`.
+fn files<'a>(terms: &'a Terms, directory: &str) -> Vec<&'a str> {
+    let listing = terms.directories.get(directory).into_iter().flatten();
+    let paths = listing.flat_map(|listing| listing.keys()).map(String::as_str);
+    paths
+        .filter(|path| !path.is_empty() && !path.starts_with('.') && !path.contains('/'))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::carrier::record::tests::said;
+
+    const ALL: &str = "keys sandboxes scheduler templates";
+    const ALL_BUT_KEYS: &str = "sandboxes scheduler templates";
+
+    fn names(text: &str) -> Vec<String> {
+        text.split_whitespace().map(String::from).collect()
+    }
+
+    /// A node with one file in each directory, whose newest deployment had the directories `deployed`.
+    fn terms(deployed: &str) -> Terms {
+        let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
+        let mut newest = said("v1");
+        newest.directories = names(deployed);
+        Terms {
+            directories: names(ALL).into_iter().map(listing).collect(),
+            deployed_together: Some(
+                names(deployed)
+                    .into_iter()
+                    .map(|name| (name, names(deployed)))
+                    .collect(),
+            ),
+            newest: Some(newest),
+            ..Terms::default()
+        }
+    }
+
+    #[test]
+    fn keys_are_revoked_only_when_nothing_else_is_missing() {
+        // `None` stands for a refusal.
+        for (deployed, sent, expected) in [
+            (ALL, ALL, Some(false)),
+            (ALL, ALL_BUT_KEYS, Some(true)),
+            ("keys sandboxes", "sandboxes", Some(true)),
+            (ALL, "templates", Some(false)),
+            ("keys", ALL_BUT_KEYS, Some(false)),
+            (ALL_BUT_KEYS, ALL_BUT_KEYS, Some(false)),
+            (ALL, "scheduler templates", None),
+        ] {
+            let found = revokes_all_keys(&names(sent), &terms(deployed));
+            assert_eq!(found.ok(), expected, "{deployed} -> {sent}");
+        }
+    }
+
+    #[test]
+    fn an_old_node_with_keys_of_unknown_origin_needs_a_decision() {
+        let old_node = |deployed| Terms {
+            deployed_together: None,
+            ..terms(deployed)
+        };
+        assert_eq!(revokes_all_keys(&names(ALL_BUT_KEYS), &old_node(ALL)), Ok(true));
+        let error = revokes_all_keys(&names(ALL_BUT_KEYS), &old_node(ALL_BUT_KEYS)).unwrap_err();
+        assert!(
+            error.contains("ci.yaml") && error.contains("--partial"),
+            "{error}"
+        );
+    }
+}

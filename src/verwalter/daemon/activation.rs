@@ -1,0 +1,122 @@
+//! Watches the scheduler and the roles after a configuration is installed, for `verwalter_ctl deploy --configuration`.
+
+use std::collections::BTreeSet;
+
+use super::in_force::InForce;
+use super::network::Network;
+use super::scheduling::Scheduling;
+use crate::carrier::lines::Activation;
+use crate::verwalter::apply::RoleStatus;
+
+/// The first report waits for a later turn of the loop, when the inotify events of the installation have been read.
+const FIRST_REPORT_DELAY_MS: u64 = 100;
+/// Reports end after this time, because every change in a report is sent to all nodes.
+const REPORT_PERIOD_MS: u64 = 300_000;
+/// A role can fail once because the new schedule reached its node before the new files did.
+const FAILURES_TO_REPORT: u32 = 2;
+
+/// The configuration that this node installed last.
+pub struct InstalledConfiguration {
+    pub version: String,
+    installed_at: u64,
+    /// Roles that were failing for other reasons when it was installed.
+    already_failing: BTreeSet<String>,
+    /// Roles that a configuration has broken. Deploying again must not turn their failures into warnings.
+    broken_roles: BTreeSet<String>,
+}
+
+impl InstalledConfiguration {
+    pub fn new(
+        version: String,
+        previous: Option<InstalledConfiguration>,
+        in_force: &InForce,
+        now: u64,
+    ) -> InstalledConfiguration {
+        let was_broken = |role: &String| {
+            previous
+                .as_ref()
+                .is_some_and(|previous| previous.broken_roles.contains(role))
+        };
+        let (broken_roles, already_failing) = in_force
+            .failed()
+            .into_iter()
+            .map(String::from)
+            .partition(was_broken);
+        InstalledConfiguration {
+            version,
+            installed_at: now,
+            already_failing,
+            broken_roles,
+        }
+    }
+
+    /// Whether the first report is still to come.
+    pub fn is_new(&self, now: u64) -> bool {
+        now < self.installed_at + FIRST_REPORT_DELAY_MS
+    }
+
+    /// The current effects of the configuration; `None` outside of the reporting period.
+    pub fn report(
+        &mut self,
+        network: &Network,
+        scheduling: &Scheduling,
+        in_force: &InForce,
+        now: u64,
+    ) -> Option<Activation> {
+        if self.is_new(now) || now > self.installed_at + REPORT_PERIOD_MS {
+            return None;
+        }
+        let scheduler = scheduling.scheduler();
+        let newest = network
+            .exchange()
+            .last()
+            .map(|schedule| schedule.stamp().hash.as_str());
+        let applied = in_force.current_schedule().filter(|hash| Some(*hash) == newest);
+        let error = scheduler
+            .errors()
+            .find(|(subject, _)| subject.starts_with("scheduler"));
+        let mut report = Activation {
+            version: self.version.clone(),
+            is_leader: scheduling.is_leader(),
+            schedule: applied.unwrap_or_default().into(),
+            is_pending: scheduler.is_reloading() || applied.is_none(),
+            scheduler_error: error
+                .filter(|_| !scheduler.is_reloading())
+                .map(|(_, error)| first_line(error).into()),
+            ..Activation::default()
+        };
+        for status in in_force.status(now) {
+            self.add_role(&status, &mut report);
+        }
+        Some(report)
+    }
+
+    fn add_role(&mut self, status: &RoleStatus, report: &mut Activation) {
+        let role = &status.role;
+        let error = first_line(status.error.as_deref().unwrap_or_default());
+        match (status.state, &status.awaits_image) {
+            ("applied", None) => {}
+            ("applied", Some(image)) => report
+                .warnings
+                .push(format!("role {role} is waiting for the image {image}")),
+            ("failed", _) if status.failures < FAILURES_TO_REPORT => report.is_pending = true,
+            ("failed", _) if status.is_leaving => report
+                .failures
+                .push(format!("cannot remove role {role}: {error}")),
+            ("failed", _) if self.already_failing.contains(role) => {
+                report
+                    .warnings
+                    .push(format!("role {role} was already failing: {error}"));
+            }
+            ("failed", _) => {
+                self.broken_roles.insert(role.clone());
+                report.failures.push(format!("role {role} fails: {error}"));
+            }
+            _ => report.is_pending = true,
+        }
+    }
+}
+
+fn first_line(text: &str) -> &str {
+    text.lines().next().unwrap_or_default()
+}
