@@ -95,3 +95,20 @@ entry() { echo "$1: {image: img.v1, config: /config/${2:-$1}.yaml, variables: {}
     waited 60
     [ "$status" -eq 0 ]
 }
+
+# bats test_tags=root
+@test "a worker that exits normally is ready between its runs; a server that exits with 0 before it is ready is failing" {
+    shell worker 'exit 3' 'normal-exit-codes: [3]' 'restart-timeout: 0.2'
+    shell web 'exit 0' 'normal-exit-codes: [0]' 'restart-timeout: 0.2' 'ready: {tcp: "17099"}'
+    processes <<< '{}'
+    start_tree --log-level info
+    waited 20 "$(entry worker)"
+    [ "$status" -eq 0 ]
+    waited 1 "$(entry worker)" "$(entry web)"
+    [ "$status" -eq 4 ]
+    contains "$stderr" app/web.0
+    lacks "$stderr" app/worker.0
+    eventually grep -aq 'exit code 0, [0-9]* restarts' "$L/run/metrics.values"
+    grep -aq 'ready, exit code 3' "$L/run/metrics.values"
+    ! grep -aq 'exit code 3, ' "$L/run/metrics.values" || false
+}

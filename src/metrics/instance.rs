@@ -3,10 +3,12 @@
 //!
 //! ```text
 //! ready
+//! ready, exit code 0
 //! restarting, exit code 1, 27 restarts, every 3 s
 //! ```
 //!
-//! The time of the state is the last start or end, whichever came later.
+//! The time of the state is the last start or end, whichever came later. A worker that exits normally after each batch stays
+//! `ready` between its runs. Its exits do not count as restarts and do not change the time of the state.
 
 use std::fmt;
 
@@ -72,7 +74,7 @@ pub enum Cause {
 pub struct Instance {
     /// Where it is.
     pub phase: Phase,
-    /// Restarts since it has its present configuration.
+    /// Restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// Why it has ended last.
     pub cause: Option<Cause>,
@@ -86,6 +88,11 @@ impl Instance {
         let is_row = self.restarts > 1 && (1..=ROW).contains(&self.pace);
         let is_over = self.phase == Phase::Ready && age > u64::from(self.pace.saturating_mul(2).max(LEAST));
         is_row && !is_over
+    }
+
+    /// Whether the instance has completed at least one run with its current configuration and has never failed.
+    pub fn has_completed_run(&self) -> bool {
+        self.phase == Phase::Ready && self.restarts == 0 && self.cause.is_some()
     }
 }
 

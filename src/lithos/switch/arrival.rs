@@ -1,7 +1,7 @@
 //! `--wait`: whether what runs in a sandbox is what its new file says. Everything is measured by the records and
 //! processes of the containers, whatever the tree has promised.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,6 +15,8 @@ use crate::lithos::tree::configuration::last_good;
 use crate::lithos::tree::containers::records::Records;
 use crate::lithos::tree::lifecycle::{Entry, Found};
 use crate::lithos::tree::takeover::adoption::{find, Findings};
+use crate::metrics::values::Value;
+use crate::metrics::{self, reader};
 use crate::sys::monotonic;
 use crate::sys::poll::wait;
 
@@ -138,7 +140,13 @@ impl Arrival {
             return Progress::Over(format!("the running containers cannot be seen: {why}"));
         }
         let found: Vec<&Found> = findings.adopted.iter().map(|one| &one.found).collect();
-        let mut missing = match self.judge(&found, known, since, monotonic::millis()) {
+        let mut missing = match self.judge(
+            &found,
+            known,
+            &self.completed_workers(),
+            since,
+            monotonic::millis(),
+        ) {
             Progress::Missing(missing) => missing,
             Progress::Done => Vec::new(),
             over @ Progress::Over(_) => return over,
@@ -156,6 +164,18 @@ impl Arrival {
         }
     }
 
+    /// Names of the instances that have completed a run. A worker with short runs may never be seen running.
+    fn completed_workers(&self) -> BTreeSet<String> {
+        let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
+        let completed = |(description, value): (String, Value)| {
+            let Value::State(_, text) = value else { return None };
+            metrics::instance::parse(&text).filter(|state| state.has_completed_run())?;
+            let mut description: BTreeMap<String, String> = serde_json::from_str(&description).ok()?;
+            description.remove("state")
+        };
+        published.into_iter().filter_map(completed).collect()
+    }
+
     fn is_own(&self, name: &str) -> bool {
         name.split_once('/')
             .is_some_and(|(sandbox, _)| sandbox == self.sandbox)
@@ -166,7 +186,14 @@ impl Arrival {
     }
 
     /// Decides by what runs, and by what the tree knows about its entries.
-    fn judge(&self, found: &[&Found], known: &BTreeMap<String, Entry>, since: u64, now: u64) -> Progress {
+    fn judge(
+        &self,
+        found: &[&Found],
+        known: &BTreeMap<String, Entry>,
+        completed: &BTreeSet<String>,
+        since: u64,
+        now: u64,
+    ) -> Progress {
         let mut missing = Vec::new();
         for one in found.iter().filter(|one| self.is_own(&one.name)) {
             let name = &one.name;
@@ -181,7 +208,7 @@ impl Arrival {
                 missing.push(format!("{name} has not ended"));
                 continue;
             }
-            if !is_new {
+            if !is_new || completed.contains(name) {
                 continue;
             }
             let lived = now.saturating_sub(one.started.unwrap_or(now));
@@ -192,7 +219,10 @@ impl Arrival {
             }
         }
         let runs = |name: &String| found.iter().any(|one| one.name == *name);
-        let absent = self.wanted.keys().filter(|name| !runs(name));
+        let absent = self
+            .wanted
+            .keys()
+            .filter(|name| !runs(name) && !completed.contains(*name));
         missing.extend(absent.map(|name| format!("{name} does not run")));
         match missing.is_empty() {
             true => Progress::Done,
@@ -237,7 +267,7 @@ mod tests {
         let arrival = arrival("web: {image: new, config: /c}\njob: {image: new, config: /c, kind: Command}");
         let judge = |found: &[Found]| {
             let found: Vec<&Found> = found.iter().collect();
-            arrival.judge(&found, &BTreeMap::new(), SINCE, 20_000)
+            arrival.judge(&found, &BTreeMap::new(), &BTreeSet::new(), SINCE, 20_000)
         };
         let missing = |what: &[&str]| Progress::Missing(what.iter().map(ToString::to_string).collect());
         let ready = found("app/web.0", "new", SINCE, Some(true));

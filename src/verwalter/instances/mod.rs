@@ -25,7 +25,7 @@ pub struct Instance {
     pub state: String,
     /// Its last start or end, ms since the epoch.
     pub since: u64,
-    /// Since it has its present configuration.
+    /// Restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// Why it ended last: `exit code 1`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -165,6 +165,7 @@ pub fn end_of(normal: bool, outcome: Option<&Outcome>, status: Option<Status>) -
         oom: outcome.is_some_and(|outcome| outcome.oom),
         unhealthy: outcome.is_some_and(|outcome| outcome.unhealthy),
         asked: outcome.is_some_and(|outcome| outcome.stop),
+        uptime: outcome.map_or(0, |outcome| (outcome.uptime * 1000.0) as u64),
     }
 }
 

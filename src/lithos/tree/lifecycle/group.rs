@@ -69,6 +69,9 @@ impl Group {
                 (Some(old), Some(new)) => new.is(&old.json, old.image),
                 (old, new) => old.is_none() && new.is_none(),
             };
+            if !same {
+                slot.past.forget_completed_runs();
+            }
             if matches!(slot.state, State::Waiting { .. }) && !same {
                 slot.state = State::Waiting { until: now };
                 slot.forget();

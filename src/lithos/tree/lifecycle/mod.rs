@@ -77,6 +77,8 @@ pub struct End {
     pub asked: bool,
     /// Why, for those who look.
     pub cause: Cause,
+    /// Run time of the process in milliseconds, or 0 if unknown.
+    pub uptime: u64,
 }
 
 impl End {
@@ -87,6 +89,7 @@ impl End {
         unhealthy: false,
         asked: false,
         cause: Cause::Setup,
+        uptime: 0,
     };
 }
 
@@ -376,8 +379,9 @@ impl Lifecycle {
                 false
             }
             Event::Restarted(end) if running => {
+                let completed = slot.completes_run(&end);
                 slot.restart();
-                slot.past.add(end.cause, now);
+                slot.record_exit(end.cause, completed, now);
                 self.figures.count(key, |counts| {
                     counts.end(end);
                     counts.started += 1;
@@ -405,9 +409,14 @@ impl Lifecycle {
                     Event::Ended(end) => (end, 0),
                     _ => (End::FAILURE, LEAST_AFTER_FAILURE),
                 };
+                let completed = slot.completes_run(&end);
+                if completed {
+                    // Only failures lengthen the backoff.
+                    slot.ends = 0;
+                }
                 let again = slot.wait(wanted.as_ref(), now, &mut self.random, least);
                 if again {
-                    slot.past.add(end.cause, now);
+                    slot.record_exit(end.cause, completed, now);
                 }
                 self.figures.count(key, |counts| {
                     counts.end(end);

@@ -107,7 +107,7 @@ impl Slot {
 
     /// It serves, has shown that it lives, and will go on.
     pub fn is_available(&self) -> bool {
-        self.proves.is_none() && self.serves()
+        self.proves.is_none() && self.serves() || self.is_healthy_worker()
     }
 
     /// It serves, as far as is known, and was not told to stop.

@@ -320,6 +320,8 @@ impl Supervisor {
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
             self.journal.error(&format!("last good configuration: {e}"));
         }
+        // `lithos_switch --wait` reads the instance states as soon as it sees the report.
+        self.publish();
         self.answer(&report::of(&read.readings, begun));
         self.act(actions);
     }
