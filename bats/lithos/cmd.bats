@@ -156,3 +156,14 @@ YAML
         grep -qx table "$L/log/stderr/app.log"
     fi
 }
+
+@test "SIGTERM reaches a command that a wrapper script started" {
+    echo 'trap "sleep 0.3; echo saved; exit" TERM; echo started; while :; do sleep 0.1; done' > "$IMAGE/config/job.sh"
+    script sh 'kill-timeout: 20' <<< 'sh /config/job.sh; echo unreachable'
+    lithos_cmd --master "$L/master.yaml" app sh < /dev/null > "$L/out" 2>&1 3>&- &
+    pid=$!
+    eventually grep -qx started "$L/out"
+    stop
+    grep -qx saved "$L/out"
+    nothing_left
+}

@@ -80,3 +80,13 @@ PY
     stop_tree
     [ -e "$L/host/data/ended" ]
 }
+
+@test "after a failed liveness check, a server behind a wrapper script exits before the next one starts" {
+    echo 'trap "sleep 0.3; echo saved; exit" TERM; echo started; while :; do sleep 0.1; done' > "$IMAGE/config/server.sh"
+    shell web 'sh /config/server.sh; true' 'kill-timeout: 20' 'restart-process-only: true' \
+        'health: {tcp: 17304, interval: 1, failures: 1}'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    start_tree
+    restarted() { [ "$(grep -xE 'started|saved' "$L/log/stderr/app.log" | head -n 3 | xargs)" = 'started saved started' ]; }
+    eventually restarted
+}

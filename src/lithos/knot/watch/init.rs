@@ -256,32 +256,34 @@ impl Init {
     /// What ended; the machine hears of the main process. `more`: there may be others. Processes can end
     /// faster than they are reaped, and a request to stop must be heard all the same.
     fn reap(&mut self, main: &mut MainProcess, child: &Child, more: &mut bool) -> io::Result<Vec<Action>> {
-        let mut actions = Vec::new();
-        *more = false;
         let any = WaitOptions {
             nohang: true,
             ..WaitOptions::default()
         };
+        let mut main_status = None;
+        (*more, self.has_others) = (true, true);
         for _ in 0..AT_ONCE {
-            let (pid, status) = match process::wait(None, any) {
-                Ok(Some(ended)) => ended,
-                Ok(None) => {
-                    self.has_others = true;
-                    return Ok(actions);
+            match process::wait(None, any) {
+                Ok(Some((pid, status))) => {
+                    if pid == child.pid && main.is_running() && !matches!(status, Status::Stopped(_)) {
+                        main_status = Some(status);
+                    }
+                    continue;
                 }
-                Err(e) if e.raw_os_error() == Some(libc::ECHILD) => {
-                    self.has_others = false;
-                    return Ok(actions);
-                }
+                Ok(None) => {}
+                Err(e) if e.raw_os_error() == Some(libc::ECHILD) => self.has_others = false,
                 Err(e) => return Err(e),
-            };
-            if pid == child.pid && main.is_running() && !matches!(status, Status::Stopped(_)) {
-                let oom = self.out_of_memory();
-                actions.extend(main.ended(status, oom, Instant::now()));
             }
+            *more = false;
+            break;
         }
-        *more = true;
-        Ok(actions)
+        let now = Instant::now();
+        Ok(match (main_status, self.has_others) {
+            (Some(status), true) => main.ended_before_others(status, self.out_of_memory(), now),
+            (Some(status), false) => main.ended(status, self.out_of_memory(), now),
+            (None, true) => Vec::new(),
+            (None, false) => main.others_ended(now),
+        })
     }
 
     fn out_of_memory(&mut self) -> bool {
@@ -302,6 +304,10 @@ impl Init {
                     // It may just have ended: then its end is heard next.
                     let _ = child.signal(signal);
                     signs.ends();
+                }
+                Action::SignalRemaining(signal) => {
+                    // This fails only if the last process has just exited, which the next SIGCHLD reports.
+                    let _ = process::kill_namespace(signal);
                 }
                 Action::Record(outcome) => {
                     self.end_output();

@@ -6,6 +6,10 @@
 //! | stopping | (again: nothing) | – | leave with 0 | kill: leave with 3 |
 //! | sick | stopping, in the time that is left | – | as running, always a failure | kill |
 //! | waiting | leave with 0 | – | – | start |
+//!
+//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. A wrapper such as
+//! `sh -c` or `npm start` exits without waiting for the server. The remaining processes then get the stop signal and the rest of
+//! `kill-timeout`, and the exit of the main process takes effect when the last of them has exited.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +23,8 @@ use crate::sys::process::Status;
 pub enum Action {
     /// Send the signal to the process.
     Signal(i32),
+    /// Send the signal to all processes that remain in the container.
+    SignalRemaining(i32),
     /// Write down this end of the process; the knot goes on when `restarts` is set.
     Record(Outcome),
     /// The process ignored the request to stop: say so, then leave; the kernel kills everything inside.
@@ -41,6 +47,8 @@ enum State {
     Stopping(Instant),
     /// Asked to stop since it is not healthy; to be killed then, `None` = it was.
     Sick(Option<Instant>),
+    /// Ctrl-C ended the main process. The remaining processes received it too, and may clean up until this deadline.
+    Interrupted(Instant),
     /// Between two processes of the same container; until then.
     Waiting(Instant),
 }
@@ -56,6 +64,8 @@ pub struct MainProcess {
     asked: Instant,
     /// No restart is wanted.
     last: bool,
+    /// Exit status and OOM flag of the main process while the remaining processes are stopping.
+    deferred_exit: Option<(Status, bool)>,
 }
 
 impl MainProcess {
@@ -68,6 +78,7 @@ impl MainProcess {
             started: now,
             asked: now,
             last: false,
+            deferred_exit: None,
         }
     }
 
@@ -75,14 +86,14 @@ impl MainProcess {
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
             State::Running => None,
-            State::Stopping(at) | State::Waiting(at) => Some(at),
+            State::Stopping(at) | State::Interrupted(at) | State::Waiting(at) => Some(at),
             State::Sick(at) => at,
         }
     }
 
     /// True while there is a process.
     pub fn is_running(&self) -> bool {
-        !matches!(self.state, State::Waiting(_))
+        !matches!(self.state, State::Waiting(_)) && self.deferred_exit.is_none()
     }
 
     /// The process needs so much time to end from now on, should it have less; all in all no more than the
@@ -106,7 +117,7 @@ impl MainProcess {
                 self.state = State::Stopping(now + self.rules.kill_timeout);
                 vec![Action::Signal(self.rules.stop_signal)]
             }
-            State::Stopping(_) => Vec::new(),
+            State::Stopping(_) | State::Interrupted(_) => Vec::new(),
             State::Sick(at) => {
                 self.state = State::Stopping(at.unwrap_or(now + self.rules.kill_timeout));
                 Vec::new()
@@ -138,6 +149,30 @@ impl MainProcess {
     pub fn started(&mut self, now: Instant) {
         self.state = State::Running;
         self.started = now;
+    }
+
+    /// Like [`ended`](MainProcess::ended), but other processes are still running in the container.
+    pub fn ended_before_others(&mut self, status: Status, oom: bool, now: Instant) -> Vec<Action> {
+        let signals = match self.state {
+            State::Sick(None) => vec![libc::SIGKILL],
+            // A suspended process handles the stop signal only after SIGCONT.
+            State::Stopping(_) | State::Sick(_) => vec![self.rules.stop_signal, libc::SIGCONT],
+            State::Running if self.last && status == Status::Signaled(libc::SIGINT) => {
+                self.state = State::Interrupted(now + self.rules.kill_timeout);
+                Vec::new()
+            }
+            _ => return self.ended(status, oom, now),
+        };
+        self.deferred_exit = Some((status, oom));
+        signals.into_iter().map(Action::SignalRemaining).collect()
+    }
+
+    /// Completes a deferred exit, if there is one, because no other process needs to be waited for.
+    pub fn others_ended(&mut self, now: Instant) -> Vec<Action> {
+        match self.deferred_exit.take() {
+            Some((status, oom)) => self.ended(status, oom, now),
+            None => Vec::new(),
+        }
     }
 
     /// The process ended; `oom`: the kernel killed something in the container for want of memory.
@@ -178,8 +213,12 @@ impl MainProcess {
             }
             State::Sick(Some(at)) if now >= at => {
                 self.state = State::Sick(None);
-                vec![Action::Signal(libc::SIGKILL)]
+                match self.deferred_exit {
+                    Some(_) => vec![Action::SignalRemaining(libc::SIGKILL)],
+                    None => vec![Action::Signal(libc::SIGKILL)],
+                }
             }
+            State::Interrupted(at) if now >= at => self.others_ended(now),
             State::Waiting(at) if now >= at => vec![Action::Start],
             _ => Vec::new(),
         }
@@ -341,5 +380,46 @@ mod tests {
         let mut main = MainProcess::new(rules, true, now);
         assert_eq!(main.last_run(), []);
         assert_eq!(code(&main.ended(Status::Exited(1), false, now)), Some(2));
+    }
+
+    #[test]
+    fn remaining_processes_get_the_stop_signal_and_the_rest_of_the_timeout() {
+        let now = Instant::now();
+        let terminated = Status::Signaled(libc::SIGTERM);
+        let signals = [libc::SIGTERM, libc::SIGCONT].map(Action::SignalRemaining);
+        let (later, deadline) = (now + Duration::from_secs(1), now + Duration::from_secs(2));
+
+        let mut main = MainProcess::new(rules(), true, now);
+        assert_eq!(main.others_ended(now), []);
+        let unrequested = main.clone().ended_before_others(terminated, false, now);
+        assert_eq!(code(&unrequested), Some(0), "only a stop waits");
+        main.stop(now);
+        assert_eq!(main.ended_before_others(terminated, false, later), signals);
+        assert_eq!((main.is_running(), main.deadline()), (false, Some(deadline)));
+        assert_eq!(code(&main.clone().deadline_passed(deadline)), Some(3));
+        assert_eq!(code(&main.others_ended(later)), Some(0));
+
+        let mut main = MainProcess::new(rules(), true, now);
+        main.unhealthy(now);
+        assert_eq!(main.ended_before_others(terminated, false, later), signals);
+        assert_eq!(
+            main.deadline_passed(deadline),
+            [Action::SignalRemaining(libc::SIGKILL)]
+        );
+        assert!(matches!(&main.others_ended(deadline)[0], Action::Record(outcome) if outcome.unhealthy));
+    }
+
+    #[test]
+    fn remaining_processes_may_clean_up_after_ctrl_c() {
+        let now = Instant::now();
+        let mut main = MainProcess::new(rules(), false, now);
+        main.last_run();
+        assert_eq!(
+            main.ended_before_others(Status::Signaled(libc::SIGINT), false, now),
+            []
+        );
+        let actions = main.deadline_passed(now + Duration::from_secs(2));
+        assert!(matches!(&actions[0], Action::Record(outcome) if outcome.signal == Some(libc::SIGINT)));
+        assert_eq!(code(&actions), Some(2));
     }
 }
