@@ -227,3 +227,12 @@ PY
     eventually grep -x tunnel "$L/log/stderr/app.log" || { cat "$L"/log/*.log "$L/log/stderr/app.log"; false; }
     grep -x 'answer of 10.88.0.1' "$L/log/stderr/app.log"
 }
+
+# bats test_tags=root
+@test "ready: tcp succeeds on a bridge for a user other than root" {
+    service web 'listen 0.0.0.0:8000 serve' 'ready: {tcp: 8000}' 'user-id: 1'
+    { service_paths; echo 'bridged-network: {bridge: br0, network: 10.88.0.0/24}'; } | sandbox
+    one
+    start_tree
+    eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
+}

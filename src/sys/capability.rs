@@ -116,6 +116,12 @@ pub fn keep_over_user_change() -> io::Result<()> {
     check(unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0) })
 }
 
+/// Makes the permitted capabilities effective again after a change of user has cleared them.
+pub fn raise_permitted() -> io::Result<()> {
+    let permitted = caps::read(None, CapSet::Permitted).map_err(io::Error::other)?;
+    caps::set(None, CapSet::Effective, &permitted).map_err(io::Error::other)
+}
+
 /// True while this process may take and give away any user and group id.
 pub fn can_become_others() -> bool {
     let own = caps::read(None, CapSet::Effective).unwrap_or_default();

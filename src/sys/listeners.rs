@@ -183,12 +183,16 @@ pub fn holds(proc: &Proc, pid: u32, sockets: &[u64]) -> io::Result<bool> {
             .and_then(number)
             .is_some_and(|inode| sockets.contains(&inode))
     };
-    let open = at::list(dir.as_fd())?;
-    // One that is closed meanwhile is no error.
-    let mut links = open
-        .iter()
-        .filter_map(|fd| at::read_link(dir.as_fd(), &fd.name).ok());
-    Ok(links.any(|link| is_one(link.as_bytes())))
+    for fd in at::list(dir.as_fd())? {
+        match at::read_link(dir.as_fd(), &fd.name) {
+            Ok(link) if is_one(link.as_bytes()) => return Ok(true),
+            // Listing needs only the same user. Reading a link also needs all capabilities of the process.
+            Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return Err(e),
+            // The descriptor may have been closed in the meantime.
+            _ => {}
+        }
+    }
+    Ok(false)
 }
 
 /// False for a process that has ended or is just ending, however long that takes with much memory, and for

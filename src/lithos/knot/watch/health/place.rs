@@ -4,13 +4,18 @@
 use std::net::SocketAddr;
 
 use crate::daemon::ready;
+use crate::sys::capability;
 use crate::sys::listeners::Holder;
 use crate::sys::process::{self, WaitOptions};
 
 /// Whose the socket at an address is, seen by a user of the container: only the user of a process may look into
 /// it.
 pub fn holder(address: SocketAddr, (uid, gid): (u32, u32)) -> Holder {
-    let look = || process::set_ids(uid, gid, None).map_or(Holder::Unknown, |()| ready::holder(&address));
+    let look = || {
+        // The descriptors of a process are readable only with all of its capabilities, such as `net_bind_service`.
+        let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
+        switched.map_or(Holder::Unknown, |()| ready::holder(&address))
+    };
     let holder = process::vfork(look).and_then(|(child, holder)| {
         process::wait(Some(child.pid), WaitOptions::default())?;
         Ok(holder)
