@@ -443,6 +443,20 @@ PY
     [ "$output" = $'0 0 0 EPERM EPERM EPERM EPERM EPERM EPERM EPERM EPERM EPERM\n0 EPERM EPERM\nEPERM EPERM EPERM ENOSYS ENOSYS EPERM ENOSYS' ] || { echo "$output"; false; }
 }
 
+@test "a process can read and set its own NUMA policy" {
+    [ "$(uname -m)" = x86_64 ] || skip 'numbers of x86_64'
+    probe <<'PY'
+import ctypes
+call = ctypes.CDLL(None).syscall
+zero = ctypes.c_long(0)
+# mbind, set_mempolicy, get_mempolicy
+print(*(call(number, *[zero] * 6) for number in (237, 238, 239)))
+PY
+    [ -e /proc/self/numa_maps ] || skip 'the kernel has no NUMA support'
+    run inside probe
+    [ "$output" = '0 0 0' ]
+}
+
 @test "the filter can be switched off by the sandbox only" {
     sandbox <<< 'seccomp: off'
     script f <<< 'grep ^Seccomp: /proc/self/status'

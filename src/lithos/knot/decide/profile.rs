@@ -78,6 +78,8 @@ const COMMON: &[i64] = &[
     libc::SYS_timerfd_gettime, libc::SYS_timerfd_settime, libc::SYS_times, libc::SYS_tkill,
     libc::SYS_truncate, libc::SYS_umask, libc::SYS_uname, libc::SYS_unlinkat, libc::SYS_utimensat,
     libc::SYS_vmsplice, libc::SYS_wait4, libc::SYS_waitid, libc::SYS_write, libc::SYS_writev,
+    // NUMA placement of the caller's own memory, used by MySQL, PyTorch and numactl.
+    libc::SYS_get_mempolicy, libc::SYS_mbind, libc::SYS_set_mempolicy,
 ];
 
 /// Of Linux 6.5 to 6.13, with the same numbers on every architecture: cachestat, fchmodat2, map_shadow_stack,
@@ -174,6 +176,8 @@ mod tests {
             libc::SYS_swapon,
             libc::SYS_acct,
             libc::SYS_pidfd_getfd,
+            libc::SYS_migrate_pages,
+            libc::SYS_move_pages,
         ] {
             assert!(!all.contains(&call), "{call}");
         }
