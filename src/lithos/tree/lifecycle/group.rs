@@ -58,7 +58,7 @@ impl Group {
         (entry.max_unavailable.is_some() && least > 0).then(|| since.saturating_add(least))
     }
 
-    /// A new configuration does not wait for the delays of the old one.
+    /// A new configuration does not wait for the delays of the old one. An unchanged one is retried without its backoff.
     pub fn want(&mut self, entry: Entry, now: u64) {
         for (index, slot) in &mut self.slots {
             let old = match &self.wanted {
@@ -75,6 +75,8 @@ impl Group {
             if matches!(slot.state, State::Waiting { .. }) && !same {
                 slot.state = State::Waiting { until: now };
                 slot.forget();
+            } else if let Some(instance) = entry.instance(*index) {
+                slot.skip_backoff(instance);
             }
         }
         self.wanted = Wanted::Is(entry);

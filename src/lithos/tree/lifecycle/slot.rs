@@ -184,6 +184,15 @@ impl Slot {
         again.is_some()
     }
 
+    /// Shortens a pending backoff to `restart-timeout`, because the operator may have fixed the cause before a reload. The backoff
+    /// continues if the next start fails too.
+    pub fn skip_backoff(&mut self, instance: &Instance) {
+        if let (State::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
+            let delay = instance.restart_timeout.max(super::LEAST_AFTER_FAILURE);
+            *until = started.saturating_add(delay).min(*until);
+        }
+    }
+
     /// After an end that was not requested: when to start again.
     fn throttle(&mut self, instance: &Instance, now: u64, random: &mut u64) -> u64 {
         let started = self.started.unwrap_or(now);

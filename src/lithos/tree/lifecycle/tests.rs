@@ -563,3 +563,32 @@ fn starts_that_fail_pause_even_without_a_restart_timeout() {
         "an end is as wanted"
     );
 }
+
+#[test]
+fn reload_retries_a_failing_container_without_its_backoff() {
+    let mut failing = entry("a", 1);
+    failing.instances[0].backoff = Some(Backoff {
+        max: 600_000,
+        jitter: 0,
+    });
+    let mut lifecycle = running(failing.clone());
+    let reload = said(Some(Reading::Good(failing)));
+    for now in [0, 2000, 6000] {
+        lifecycle.tick(now);
+        lifecycle.handle("app/web.0", Event::Started(7), now);
+        lifecycle.handle("app/web.0", Event::Ended(FAILURE), now);
+    }
+    assert_eq!(lifecycle.deadline(), Some(14_000));
+    assert_eq!(
+        lifecycle.clone().configure(&reload, 7000),
+        [],
+        "restart-timeout still applies"
+    );
+    assert!(matches!(
+        lifecycle.configure(&reload, 9000)[..],
+        [Action::Start(_)]
+    ));
+    lifecycle.handle("app/web.0", Event::Started(7), 9000);
+    lifecycle.handle("app/web.0", Event::Ended(FAILURE), 9000);
+    assert_eq!(lifecycle.deadline(), Some(25_000));
+}
