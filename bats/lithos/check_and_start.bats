@@ -128,3 +128,24 @@ both() {
     run lithos_check -C "$L/master.yaml"
     [ -z "$output" ]
 }
+
+@test "existing data that belongs to another user is a warning" {
+    mkdir -p "$L/host/db/rows"
+    sandbox <<< "writable-paths: {/db: $L/host}"
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    # check_volume OWNER MODE [VOLUME KEYS]
+    check_volume() {
+        chown -R "$1" "$L/host/db"
+        chmod "$2" "$L/host/db"
+        printf '%s\n' 'executable: /bin/sleep' "volumes: {/data: !Persistent {path: /db/db${3:-}}}" | container web
+        run -0 lithos_check -C "$L/master.yaml"
+    }
+    check_volume 0 700
+    contains "$output" "may not write to $L/host/db, which belongs to 0"
+    check_volume 320001 755
+    contains "$output" "may not write to $L/host/db, which belongs to 320001"
+    check_volume 0 755 ', mkdir: true, user: 1'
+    contains "$output" 'chown -R 10001'
+    check_volume 10001 700 ', mkdir: true, user: 1'
+    [ -z "$output" ]
+}

@@ -9,7 +9,7 @@ use nix::fcntl::OFlag;
 
 use super::view::{Fault, Found, Ground, View};
 use crate::container::{Op, Source};
-use crate::lithos::knot::decide::design::{Design, Directory, Ids};
+use crate::lithos::knot::decide::design::{Design, Directory};
 use crate::lithos::policy;
 use crate::sys::at;
 use crate::sys::fs::{Kind, Stat};
@@ -49,7 +49,7 @@ pub fn look(design: &Design, image: Root, name: &str, has_secrets: bool) -> Vec<
             .root
             .ops
             .iter()
-            .filter_map(|op| useless(&view, op, &design.ids)),
+            .filter_map(|op| unwritable_volume(&view, op, design)),
     );
     // One that is missing is missing for everything below it.
     faults.dedup();
@@ -174,9 +174,10 @@ fn executable(view: &View<'_>, found: &Found<'_>) -> Result<(), Fault> {
     Err(Fault::Wrong(why))
 }
 
-/// An empty directory of the machine that is mounted to be written to, by a process that may not. One with something in
-/// it may have a part that belongs to the process.
-fn useless(view: &View<'_>, op: &Op, ids: &Ids) -> Option<Fault> {
+/// Warns about a writable volume that the process may not write to. A non-empty directory may contain a part that belongs to the
+/// process, so it is reported only if the process cannot enter it or its owner is unexpected.
+fn unwritable_volume(view: &View<'_>, op: &Op, design: &Design) -> Option<Fault> {
+    let ids = &design.ids;
     let Op::Volume {
         source: Source::Beneath { dir, path },
         target,
@@ -188,10 +189,14 @@ fn useless(view: &View<'_>, op: &Op, ids: &Ids) -> Option<Fault> {
     let found = view.find(target).ok()?;
     let is_meant = flags.bits() & Flags::READ_ONLY.bits() == 0 && found.is_directory();
     let (uid, owner) = (ids.outside_uid(ids.uid)?, found.stat.as_ref()?.uid);
-    (is_meant && !view.may_write(&found) && found.is_empty()).then(|| {
+    let is_declared_owner = |made: &Directory| made.beneath == *dir && made.path == *path && made.uid == uid;
+    let is_owner_unmapped = owner != 0 && ids.is_mapped() && ids.uid_map.to_inside(owner).is_none();
+    let is_owner_unexpected = is_owner_unmapped || design.directories.iter().any(is_declared_owner);
+    let is_unusable = || is_owner_unexpected || !view.may_execute(&found) || found.is_empty();
+    (is_meant && !view.may_write(&found) && is_unusable()).then(|| {
         let host = dir.join(path.strip_prefix("/").unwrap_or(path));
         Fault::Odd(format!(
-            "volume {}: user {} of the container, {uid} of the machine, may not write to {}, which belongs to {owner}: chown {uid} it",
+            "volume {}: user {} of the container, {uid} of the machine, may not write to {}, which belongs to {owner}: chown -R {uid} it",
             target.display(),
             ids.uid,
             host.display()
