@@ -105,6 +105,8 @@ impl Command {
         let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGCHLD])
             .map_err(|e| e.to_string())?;
         let result = self.start().and_then(|channel| watch(&channel, &signals));
+        let was_oom_killed =
+            matches!(result, Ok(End::Unknown)) && self.leftovers().oom_kills(&self.name.to_string()) > 0;
         self.clean();
         match result.map_err(|e| e.to_string())? {
             End::Outcome(outcome) => Ok(exit_code(&outcome)),
@@ -112,6 +114,9 @@ impl Command {
                 complain(&format!("Fatal error: {why}\n"));
                 Ok(FAILED)
             }
+            End::Unknown if was_oom_killed => Err(
+                "the command ran out of memory; files in !Tmpfs volumes and /dev/shm count against memory-limit".into(),
+            ),
             End::Unknown => {
                 Err("the command has no exit code: its container was killed, or could not be started".into())
             }
@@ -142,15 +147,18 @@ impl Command {
         }
     }
 
-    /// Removes the remains of commands that were killed together with their callers.
-    fn clean_after_others(&self) {
-        let mut leftovers = Leftovers {
+    fn leftovers(&self) -> Leftovers {
+        Leftovers {
             state: self.master.state_dir(),
             cgroups: own_cgroup::groups(&self.master).unwrap_or_default(),
             patience: None,
             removers: Vec::new(),
-        };
-        for name in leftovers.sweep_commands() {
+        }
+    }
+
+    /// Removes the remains of commands that were killed together with their callers.
+    fn clean_after_others(&self) {
+        for name in self.leftovers().sweep_commands() {
             let record = self.master.runtime_dir.join("knots").join(format!("{name}.exit"));
             let _ = std::fs::remove_file(record);
         }

@@ -91,6 +91,20 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// The outcome of a container whose init was killed by the OOM killer and so could not report it. The kernel picks the init
+    /// when a tmpfs holds the memory, because those pages belong to no process.
+    pub const INIT_OOM_KILLED: Outcome = Outcome {
+        code: None,
+        signal: Some(libc::SIGKILL),
+        oom: true,
+        normal: false,
+        uptime: 0.0,
+        stop: false,
+        timeout: false,
+        restarts: false,
+        unhealthy: false,
+    };
+
     /// Exit code of the knot for this outcome.
     pub fn knot_code(&self) -> u8 {
         match (self.timeout, self.normal) {
@@ -135,6 +149,9 @@ pub struct Living {
     /// What it writes to; `None`: it keeps what it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logs: Option<Logs>,
+    /// OOM kills that the cgroup had counted before this container started. A cgroup is reused across restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_oom_kills: Option<u64>,
 }
 
 impl Living {
@@ -252,6 +269,7 @@ mod tests {
             ready: Some(true),
             stops_until: None,
             logs: None,
+            earlier_oom_kills: None,
         };
         assert_eq!(
             living.to_line(),

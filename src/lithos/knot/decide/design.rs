@@ -232,6 +232,7 @@ impl Supervision {
             ready: None,
             stops_until: None,
             logs: None,
+            earlier_oom_kills: None,
         }
     }
 }

@@ -129,6 +129,9 @@ impl Init {
 
     /// Starts the service and stays until it has ended for good; the exit code of the knot.
     pub fn supervise(&mut self, signals: &Signals) -> io::Result<u8> {
+        if let Some(shortage) = &self.shortage {
+            self.record.set_earlier_oom_kills(shortage.earlier_kills());
+        }
         let signs = Signs::new(&self.supervision, &self.name)?;
         let child = self.start(&signs)?;
         self.watch(signals, child, signs)

@@ -31,6 +31,14 @@ impl Record {
         self.file.as_ref().map(AsFd::as_fd)
     }
 
+    /// Stores the baseline that lets the tree detect an OOM kill of the init itself.
+    pub fn set_earlier_oom_kills(&mut self, kills: u64) {
+        if kills > 0 {
+            self.living.earlier_oom_kills = Some(kills);
+            self.write(&self.living.to_line());
+        }
+    }
+
     /// The process is ready, or was not in its time.
     pub fn ready(&mut self, is: bool) {
         self.living.ready = Some(is);

@@ -40,6 +40,11 @@ impl Shortage {
         }
     }
 
+    /// Number of OOM kills in the cgroup before the current main process started.
+    pub fn earlier_kills(&self) -> u64 {
+        self.before
+    }
+
     /// Descriptors to keep.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.counter.fds()

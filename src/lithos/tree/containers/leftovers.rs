@@ -114,6 +114,13 @@ impl Leftovers {
         self.remove_group(name)
     }
 
+    /// Number of OOM kills in the cgroup of a container, or 0 if it cannot be read.
+    pub fn oom_kills(&self, name: &str) -> u64 {
+        let scope = self.cgroups.as_ref().and_then(|groups| groups.open(name).ok()?);
+        let counter = scope.and_then(|scope| scope.oom_counter());
+        counter.map_or(0, |counter| counter.read())
+    }
+
     fn remove_group(&self, name: &str) -> io::Result<()> {
         let Some(groups) = &self.cgroups else {
             return Ok(());

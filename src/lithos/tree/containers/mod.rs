@@ -187,8 +187,15 @@ impl Containers {
             return Some(not_started(name, why, journal));
         }
         let written = || Outcome::parse(&self.records.exit_text(name)?).map(Box::new);
-        let outcome = live.outcome.or_else(written);
-        if outcome.is_none() {
+        let mut outcome = live.outcome.or_else(written);
+        // The record of a process that was to be restarted in place does not describe the exit of the container.
+        if outcome.as_ref().is_none_or(|outcome| outcome.restarts) {
+            if self.was_oom_killed(name, status) {
+                outcome = Some(Box::new(Outcome::INIT_OOM_KILLED));
+                journal.warn(&format!(
+                    "{name}: the OOM killer ended the whole container; files in !Tmpfs volumes and /dev/shm count against memory-limit"
+                ));
+            }
             // Killed as a whole.
             self.leftovers.give_up_group(name);
         }
@@ -210,6 +217,13 @@ impl Containers {
             false => journal.error(&line),
         }
         Some(Event::Ended(end_of(normal, outcome.as_deref(), status)))
+    }
+
+    /// Whether the OOM killer ended the init of a container. An adopted container has no exit status.
+    fn was_oom_killed(&self, name: &str, status: Option<Status>) -> bool {
+        let earlier_kills = || self.records.living(name)?.earlier_oom_kills;
+        status.is_none_or(|status| status == Status::Signaled(libc::SIGKILL))
+            && self.leftovers.oom_kills(name) > earlier_kills().unwrap_or(0)
     }
 
     /// A child has ended: whose it was, and what there is to tell. `None`: it is of no container.

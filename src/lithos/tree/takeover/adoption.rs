@@ -347,6 +347,7 @@ mod tests {
             kill_timeout: 5000,
             stops_until: None,
             logs: None,
+            earlier_oom_kills: None,
             ready,
         };
         for (text, ready) in [
