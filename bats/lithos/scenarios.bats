@@ -74,6 +74,7 @@ YAML
     eventually twice
     [ $(($(date +%s%N) - begin)) -ge 800000000 ]
     running 0
+    grep -q -- '----- Cannot start "app/web.0": execute "/bin/missing": No such file' "$L/log/stderr/app.log"
 }
 
 # bats test_tags=root

@@ -1,4 +1,4 @@
-//! From the bytes of a process to the lines of an output log. Pure: no clock, no file.
+//! From the bytes of a process to the lines of an output log.
 //!
 //! A line is as long as it is up to [`LONGEST`]; what is longer comes in parts, so that memory is bounded
 //! whatever a process writes.
@@ -6,6 +6,7 @@
 use serde_derive::Serialize;
 
 use crate::lithos::config::sandbox::OutputFormat;
+use crate::sys::calendar::Date;
 
 /// Longest part of a line, bytes.
 pub const LONGEST: usize = 8192;
@@ -38,6 +39,14 @@ struct Event<'a> {
 }
 
 impl Form {
+    /// The current time for a line. JSON gets fractions of a second, because log collectors sort by it.
+    pub fn timestamp(&self) -> String {
+        match self.format {
+            OutputFormat::Json => Date::now_exactly(),
+            OutputFormat::Plain | OutputFormat::Prefix => Date::now().to_string(),
+        }
+    }
+
     /// One line of the log, with its end. `bytes` without one.
     pub fn line(&self, time: &str, stream: &str, bytes: &[u8], partial: bool) -> Vec<u8> {
         match self.format {

@@ -84,7 +84,10 @@ pub fn add_logs(node: &mut Node, roles: &mut Value) {
             continue;
         };
         let text = String::from_utf8_lossy(&answer.body);
-        roles[index]["nodes"][host]["log"] = last_lines(&text).into();
+        let role = roles[index]["role"].as_str().unwrap_or_default().to_string();
+        let here = &mut roles[index]["nodes"][host];
+        let services = services(&role, here).unwrap_or_default();
+        here["log"] = last_lines(&text, &role, &services).into();
     }
 }
 

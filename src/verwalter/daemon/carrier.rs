@@ -351,7 +351,13 @@ fn state(role: &str, rendering: &str, error: Option<String>, instances: &Service
     match (rendering, trouble, error) {
         ("applied", Some(trouble), _) | (_, Some(trouble), Some(_)) => {
             let why = format!("{role}/{} {}", trouble.daemon, trouble.text);
-            State::Fails([vec![why], instances::log::of_role(role).unwrap_or_default()].concat())
+            State::Fails(
+                [
+                    vec![why],
+                    instances::log::of_role(role, instances).unwrap_or_default(),
+                ]
+                .concat(),
+            )
         }
         (_, None, Some(error)) => State::Fails(error.lines().take(LINES).map(String::from).collect()),
         ("applied", ..) if own.all(|instance| instance.is_ready()) => State::Runs,

@@ -1,47 +1,231 @@
-//! The end of what the instances of a role have written, for those who ask why they fail.
+//! Extracts from the output log of a role the lines that explain why an instance fails.
+//!
+//! All daemons and versions of a role share one log. The markers that lithos writes at each start and exit delimit the runs of an
+//! instance.
 
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
+use serde_json::Value;
+
+use super::{Instance, Services};
+use crate::metrics::instance::Cause;
 use crate::sys::path::Root;
 
-/// A file for each sandbox, which has the name of its role; lithos keeps them there if its configuration says nothing else.
+/// The default `stdio-log-dir` of lithos. It has one file per sandbox, which is named after the role.
 pub const DIR: &str = "/var/log/lithos/stderr";
-/// Lines of a log that are shown, and bytes that are read for them.
-const LINES: usize = 3;
-pub const TAIL: u32 = 8000;
-/// Characters of a line that are shown.
-const LONGEST: usize = 300;
+/// Number of bytes that are read from the end of a log.
+pub const TAIL: u32 = 32_000;
+/// Enough lines to show an exception above a typical stack trace.
+const MAX_LINES: usize = 20;
+const MAX_LINE_CHARS: usize = 300;
+const CANNOT_START: &str = "Cannot start ";
 
-/// [`last_lines`] of a role of this machine.
-pub fn of_role(role: &str) -> io::Result<Vec<String>> {
-    let mut file = Root::open(DIR)?.open_read(format!("{role}.log"))?;
-    // A shorter one is read from its beginning.
+/// Returns the [`last_lines`] of a role on this node.
+pub fn of_role(role: &str, services: &Services) -> io::Result<Vec<String>> {
+    let Some((daemon, _)) = failing_instance(role, services) else {
+        return Ok(Vec::new());
+    };
+    // With `output-log: process`, each daemon has its own file.
+    let dir = Root::open(DIR)?;
+    let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
+    let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
+    let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();
+    let mut file = files.max_by_key(modified).ok_or(io::ErrorKind::NotFound)?;
+    // A shorter file is read from its beginning.
     let _ = file.seek(SeekFrom::End(-i64::from(TAIL)));
     let mut bytes = Vec::new();
     file.take(TAIL.into()).read_to_end(&mut bytes)?;
-    Ok(last_lines(&String::from_utf8_lossy(&bytes)))
+    Ok(last_lines(&String::from_utf8_lossy(&bytes), role, services))
 }
 
-/// What programs have written last. Lithos notes each start and end there: in a crash loop that would be all, so it is shown only if
-/// there is nothing else.
-pub fn last_lines(log: &str) -> Vec<String> {
-    let is_note = |line: &&str| line.contains(": ----- ") && line.ends_with(" -----");
-    let all = log.lines().filter(|line| !line.trim().is_empty());
-    let (notes, own): (Vec<&str>, Vec<&str>) = all.partition(is_note);
-    let lines = if own.is_empty() { notes } else { own };
-    let last = lines.iter().skip(lines.len().saturating_sub(LINES));
-    last.map(|line| line.chars().take(LONGEST).collect()).collect()
+/// Returns the last output of the role's first failing daemon, or the reason why it cannot start.
+pub fn last_lines(log: &str, role: &str, services: &Services) -> Vec<String> {
+    let Some((daemon, instance)) = failing_instance(role, services) else {
+        return Vec::new();
+    };
+    let mut runs = split_into_runs(log, role, &format!("{role}/{daemon}.{}", instance.number));
+    let lines = match instance.crashes {
+        true => crash_output(runs, instance.cause == Some(Cause::Setup.to_string())),
+        false => runs.pop().unwrap_or_default().output,
+    };
+    let last = lines.iter().skip(lines.len().saturating_sub(MAX_LINES));
+    last.map(|line| line.chars().take(MAX_LINE_CHARS).collect())
+        .collect()
+}
+
+fn failing_instance<'a>(role: &str, services: &'a Services) -> Option<(&'a String, &'a Instance)> {
+    services.get(role)?.iter().find_map(|(daemon, instances)| {
+        let failing = instances.iter().filter(|instance| instance.is_failing());
+        Some((
+            daemon,
+            failing.max_by_key(|instance| (instance.crashes, instance.since))?,
+        ))
+    })
+}
+
+/// One run of an instance, from its start to its exit.
+#[derive(Debug, Default)]
+struct Run {
+    output: Vec<String>,
+    /// The marker of its exit or failed start, without the uptime.
+    exit: Option<String>,
+}
+
+fn crash_output(runs: Vec<Run>, cannot_start: bool) -> Vec<String> {
+    let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
+    if cannot_start {
+        let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START));
+        // lithos 0.10.0 does not write this marker.
+        return vec![
+            reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
+        ];
+    }
+    // A run that exited differently may belong to the previous version.
+    let finished = runs.into_iter().rev().skip_while(|run| run.exit != last_exit);
+    let mut same_failure = finished.take_while(|run| run.exit == last_exit);
+    let with_output = same_failure.find(|run| !run.output.is_empty());
+    with_output.map_or_else(|| last_exit.into_iter().collect(), |run| run.output)
+}
+
+fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<Run> {
+    let [starting, exited, cannot_start] =
+        ["Starting ", "Process ", CANNOT_START].map(|verb| format!("{verb}{name:?}"));
+    let mut runs = Vec::new();
+    // The start of the first run may lie before the part of the log that was read.
+    let mut current = Run::default();
+    for line in log.lines().filter(|line| !line.trim().is_empty()) {
+        match parse_line(line, role, name) {
+            Line::Marker(text) if text.starts_with(&starting) => runs.push(std::mem::take(&mut current)),
+            Line::Marker(text) if text.starts_with(&exited) || text.starts_with(&cannot_start) => {
+                current.exit = text.split(", uptime ").next().map(String::from);
+            }
+            Line::Output(text) if current.exit.is_none() => current.output.push(text),
+            _ => {}
+        }
+    }
+    runs.push(current);
+    runs
+}
+
+enum Line {
+    Marker(String),
+    Output(String),
+    OtherInstance,
+}
+
+/// Parses a line in any `output-format`. A `plain` line does not name its instance, so it counts as output of every instance.
+fn parse_line(line: &str, role: &str, name: &str) -> Line {
+    if let Some((_, text)) = line
+        .strip_suffix(" -----")
+        .and_then(|line| line.split_once(": ----- "))
+    {
+        return Line::Marker(text.into());
+    }
+    let is_instance = |word: &&str| word.strip_prefix(role).is_some_and(|rest| rest.starts_with('/'));
+    let object: Value = serde_json::from_str(line).unwrap_or_default();
+    let named = match (
+        object["name"].as_str().filter(is_instance),
+        object["event"].as_str(),
+    ) {
+        (Some(_), Some(event)) => return Line::Marker(event.into()),
+        (Some(writer), None) => object["text"].as_str().map(|text| (writer, text)),
+        (None, _) => line.split_once(": ").and_then(|(prefix, text)| {
+            let (time, rest) = prefix.split_once("Z ")?;
+            let writer = rest.split(' ').next().filter(is_instance)?;
+            (!time.contains(' ')).then_some((writer, text))
+        }),
+    };
+    match named {
+        Some((writer, text)) if writer == name => Line::Output(text.into()),
+        Some(_) => Line::OtherInstance,
+        None => Line::Output(line.into()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const START: &str = r#"!Starting "shop/web.0": "/bin/web""#;
+    const STOP: &str = r#"!Process "shop/web.0" killed by signal SIGTERM[15], uptime 900s"#;
+    const CRASH: &str = r#"!Process "shop/web.0" exited with code 1, uptime 0s"#;
+
+    /// Builds a log in which `!` introduces a marker. Without a `cause`, the instance is running but not ready.
+    fn shown(lines: &[&str], cause: Option<&str>) -> Vec<String> {
+        let format = |line: &&str| match line.strip_prefix('!') {
+            Some(marker) => format!("2031-04-05T06:07:08Z: ----- {marker} -----\n"),
+            None => format!("{line}\n"),
+        };
+        let instance = Instance {
+            state: "not ready".into(),
+            crashes: cause.is_some(),
+            cause: cause.map(String::from),
+            ..Instance::default()
+        };
+        let daemons = [
+            ("mailer".into(), vec![Instance::default()]),
+            ("web".into(), vec![instance]),
+        ];
+        let services = Services::from([("shop".into(), daemons.into())]);
+        last_lines(&lines.iter().map(format).collect::<String>(), "shop", &services)
+    }
+
     #[test]
-    fn what_a_program_says_is_not_hidden_by_its_restarts() {
-        let note = "2031-04-05T06:07:08Z: ----- Starting \"shop/web.0\" -----\n";
-        let log = format!("no database\n{}", note.repeat(5));
-        assert_eq!(last_lines(&log), ["no database"]);
-        assert_eq!(last_lines(&note.repeat(5)), [note.trim_end(); 3]);
+    fn crash_shows_the_last_failed_run_and_not_the_previous_version() {
+        let crashed = |lines: &[&str]| {
+            shown(
+                &[&[START, "old version", STOP], lines].concat(),
+                Some("exit code 1"),
+            )
+        };
+        let failed_run = [START, "no database", CRASH];
+        assert_eq!(
+            crashed(&[&failed_run[..], &failed_run, &["mail sent", START, "booting"]].concat()),
+            ["no database"]
+        );
+        assert_eq!(
+            crashed(&[START, "no database", CRASH, START, CRASH]),
+            ["no database"]
+        );
+        assert_eq!(
+            crashed(&[START, CRASH, START, CRASH]),
+            [r#"Process "shop/web.0" exited with code 1"#]
+        );
+        let trace = [&[START, "TypeError"][..], &["  at frame"; 12], &[CRASH]].concat();
+        assert_eq!(crashed(&trace)[0], "TypeError");
+        assert_eq!(
+            shown(&["no database", START, START], Some("exit code 1")),
+            ["no database"]
+        );
+    }
+
+    #[test]
+    fn failed_start_shows_the_reason() {
+        let marker = r#"!Cannot start "shop/web.0": execute "/bin/web": Exec format error"#;
+        let log = [START, "old version", STOP, START, marker, "mail sent", START];
+        assert_eq!(shown(&log, Some("cannot start")), [&marker[1..]]);
+        assert!(shown(&log[..4], Some("cannot start"))[0].contains("master.log"));
+    }
+
+    #[test]
+    fn unready_instance_shows_its_current_run_in_every_output_format() {
+        assert_eq!(
+            shown(&[START, "old version", STOP, START, "booting"], None),
+            ["booting"]
+        );
+        let prefixed = [
+            START,
+            "2031-04-05T06:07:08Z shop/web.0 stderr: error: no database",
+            "2031-04-05T06:07:08Z shop/mailer.0: mail sent",
+        ];
+        assert_eq!(shown(&prefixed, None), ["error: no database"]);
+        let json = [
+            r#"{"name":"shop/web.0","text":"old version"}"#,
+            r#"{"name":"shop/web.0","event":"Starting \"shop/web.0\""}"#,
+            r#"{"name":"shop/web.0","text":"booting"}"#,
+            r#"{"name":"shop/mailer.0","text":"mail sent"}"#,
+        ];
+        assert_eq!(shown(&json, None), ["booting"]);
     }
 }

@@ -39,6 +39,11 @@ impl Instance {
     pub fn is_ready(&self) -> bool {
         self.state == "ready" && !self.crashes
     }
+
+    /// Whether the instance is in a crash loop or has missed its readiness timeout.
+    fn is_failing(&self) -> bool {
+        self.crashes || self.state == "not ready"
+    }
 }
 
 /// Instances by sandbox, which has the name of its role, and process, the daemon of the role.
@@ -140,11 +145,7 @@ fn trouble(instances: &[Instance]) -> Option<String> {
     if instances.iter().any(|one| one.state == UNKNOWN) {
         return Some("is unknown: lithos_tree does not run, or its metric files cannot be read".into());
     }
-    let late = "not ready";
-    let bad: Vec<&Instance> = instances
-        .iter()
-        .filter(|one| one.crashes || one.state == late)
-        .collect();
+    let bad: Vec<&Instance> = instances.iter().filter(|one| one.is_failing()).collect();
     let worst = bad.iter().max_by_key(|one| (one.crashes, one.since))?;
     let restarts: u64 = bad.iter().map(|one| u64::from(one.restarts)).sum();
     let part = match bad.len() == instances.len() {

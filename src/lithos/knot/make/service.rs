@@ -46,8 +46,16 @@ pub fn start(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>) -> io:
     let (child, failed) = process::vfork(|| become_service(process, ids, descriptors, None, &mut program))?;
     match failed {
         None => Ok(child),
-        Some((step, error)) => Err(failed_child(&child, format!("{step}: {error}"))),
+        Some((step, error)) => Err(failed_child(&child, describe(&step, &error))),
     }
+}
+
+fn describe(step: &str, error: &io::Error) -> String {
+    let hint = match error.raw_os_error() {
+        Some(libc::ENOEXEC) => format!("; check that the image is built for {}", std::env::consts::ARCH),
+        _ => String::new(),
+    };
+    format!("{step}: {error}{hint}")
 }
 
 fn failed_child(child: &Child, why: String) -> io::Error {
@@ -70,7 +78,7 @@ pub fn start_beside(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>)
                 drop(theirs);
                 let (step, error) =
                     become_service(process, ids, descriptors, Some(answer.as_fd()), &mut None);
-                let _ = write!(File::from(answer), "{step}: {error}");
+                let _ = write!(File::from(answer), "{}", describe(&step, &error));
             }
             process::exit_now(1)
         }

@@ -16,7 +16,6 @@ use crate::lithos::config::sandbox::OutputFormat;
 use crate::lithos::knot::message::{signal_name, Outcome};
 use crate::lithos::log::lines::{Form, Lines};
 use crate::lithos::log::renewal::{self, Which};
-use crate::sys::calendar::Date;
 
 /// Both files of one container.
 #[derive(Debug)]
@@ -109,16 +108,8 @@ impl Report {
     }
 
     fn marker(&self, text: &str) {
-        let line = self.form.marker(&self.time(), text);
+        let line = self.form.marker(&self.form.timestamp(), text);
         let _ = self.append(&line);
-    }
-
-    /// For the next line. Collectors put objects into the order of their times, people read the others.
-    fn time(&self) -> String {
-        match self.form.format {
-            OutputFormat::Json => Date::now_exactly(),
-            OutputFormat::Plain | OutputFormat::Prefix => Date::now().to_string(),
-        }
     }
 
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
@@ -136,13 +127,13 @@ impl Report {
         if !self.has_form() {
             return self.write(bytes);
         }
-        let text = lines.take(bytes, &self.form, &self.time());
+        let text = lines.take(bytes, &self.form, &self.form.timestamp());
         self.write(&text);
     }
 
     /// Writes a last line that has no end.
     pub fn relay_end(&mut self, lines: &mut Lines) {
-        let text = lines.end(&self.form, &self.time());
+        let text = lines.end(&self.form, &self.form.timestamp());
         self.write(&text);
     }
 
@@ -156,7 +147,7 @@ impl Report {
                 self.lost
             );
             // The end of what was written by halves.
-            let note = [b"\n".as_slice(), &self.form.marker(&self.time(), &note)].concat();
+            let note = [b"\n".as_slice(), &self.form.marker(&self.form.timestamp(), &note)].concat();
             if self.append(&note).is_ok() {
                 self.say(
                     Level::Warn,

@@ -87,6 +87,7 @@ mod tests {
             backoff: None,
             waits: false,
             silent: false,
+            output_log: None,
             ports: Vec::new(),
             address: Some(BridgeAddress {
                 bridge: "br0".into(),

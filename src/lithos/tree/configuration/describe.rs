@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
+use crate::lithos::config::sandbox::output_log_name;
 use crate::lithos::config::{Container, ProcessEntry, Sandbox, Volume};
 use crate::lithos::instance::{self, Effective, InstanceName, Listener};
 use crate::lithos::policy::{self, BridgeAddress};
-use crate::lithos::tree::lifecycle::{Backoff, Instance, Port};
+use crate::lithos::tree::lifecycle::{Backoff, Instance, OutputLogFile, Port};
 
 /// One instance of an entry. Errors: the rules that it breaks.
 pub fn describe(
@@ -36,6 +37,10 @@ pub fn describe(
         ports: ports(sandbox, container, &effective),
         address: BridgeAddress::of(sandbox, &instance),
         places: Some(Vec::new()),
+        output_log: Some(OutputLogFile {
+            name: output_log_name(sandbox.output_log, &name.sandbox, &name.process),
+            format: sandbox.output_format,
+        }),
     })
 }
 

@@ -99,6 +99,7 @@ mod tests {
             backoff: None,
             waits: false,
             silent: false,
+            output_log: None,
             ports: Vec::new(),
             address: None,
             places: Some(Vec::new()),

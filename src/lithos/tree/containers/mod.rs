@@ -50,6 +50,8 @@ pub struct Containers {
     /// When the records of those are looked at next that were taken over before they were ready, milliseconds
     /// of the monotonic clock; `None` = there are none.
     looks_at: Option<u64>,
+    /// Failed starts, by name and with the reason, that are not yet in the output logs.
+    start_failures: Vec<(String, String)>,
 }
 
 impl Containers {
@@ -62,6 +64,7 @@ impl Containers {
             records,
             leftovers,
             looks_at: None,
+            start_failures: Vec::new(),
         }
     }
 
@@ -116,6 +119,7 @@ impl Containers {
             Ok(own) => own,
             Err(why) => {
                 journal.error(&format!("{name}: {why}"));
+                self.start_failures.push((name.clone(), why.to_string()));
                 return Some(Event::Failed { counted: false });
             }
         };
@@ -128,7 +132,7 @@ impl Containers {
                 self.lives.insert(name.clone(), Live::started(knot, channel));
                 None
             }
-            Err(e) => Some(not_started(name, &e.to_string(), journal)),
+            Err(e) => Some(self.not_started(name, &e.to_string(), journal)),
         }
     }
 
@@ -164,11 +168,7 @@ impl Containers {
             events.extend(self.end(name, None, journal));
         } else if live.is_lost() {
             self.lives.remove(name);
-            events.push(not_started(
-                name,
-                "the program that started it has ended",
-                journal,
-            ));
+            events.push(self.not_started(name, "the program that started it has ended", journal));
         }
         events
     }
@@ -184,7 +184,7 @@ impl Containers {
     fn end(&mut self, name: &str, status: Option<Status>, journal: &Journal) -> Option<Event> {
         let live = self.lives.remove(name)?;
         if let Some(why) = &live.failure {
-            return Some(not_started(name, why, journal));
+            return Some(self.not_started(name, why, journal));
         }
         let written = || Outcome::parse(&self.records.exit_text(name)?).map(Box::new);
         let mut outcome = live.outcome.or_else(written);
@@ -252,7 +252,7 @@ impl Containers {
             if live.inner.is_none() {
                 let why = live.failure.take().unwrap_or_else(|| message::shown(status));
                 self.lives.remove(name);
-                events.push(not_started(name, &why, journal));
+                events.push(self.not_started(name, &why, journal));
             }
         }
         events
@@ -406,16 +406,22 @@ impl Containers {
         &self.records
     }
 
+    /// Logs a container whose process has never run.
+    fn not_started(&mut self, name: &str, why: &str, journal: &Journal) -> Event {
+        journal.error(&format!("Container {name:?} could not be started: {why}"));
+        self.start_failures.push((name.to_string(), why.to_string()));
+        Event::Failed { counted: true }
+    }
+
+    /// Returns the name and reason of each start that has failed since the last call.
+    pub fn take_start_failures(&mut self) -> Vec<(String, String)> {
+        std::mem::take(&mut self.start_failures)
+    }
+
     /// Base of the state directories.
     pub fn states(&self) -> &std::path::Path {
         &self.leftovers.state
     }
-}
-
-/// There is no container, or none any more, and its process has never run.
-fn not_started(name: &str, why: &str, journal: &Journal) -> Event {
-    journal.error(&format!("Container {name:?} could not be started: {why}"));
-    Event::Failed { counted: true }
 }
 
 fn is_reaped(pid: i32) -> bool {

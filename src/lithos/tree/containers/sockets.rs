@@ -170,6 +170,7 @@ mod tests {
             backoff: None,
             waits: false,
             silent: false,
+            output_log: None,
             address: None,
             places: Some(Vec::new()),
             ports: vec![Port {

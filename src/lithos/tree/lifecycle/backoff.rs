@@ -52,6 +52,7 @@ mod tests {
             backoff: backoff.map(|(max, jitter)| Backoff { max, jitter }),
             waits: false,
             silent: false,
+            output_log: None,
             ports: Vec::new(),
             address: None,
             places: Some(Vec::new()),

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use serde_derive::{Deserialize, Serialize};
 
 use super::claims::{Claims, Place};
+use crate::lithos::config::sandbox::OutputFormat;
 use crate::lithos::policy::BridgeAddress;
 use crate::sys::fs::Identity;
 
@@ -39,6 +40,18 @@ pub struct Instance {
     /// Directories that it writes to and that stay; `None`: an older version has not said.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub places: Option<Vec<Place>>,
+    /// The log that receives its output. `None` in state written by 0.10.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub output_log: Option<OutputLogFile>,
+}
+
+/// The output log of an instance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputLogFile {
+    /// File name in `stdio-log-dir`.
+    pub name: String,
+    /// Format of its lines.
+    pub format: OutputFormat,
 }
 
 /// Shortest probation of an instance that is restarted without delay, milliseconds.

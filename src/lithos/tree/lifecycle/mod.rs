@@ -36,7 +36,9 @@ use crate::metrics::instance::{Cause, Instance as Fares};
 use crate::sys::fs::Identity;
 pub use adopted::Found;
 pub use claims::{Behind, Claims, Place};
-pub use desired::{split_name, word_about, Backoff, Entries, Entry, Instance, Port, Reading, Readings, Word};
+pub use desired::{
+    split_name, word_about, Backoff, Entries, Entry, Instance, OutputLogFile, Port, Reading, Readings, Word,
+};
 use figures::{Counts, Figures};
 use group::{Group, Wanted};
 pub use preview::Verdict;
@@ -310,6 +312,12 @@ impl Lifecycle {
 
     fn slot(&self, key: &str, index: u32) -> Option<&Slot> {
         self.groups.get(key)?.slots.get(&index)
+    }
+
+    /// The configuration that the container with this name should have.
+    pub fn wanted(&self, name: &str) -> Option<&Instance> {
+        let (key, index) = split_name(name)?;
+        self.groups.get(key)?.entry()?.instance(index)
     }
 
     /// A container that is alive.

@@ -88,6 +88,7 @@ fn entry(key: &str, (version, instances): Said) -> Entry {
         }),
         waits: version % 2 == 0,
         silent: version % 4 == 0,
+        output_log: None,
         ports: Vec::new(),
         address: None,
         places: Some(vec![Place {

@@ -18,6 +18,7 @@ fn instance(name: &str, json: &str) -> Instance {
         backoff: None,
         waits: false,
         silent: false,
+        output_log: None,
         ports: Vec::new(),
         address: None,
         places: Some(Vec::new()),

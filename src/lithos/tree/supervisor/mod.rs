@@ -5,6 +5,7 @@
 mod start;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,8 @@ use super::takeover::handover::{State, STATE_FD};
 use crate::daemon::handover::{self, pass};
 use crate::daemon::journal::Journal;
 use crate::daemon::pid_file::PidFile;
+use crate::lithos::log::lines::Form;
+use crate::lithos::log::renewal;
 use crate::lithos::{history, init};
 use crate::sys::poll::{self, Signals};
 use crate::sys::process::{self, WaitOptions};
@@ -111,9 +114,32 @@ impl Supervisor {
         }
         let actions = self.lifecycle.tick(monotonic::millis());
         self.act(actions);
+        self.log_start_failures();
         self.logs
             .look(&self.containers, &self.loaded.master, &self.journal);
         self.publish();
+    }
+
+    /// Copies the reason for each failed start to the container's output log, where users and verwalter look for it.
+    fn log_start_failures(&mut self) {
+        for (name, reason) in self.containers.take_start_failures() {
+            let Some(log) = self
+                .lifecycle
+                .wanted(&name)
+                .and_then(|wanted| wanted.output_log.as_ref())
+            else {
+                continue;
+            };
+            let text = format!("Cannot start {name:?}: {}", reason.replace('\n', "; "));
+            let form = Form {
+                format: log.format,
+                name,
+            };
+            let marker = form.marker(&form.timestamp(), &text);
+            let path = self.loaded.master.stdio_log_dir.join(&log.name);
+            // The tree's own log already has the reason.
+            let _ = renewal::append(&path).and_then(|mut file| file.write_all(&marker));
+        }
     }
 
     /// Waits for the next thing to happen.
