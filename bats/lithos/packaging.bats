@@ -88,6 +88,13 @@ tree() { inside cat /run/lithos/master.pid; }
     [ "$(init_of_container)" = "$old" ]
     is_alive "$old"
     inside sh -c 'grep -c . /var/log/lithos/config/app.log' | grep -qx 3
+    # A refused configuration fails the command and leaves the containers running.
+    inside sh -c 'echo "log-levle: info" >> /etc/lithos/master.yaml'
+    run -1 service reload
+    [[ $output == *log-levle* ]]
+    run -6 service restart
+    is_alive "$old"
+    inside sed -i /log-levle/d /etc/lithos/master.yaml
     service restart
     eventually runs
     [ "$(tree)" != "$tree" ]
@@ -196,7 +203,8 @@ tree() { inside cat /run/lithos/master.pid; }
     done
     [ "$(stat -c %a root/etc/init.d/lithos)" = 755 ]
     # What the unit must say so that containers outlive the supervisor.
-    for line in KillMode=process Restart=always Delegate=yes DelegateSubgroup=supervisor Type=simple; do
+    for line in KillMode=process Restart=always Delegate=yes DelegateSubgroup=supervisor Type=simple \
+        'ExecStartPre=/usr/bin/lithos_tree --check' 'ExecReload=/usr/bin/lithos_tree --reload'; do
         grep -qx "$line" root/usr/lib/systemd/system/lithos.service
     done
     # The longest kill-timeout, a day, is never cut short.

@@ -273,3 +273,32 @@ setup() {
     eventually another app/job.0 "$job"
     [ "$(knot_of app/web.0)" = "$web" ]
 }
+
+# bats test_tags=root
+@test "--reload fails if any part of the configuration is refused; --check fails only for the master file" {
+    tree() { run lithos_tree -C "$L/master.yaml" "$1"; }
+    tree --reload
+    [ "$status" -eq 1 ]
+    contains "$output" 'no running lithos_tree'
+    start_tree
+    eventually running 2
+    before=$(knots)
+    tree --reload
+    [ "$status" -eq 0 ]
+    [ "$(history_lines)" -eq 2 ]
+
+    echo 'web: {image: img.v1, config: /config/web.yaml, instanzes: 3}' | processes
+    tree --reload
+    [ "$status" -eq 1 ]
+    contains "$output" instanzes
+    tree --check
+    [ "$status" -eq 0 ]
+
+    echo 'log-levle: info' >> "$L/master.yaml"
+    for option in --reload --check; do
+        tree "$option"
+        [ "$status" -eq 1 ]
+        contains "$output" log-levle
+    done
+    [ "$(knots)" = "$before" ]
+}

@@ -114,7 +114,8 @@ pub fn instances(snapshot: &Snapshot) -> Vec<(String, String)> {
 /// A child that has not become a knot yet has the name of the tree too.
 fn tree(all: &BTreeMap<u32, Process>, pid: u32, process: &Process) -> Option<Tree> {
     let forked = all.get(&process.parent).is_some_and(|p| p.name == TREE);
-    (process.name == TREE && !forked).then(|| Tree {
+    let is_one_shot = |word: &String| ["--check", "--dry-run", "--reload"].contains(&word.as_str());
+    (process.name == TREE && !forked && !process.words.iter().any(is_one_shot)).then(|| Tree {
         pid,
         master: after(&process.words, &["-C", "--config"])
             .unwrap_or(MASTER)

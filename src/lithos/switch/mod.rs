@@ -29,7 +29,6 @@ use crate::daemon::program;
 use crate::sys::fs::{lock, replace, Lock};
 use crate::sys::monotonic;
 use crate::sys::pidfd;
-use crate::sys::poll::wait;
 use crate::sys::proc::running_name;
 
 /// Largest processes file, bytes; the loader refuses more.
@@ -225,29 +224,12 @@ fn confirmation(
     since: u64,
     before: Option<Report>,
 ) -> Result<u64, String> {
-    let end = Instant::now() + PATIENCE;
-    while Instant::now() < end {
-        let report =
-            report::read(&master.runtime_dir).filter(|t| t.begun > since && Some(t) != before.as_ref());
-        if let Some(report) = report {
-            let problems = report.of(name);
-            return match problems.is_empty() {
-                true => Ok(report.begun),
-                false => Err(format!("the tree refused it: {}", problems.join("; "))),
-            };
-        }
-        // A pidfd becomes readable when its process ends (pidfd_open(2)).
-        match wait(&[tree.as_fd()], Some(Instant::now() + Duration::from_millis(5))) {
-            Ok(ended) if ended.contains(&true) => {
-                return Err("the tree ended before it had read the file".into())
-            }
-            Ok(_) => {}
-            Err(e) => return Err(format!("the tree cannot be waited for: {e}")),
-        }
+    let report = report::wait_for_next(&master.runtime_dir, tree, since, before.as_ref(), PATIENCE)?;
+    let problems = report.of(name);
+    match problems.is_empty() {
+        true => Ok(report.begun),
+        false => Err(format!("the tree refused it: {}", problems.join("; "))),
     }
-    Err(format!(
-        "the tree has not confirmed it in {PATIENCE:?} (see its log)"
-    ))
 }
 
 /// Tells the tree, if there is one, and returns it.

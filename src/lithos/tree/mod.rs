@@ -5,6 +5,7 @@
 
 pub mod configuration;
 pub mod containers;
+mod control;
 mod dry_run;
 pub mod lifecycle;
 mod metrics;
@@ -46,8 +47,15 @@ pub fn main() -> i32 {
     if parsed.has(Opt::DryRun) {
         return preview(&parsed);
     }
-    match supervisor::start(&parsed) {
-        Ok(mut supervisor) => supervise(&mut supervisor),
+    let result = if parsed.has(Opt::Reload) {
+        control::reload(&parsed).map(|()| 0).map_err(|text| (1, text))
+    } else if parsed.has(Opt::Check) {
+        supervisor::check(&parsed).map(|()| 0)
+    } else {
+        supervisor::start(&parsed).map(|mut supervisor| supervise(&mut supervisor))
+    };
+    match result {
+        Ok(code) => code,
         Err((code, text)) => {
             complain(&format!("Fatal error: {text}\n"));
             code

@@ -23,6 +23,10 @@ pub enum Opt {
     DieWithTree,
     /// Only print what a reload would do.
     DryRun,
+    /// Reload the running tree and report the result.
+    Reload,
+    /// Only check whether a tree can start.
+    Check,
 }
 
 /// The command line.
@@ -40,6 +44,16 @@ pub const TOOL: Tool<Opt> = Tool {
             Opt::DryRun,
             &["--dry-run"],
             "Print what a reload would start, stop, replace and keep, and exit",
+        ),
+        Flag::new(
+            Opt::Reload,
+            &["--reload"],
+            "Reload the running lithos_tree, and exit with 1 if it refuses any part of the configuration",
+        ),
+        Flag::new(
+            Opt::Check,
+            &["--check"],
+            "Check the master file, create its directories, and exit with 1 if lithos_tree cannot start with it",
         ),
     ],
     values: options::VALUES,

@@ -4,12 +4,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::lithos::tree::lifecycle::{Entries, Reading, Readings};
 use crate::sys::fs::replace;
+use crate::sys::poll;
 
 /// Largest file that is read, bytes.
 const LARGEST: u64 = 1 << 20;
@@ -49,6 +52,35 @@ pub fn read(runtime: &Path) -> Option<Report> {
         return None;
     }
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+}
+
+/// Waits for a report that differs from `previous` and whose reading began after `since`, in milliseconds of the monotonic clock.
+/// `tree` is a pidfd.
+pub fn wait_for_next(
+    runtime: &Path,
+    tree: &OwnedFd,
+    since: u64,
+    previous: Option<&Report>,
+    timeout: Duration,
+) -> Result<Report, String> {
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        if let Some(report) = read(runtime).filter(|report| report.begun > since && Some(report) != previous)
+        {
+            return Ok(report);
+        }
+        // A pidfd becomes readable when its process exits (pidfd_open(2)).
+        match poll::wait(&[tree.as_fd()], Some(Instant::now() + Duration::from_millis(5))) {
+            Ok(exited) if exited.contains(&true) => {
+                return Err("the tree ended before it had read the file".into())
+            }
+            Ok(_) => {}
+            Err(e) => return Err(format!("the tree cannot be waited for: {e}")),
+        }
+    }
+    Err(format!(
+        "the tree has not confirmed it in {timeout:?} (see its log)"
+    ))
 }
 
 /// What was refused of a configuration, for those who wait for the reload.

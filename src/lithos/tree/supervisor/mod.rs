@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
-pub use self::start::start;
 use self::start::AFTER_FAULT;
+pub use self::start::{check, start};
 use super::configuration::read::Configuration;
 use super::configuration::report::{self, Report};
 use super::configuration::{last_good, Read, Reader, Source};

@@ -118,6 +118,12 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     Ok(supervisor)
 }
 
+/// Implements `--check`. Sandboxes are not checked, because a broken sandbox must not keep the others from starting.
+pub fn check(parsed: &Parsed<Opt>) -> Result<(), Fatal> {
+    let loaded = options::load(parsed, None).map_err(|text| (1, text))?;
+    require(&loaded.master, false).map(drop)
+}
+
 /// Makes or finds what nothing works without. A reload has no way back: what is missing then is returned, to
 /// be said; it may be there again when it is needed.
 fn require(master: &Master, reloaded: bool) -> Result<Vec<String>, Fatal> {

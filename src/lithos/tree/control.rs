@@ -1,0 +1,62 @@
+//! `lithos_tree --reload`: reloads the running tree and waits for the result, so that an init system can report a refused
+//! configuration.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+use std::time::Duration;
+
+use super::configuration::report;
+use super::options::{self, Opt};
+use crate::cli::Parsed;
+use crate::daemon::pid_file;
+use crate::lithos::running::TREE;
+use crate::sys::proc::running_name;
+use crate::sys::{monotonic, pidfd};
+
+/// Shorter than the 90 seconds that systemd allows for `ExecReload` by default.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Succeeds when the running tree has accepted the whole configuration.
+pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
+    let loaded =
+        options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
+    let runtime_dir = &loaded.master.runtime_dir;
+    let tree = running_tree(runtime_dir)?;
+    let (requested_at, previous) = (monotonic::millis(), report::read(runtime_dir));
+    // The report of this reload must have a later timestamp than the request.
+    std::thread::sleep(Duration::from_millis(2));
+    pidfd::send_signal(tree.as_fd(), libc::SIGQUIT).map_err(|e| format!("cannot signal {TREE}: {e}"))?;
+    let report = report::wait_for_next(
+        runtime_dir,
+        &tree,
+        requested_at,
+        previous.as_ref(),
+        RELOAD_TIMEOUT,
+    )?;
+    let problems: Vec<String> = report.problems.into_values().flatten().collect();
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{TREE} refused these parts of the configuration and keeps their previous version; fix them and reload again:\n{}",
+        problems.join("\n")
+    ))
+}
+
+fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
+    let path = runtime_dir.join("master.pid");
+    // systemd sets MAINPID, which finds the tree even if the master file now names another `runtime-dir`.
+    let main_pid = std::env::var("MAINPID").ok().and_then(|pid| pid.parse().ok());
+    let open = |pid: i32| {
+        // The name is checked after the pidfd is open, so that the signal cannot reach a process that reuses the PID.
+        let is_tree = |_: &OwnedFd| running_name(pid).as_deref() == Some(TREE);
+        pidfd::open(pid).ok().filter(is_tree)
+    };
+    let mut candidates = pid_file::read(&path).into_iter().chain(main_pid);
+    candidates.find_map(open).ok_or_else(|| {
+        format!(
+            "cannot reload: {} names no running {TREE}; start it instead",
+            path.display()
+        )
+    })
+}
