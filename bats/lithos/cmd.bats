@@ -167,3 +167,22 @@ YAML
     grep -qx saved "$L/out"
     nothing_left
 }
+
+@test "--image runs a command that the processes file does not list" {
+    local cmd=(lithos_cmd --master "$L/master.yaml")
+    echo 'echo migrated' | script migrate
+    echo 'executable: /bin/true' | container web
+    echo '{}' | processes
+    run -1 "${cmd[@]}" app migrate
+    contains "$output" 'add --image current'
+    run -1 "${cmd[@]}" --image current app migrate
+    contains "$output" 'lists no processes'
+    run -0 "${cmd[@]}" --image img.v1 app migrate < /dev/null
+    [ "$output" = migrated ]
+    printf '%s\n' 'a: {image: img.v1, config: /config/web.yaml}' 'b: {image: img.v2, config: /config/web.yaml}' | processes
+    run -1 "${cmd[@]}" --image current app migrate
+    contains "$output" 'uses several images (img.v1, img.v2)'
+    # The image must be in the sandbox's directory, and a daemon is not a command.
+    run -1 "${cmd[@]}" --image ../images/img.v1 app migrate < /dev/null
+    run -1 "${cmd[@]}" --image img.v1 app web < /dev/null
+}

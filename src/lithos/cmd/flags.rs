@@ -1,6 +1,6 @@
 //! The command line of `lithos_cmd`. Options end at the first positional argument: the rest is the command's.
 
-use crate::cli::{Arity, Manual, Offer, Positional, Tool};
+use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 use crate::lithos::options;
 
 /// What an option means.
@@ -8,6 +8,8 @@ use crate::lithos::options;
 pub enum Opt {
     /// `--master`
     Master,
+    /// `--image`
+    Image,
     /// `--log-stderr`
     LogStderr,
     /// `--log-level`
@@ -18,6 +20,13 @@ pub enum Opt {
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         options::master(Opt::Master),
+        Flag::new(
+            Opt::Image,
+            &["--image"],
+            "Run /config/NAME.yaml from this image, without an entry in the processes file. \
+             `current` is the image that the sandbox runs on this node",
+        )
+        .takes("IMAGE"),
         options::log_stderr(Opt::LogStderr),
         options::log_level(Opt::LogLevel),
     ],

@@ -3,6 +3,7 @@
 
 pub(super) mod flags;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
@@ -30,6 +31,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Descriptor of the start channel in the knot; sockets of commands are made by the knot itself.
 const CHANNEL: i32 = 3;
 
+/// The value of `--image` that selects the image named in the processes file.
+const CURRENT_IMAGE: &str = "current";
+
 /// Entry point of the executable; returns the exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::start::begin() {
@@ -48,6 +52,36 @@ pub fn main() -> i32 {
             complain(&format!("Fatal error: {e}\n"));
             FAILED
         }
+    }
+}
+
+/// The command called `name` in a processes file.
+fn listed_command(file: &Path, name: &str) -> Result<Instance, String> {
+    let processes: Processes = config::read(file).map_err(|e| e.to_string())?;
+    let file = file.display();
+    match processes.get(name) {
+        Some(entry) if entry.kind == ProcessKind::Command => Ok(Instance::of(entry, 0)),
+        Some(_) => Err(format!("{file}: {name} is a daemon: only a process with `kind: Command` can be run")),
+        None => Err(format!(
+            "{file}: there is no process {name}; to run /config/{name}.yaml from the deployed image, add --image {CURRENT_IMAGE}"
+        )),
+    }
+}
+
+/// The image that all entries of a processes file use.
+fn current_image(file: &Path) -> Result<String, String> {
+    let processes: Processes = config::read(file).map_err(|e| e.to_string())?;
+    let images: BTreeSet<&str> = processes.values().map(|entry| entry.image.as_str()).collect();
+    let file = file.display();
+    match Vec::from_iter(images).as_slice() {
+        [image] => Ok(image.to_string()),
+        [] => Err(format!(
+            "{file} lists no processes; use another node, or name an image with --image"
+        )),
+        images => Err(format!(
+            "{file} uses several images ({}); name one with --image",
+            images.join(", ")
+        )),
     }
 }
 
@@ -77,17 +111,13 @@ impl Command {
         let file = master.sandboxes_dir(path).join(format!("{sandbox}.yaml"));
         let settings: Sandbox = config::read(&file).map_err(|e| e.to_string())?;
         let file = settings.processes_file(sandbox, &master, path);
-        let processes: Processes = config::read(&file).map_err(|e| e.to_string())?;
-        let found = processes.get(entry);
-        let found = found.ok_or_else(|| format!("{}: there is no process {entry}", file.display()))?;
-        if found.kind != ProcessKind::Command {
-            return Err(format!(
-                "{}: {entry} is a daemon: only a process with `kind: Command` can be run",
-                file.display()
-            ));
-        }
+        let instance = match parsed.last(Opt::Image) {
+            Some(CURRENT_IMAGE) => Instance::command(&current_image(&file)?, entry),
+            Some(image) => Instance::command(image, entry),
+            None => listed_command(&file, entry)?,
+        };
         let name = InstanceName::command(sandbox, entry, std::process::id());
-        let json = Instance::of(found, 0).to_json();
+        let json = instance.to_json();
         let argv = arguments(parsed, path, &name, &json, words.as_slice());
         Ok(Command {
             master,

@@ -59,6 +59,19 @@ impl Instance {
         }
     }
 
+    /// The command that vagga exported under `name`, which needs no entry in the processes file.
+    pub fn command(image: &str, name: &str) -> Instance {
+        Instance {
+            instances: 1,
+            image: image.to_string(),
+            config: format!("/config/{name}.yaml"),
+            variables: BTreeMap::new(),
+            extra_secrets_namespaces: Vec::new(),
+            ip_address: None,
+            kind: ProcessKind::Command,
+        }
+    }
+
     /// Compact JSON, keys in a fixed order, absent parts left out.
     pub fn to_json(&self) -> String {
         // Strings, numbers and maps with text keys cannot fail.
