@@ -107,3 +107,20 @@ YAML
     lithos_switch --master "$L/master.yaml" other none.yaml
     answers 1
 }
+
+@test "an unprivileged command finds the directories and files of its tmpfs" {
+    cat > vagga.yaml <<'YAML'
+containers:
+  site:
+    setup: [ !Tar { url: ./busybox.tar } ]
+    volumes: { /run: !Tmpfs { mode: 0o755, subdirs: { db: { mode: 0o770 } }, files: { etc/note: "it's 100%" } } }
+commands:
+  show: !Command { container: site, user-id: 1, work-dir: /, run: "touch /run/db/lock && stat -c %a /run/db && cat /run/etc/note" }
+YAML
+    vagga _to_lithos -o out site
+    cp -a out/images/. "$L/images/"
+    sed "s|^image-dir: .*|image-dir: $L/images|" out/sandboxes/site.yaml > "$L/sandboxes/site.yaml"
+    cp out/processes/site.yaml "$L/processes/"
+    run -0 lithos cmd --master "$L/master.yaml" site show < /dev/null
+    [ "$output" = $'770\nit\'s 100%' ]
+}

@@ -185,7 +185,8 @@ YAML
         { cat lithos-app/processes/app.yaml; false; }
     [ "$(grep -A1 '^run-[dm]' lithos-app/processes/app.yaml | grep -o 'Daemon\|Command' | xargs)" = 'Daemon Command' ]
     for note in 'quick-run: nobody could reach it' 'unit-tests-run: it is for tests' 'serve-db: it is the same as run-db' \
-        'run-migrate: runs when you call it: lithos_cmd app run-migrate' 'run-other: volume /data: fill is not run by itself'; do
+        'run-migrate: this job is not run automatically; run it as root on the server: lithos cmd app run-migrate' \
+        'all-once: this job is not run automatically' 'run-other: volume /data: fill is not run by itself'; do
         contains "$stderr" "$note"
     done
     grep -qF '[ \"$(ls -A /data)\" ] || /bin/touch /data/made || exit; exec' lithos-app/images/app.*/config/run-db.yaml
@@ -198,6 +199,32 @@ YAML
     vagga _to_lithos app unit-tests-run 2>/dev/null
     grep -q Daemon lithos-app/processes/app.yaml
     vagga_rm lithos-app
+}
+
+@test "an imported Compose service is a daemon and keeps its stop timeout" {
+    write_project < /dev/null
+    rm vagga.yaml
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'CMD ["/bin/sleep", "1000"]' > Dockerfile
+    echo 'services: {web: {build: ., stop_grace_period: 1m}}' > compose.yaml
+    vagga _import
+    run -0 --separate-stderr vagga _to_lithos -o out web
+    contains "$stderr" 'up-web: exported as a daemon'
+    grep -qx 'kind: Daemon' out/images/web.*/config/up-web.yaml
+    grep -qx 'kill-timeout: 60' out/images/web.*/config/up-web.yaml
+    vagga_rm out
+}
+
+@test "tmpfs contents that an image without a shell cannot create are reported" {
+    write_project <<'YAML'
+containers:
+  app: { setup: [ !Tar { url: ./busybox.tar }, !Remove /bin/sh ], volumes: { /run: !Tmpfs { subdirs: { db: {} } } } }
+commands:
+  run: !Command { container: app, work-dir: /, run: [ls] }
+YAML
+    run -0 --separate-stderr vagga _to_lithos -o out app
+    contains "$stderr" 'run: volume /run: subdirs and files are not created'
+    grep -qx 'executable: "/bin/ls"' out/images/app.*/config/run.yaml
+    vagga_rm out
 }
 
 @test "names that lithos does not have, and two alike, are refused before anything is written" {

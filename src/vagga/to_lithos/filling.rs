@@ -9,7 +9,7 @@ use crate::vagga::config::volume::Persistent;
 use crate::vagga::config::{cross, Config, Container, MainCommand, Run, Volume};
 
 /// The shell that decides.
-const SHELL: &str = "/bin/sh";
+pub const SHELL: &str = "/bin/sh";
 
 /// A command that fills a volume.
 pub struct Filler<'a> {
@@ -90,7 +90,7 @@ pub fn after(fillings: &[(&Path, Vec<String>)], argv: Vec<String>) -> Vec<String
 }
 
 /// For a shell; plain where that is the same.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@,=".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

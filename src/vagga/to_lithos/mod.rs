@@ -15,7 +15,10 @@
 
 mod filling;
 mod processes;
+#[cfg(test)]
+mod schema_tests;
 mod times;
+mod tmpfs;
 mod translate;
 mod yaml;
 
@@ -64,6 +67,8 @@ pub struct Exported {
     pub ids: IdMaps,
     /// By name the container files of what runs all the time.
     pub daemons: BTreeMap<String, String>,
+    /// Names of the group members that run to completion. Nothing starts them in production.
+    pub jobs: Vec<String>,
     /// What is not the same in production, one line each.
     pub notes: Vec<String>,
 }
@@ -86,7 +91,7 @@ pub fn export(
         .get(name)
         .ok_or_else(|| fail(format!("Container {name:?} not found")))?;
     must_be_new(dir)?;
-    let (found, mut notes) = processes::find(project, name, chosen)?;
+    let (found, mut notes) = processes::find(&project.config, name, chosen)?;
     let image = build::ensure(project, storage, name, mode, false)?;
     let _held = storage.use_image(&image);
     let ids = ids::maps_for(&container.uids, &container.gids)?;
@@ -104,6 +109,7 @@ pub fn export(
         container,
         environ,
         ids: &ids,
+        can_populate_tmpfs: tmpfs::can_populate(&root),
         processes,
     });
     let epoch = project.settings.source_date_epoch;
@@ -120,6 +126,7 @@ pub fn export(
         image,
         ids,
         daemons: daemons(&output),
+        jobs: processes::jobs(&found),
         notes: joined(notes),
     })
 }
@@ -127,7 +134,7 @@ pub fn export(
 /// Each process with its command line, which `line` makes, and before that what fills its volumes.
 fn with_fillings<'a>(
     (project, container, root): (&Project, &Container, &Root),
-    found: &[processes::Found],
+    found: &[processes::Found<'a>],
     said: &'a [CommandInfo],
     line: &impl Fn(&str, &CommandInfo) -> Result<Vec<String>, Failure>,
     notes: &mut Vec<String>,
@@ -153,6 +160,7 @@ fn with_fillings<'a>(
             name: one.name.clone(),
             kind: one.kind,
             info,
+            group: one.group,
             argv: filling::after(&fillings, line(info)?),
         });
     }

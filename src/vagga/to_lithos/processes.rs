@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::fail;
 use super::translate::Kind;
-use crate::vagga::config::command::{CommandInfo, SuperviseInfo, SuperviseMode};
-use crate::vagga::config::{ChildCommand, MainCommand, Project};
+use crate::vagga::config::command::{CommandInfo, Restart, SuperviseInfo, SuperviseMode, WriteMode};
+use crate::vagga::config::{ChildCommand, Config, MainCommand, Run};
 use crate::vagga::failure::Failure;
 
 /// Most bytes of a process's name, as lithos has it.
@@ -20,6 +20,8 @@ pub struct Found<'a> {
     pub kind: Kind,
     /// Its configuration.
     pub info: &'a CommandInfo,
+    /// The group that it belongs to.
+    pub group: Option<&'a SuperviseInfo>,
     /// Name of the command that it is, or belongs to.
     command: &'a str,
     /// Why it is no part of production, unless somebody names it.
@@ -31,11 +33,11 @@ pub struct Found<'a> {
 ///
 /// Errors: a name that the container does not have, that lithos does not take, or nothing at all.
 pub fn find<'a>(
-    project: &'a Project,
+    config: &'a Config,
     container: &str,
     chosen: &[String],
 ) -> Result<(Vec<Found<'a>>, Vec<String>), Failure> {
-    let (mut all, mut notes) = of_container(project, container);
+    let (mut all, mut notes) = of_container(config, container);
     if let Some(missing) = chosen.iter().find(|c| all.iter().all(|found| found.name != **c)) {
         let names: Vec<&str> = all.iter().map(|found| found.name.as_str()).collect();
         return Err(
@@ -67,31 +69,47 @@ pub fn find<'a>(
             false => fail(why).with_hint(hint),
         });
     }
-    for found in all.iter().filter(|found| found.is_job()) {
-        notes.push(format!(
-            "{}: runs when you call it: lithos_cmd {container} {}",
-            found.name, found.name
-        ));
+    if chosen.is_empty() {
+        notes.extend(in_other_containers(&all, container));
     }
     Ok((all, notes))
 }
 
-impl Found<'_> {
-    /// A child of a group that ends by itself.
-    fn is_job(&self) -> bool {
-        self.kind == Kind::Command && self.info.job
+/// The names of the group members that run to completion.
+pub fn jobs(all: &[Found]) -> Vec<String> {
+    let jobs = all
+        .iter()
+        .filter(|found| found.kind == Kind::Command && found.group.is_some());
+    jobs.map(|found| found.name.clone()).collect()
+}
+
+/// Warnings about the members of exported groups that this export cannot include.
+fn in_other_containers(all: &[Found], container: &str) -> BTreeSet<String> {
+    let mut notes = BTreeSet::new();
+    for found in all {
+        for (child, command) in found.group.iter().flat_map(|group| &group.children) {
+            let other = &command.info().container;
+            if other != container {
+                let group = found.command;
+                notes.insert(format!(
+                    "{group}-{child}: not included; export its container {other:?} separately"
+                ));
+            }
+        }
     }
+    notes
 }
 
 /// Commands by name, children of groups as `GROUP-CHILD`, and what has no counterpart.
-fn of_container<'a>(project: &'a Project, container: &str) -> (Vec<Found<'a>>, Vec<String>) {
+fn of_container<'a>(config: &'a Config, container: &str) -> (Vec<Found<'a>>, Vec<String>) {
     let (mut all, mut notes): (Vec<Found>, _) = (Vec::new(), Vec::new());
-    for (command, what) in &project.config.commands {
+    for (command, what) in &config.commands {
         match what {
             MainCommand::Command(info) if info.container == container => all.push(Found {
                 name: command.clone(),
                 kind: Kind::Command,
                 info,
+                group: None,
                 command,
                 why_not: None,
             }),
@@ -106,6 +124,7 @@ fn of_container<'a>(project: &'a Project, container: &str) -> (Vec<Found<'a>>, V
                                 name,
                                 kind,
                                 info,
+                                group: Some(group),
                                 command,
                                 why_not,
                             });
@@ -125,12 +144,24 @@ fn of_container<'a>(project: &'a Project, container: &str) -> (Vec<Found<'a>>, V
     (all, notes)
 }
 
-/// A daemon is started again whenever it ends, which is wrong for what is done then.
+/// lithos restarts a daemon whenever it exits, so work that runs to completion must be a command.
 fn kind(group: &SuperviseInfo, info: &CommandInfo) -> Kind {
-    match info.job || group.mode == SuperviseMode::wait_all_successful {
+    let is_batch = group.mode == SuperviseMode::wait_all_successful && !is_service(info);
+    match info.job || is_batch {
         true => Kind::Command,
         false => Kind::Daemon,
     }
+}
+
+/// Recognizes a long-running member of a `wait-all-successful` group. Batch jobs use that mode, but so does every
+/// file that `_import` writes, because a Compose service may exit without stopping the others.
+fn is_service(info: &CommandInfo) -> bool {
+    let is_imported = matches!(info.run, Run::Image(_))
+        && (info.network.is_some() || info.write_mode != WriteMode::read_only);
+    is_imported
+        || info.restart == Restart::always
+        || info.ready.is_some()
+        || info.common.pass_tcp_socket.is_some()
 }
 
 /// Tests would run again and again, on the data of production, and a server of two groups would run twice on them.

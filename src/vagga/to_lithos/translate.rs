@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::filling;
 use super::yaml::{document, Node};
+use super::{filling, tmpfs};
 use crate::sys::namespace::{IdMap, IdMapping};
-use crate::vagga::config::command::{CommandInfo, Pid1Mode, Restart, WriteMode};
+use crate::vagga::config::command::{
+    CommandInfo, Common, Pid1Mode, Restart, SuperviseInfo, SuperviseMode, WriteMode,
+};
 use crate::vagga::config::volume::Persistent;
 use crate::vagga::config::{Container, Volume};
 use crate::vagga::ids::IdMaps;
@@ -20,6 +22,10 @@ pub const CONFIG_DIR: &str = "/config";
 const DEFAULT_SIZE: u64 = 100 << 20;
 /// The smallest size that limits a tmpfs, bytes.
 const SMALLEST_SIZE: u64 = 1;
+
+/// The default of `kill-unresponsive-after`. It suits Ctrl-C in a terminal, so production keeps the longer default
+/// of lithos instead.
+const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
 
 /// How lithos shall see a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +53,8 @@ pub struct Process<'a> {
     pub kind: Kind,
     /// Its configuration.
     pub info: &'a CommandInfo,
+    /// The group that it belongs to.
+    pub group: Option<&'a SuperviseInfo>,
     /// The command line, its first word an absolute path.
     pub argv: Vec<String>,
 }
@@ -62,6 +70,8 @@ pub struct Input<'a> {
     pub environ: BTreeMap<String, String>,
     /// How ids of the container are ids of the host.
     pub ids: &'a IdMaps,
+    /// See [`tmpfs::can_populate`].
+    pub can_populate_tmpfs: bool,
     /// The processes.
     pub processes: Vec<Process<'a>>,
 }
@@ -123,13 +133,20 @@ pub fn processes_file(entries: &[(String, Kind)], image: &str) -> String {
 fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut Output) -> String {
     let info = process.info;
     let mut note = |what: &str| out.notes.push(format!("{}: {what}", process.name));
-    for what in lost(process) {
+    for what in lost(process)
+        .chain(lost_from_group(process))
+        .chain(lost_from_container(input.container))
+    {
         note(what);
     }
     let ready = ready(info, &mut note);
     let work_dir = work_dir(info, &mut note);
     let volumes = volumes(input, process, wants, &mut out.mount_points, &mut note);
-    let (program, arguments) = match process.argv.split_first() {
+    let argv = match input.can_populate_tmpfs {
+        true => tmpfs::populate_first(input.container, info, &process.argv),
+        false => process.argv.clone(),
+    };
+    let (program, arguments) = match argv.split_first() {
         Some((program, rest)) => (program.clone(), rest.to_vec()),
         None => (String::new(), Vec::new()),
     };
@@ -150,6 +167,10 @@ fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut
     ];
     if process.kind == Kind::Command {
         keys.push(("interactive", Node::Bool(true)));
+    }
+    let stop_timeout = process.group.map(|group| group.kill_unresponsive_after);
+    if let Some(seconds) = stop_timeout.filter(|seconds| *seconds != DEFAULT_STOP_TIMEOUT_SECS) {
+        keys.push(("kill-timeout", Node::Number(seconds.into())));
     }
     keys.extend(ready.map(|ready| ("ready", ready)));
     if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(address) {
@@ -174,7 +195,9 @@ fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut
 /// Keys that lithos has nothing for, each with what holds instead.
 fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
     let info = process.info;
-    let common = &info.common;
+    let any_level = |is_set: fn(&Common) -> bool| {
+        is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
+    };
     let keys = [
         (
             info.supplementary_gids.iter().any(|gid| *gid != info.group_id),
@@ -189,15 +212,19 @@ fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
             "pid1mode wait-all-children has no counterpart: the container ends with its process",
         ),
         (
-            !common.prerequisites.is_empty(),
-            "prerequisites are not run: deploy what they make, or call them with lithos_cmd first",
+            info.pid1mode == Pid1Mode::exec,
+            "pid1mode exec is ignored: lithos is process 1 of the container",
         ),
         (
-            common.options.is_some(),
+            any_level(|common| !common.prerequisites.is_empty()),
+            "prerequisites are not run: deploy their results, or run them with `lithos cmd` first",
+        ),
+        (
+            any_level(|common| common.options.is_some()),
             "options have no counterpart: arguments are passed on as they are, VAGGAOPT_… and VAGGACLI_… are not set",
         ),
         (
-            common.isolate_network,
+            any_level(|common| common.isolate_network),
             "isolate-network has no counterpart: it has the network of the host, or that of its sandbox",
         ),
         (
@@ -211,6 +238,47 @@ fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
         (
             process.kind == Kind::Daemon && info.restart == Restart::on_failure,
             "restart on-failure has no counterpart: a daemon is started again whatever its status",
+        ),
+        (
+            process.kind == Kind::Command && info.restart != Restart::never,
+            "restart is ignored: lithos does not retry a job that fails",
+        ),
+    ];
+    keys.into_iter().filter_map(|(set, what)| set.then_some(what))
+}
+
+/// Warnings about the keys that only a group has.
+fn lost_from_group(process: &Process) -> Vec<&'static str> {
+    let Some(group) = process.group else {
+        return Vec::new();
+    };
+    let may_finish =
+        group.mode == SuperviseMode::wait_all_successful && process.info.restart == Restart::never;
+    let keys = [
+        (
+            process.kind == Kind::Daemon && may_finish,
+            "exported as a daemon, which is restarted whenever it exits; set `job: true` if it should run only once",
+        ),
+        (
+            group.common.pass_tcp_socket.is_some(),
+            "pass-tcp-socket of the group is ignored: set it on the child that accepts the connections",
+        ),
+    ];
+    keys.into_iter()
+        .filter_map(|(set, what)| set.then_some(what))
+        .collect()
+}
+
+/// Warnings about the keys that only a container has.
+fn lost_from_container(container: &Container) -> impl Iterator<Item = &'static str> {
+    let keys = [
+        (
+            container.resolv_conf_path.as_deref() != Some(Path::new("/etc/resolv.conf")),
+            "resolv-conf-path is ignored: lithos mounts the node's file at /etc/resolv.conf",
+        ),
+        (
+            container.hosts_file_path.as_deref() != Some(Path::new("/etc/hosts")),
+            "hosts-file-path is ignored: lithos mounts the node's file at /etc/hosts",
         ),
     ];
     keys.into_iter().filter_map(|(set, what)| set.then_some(what))
@@ -301,7 +369,10 @@ fn volumes(
     ]);
     for (path, volume) in input.container.volumes.iter().chain(&process.info.volumes) {
         let mut note = |why: &str| note(&format!("volume {}: {why}", path.display()));
-        all.insert(path.clone(), one_volume(input, volume, wants, &mut note));
+        all.insert(
+            path.clone(),
+            one_volume(input, process.info, volume, wants, &mut note),
+        );
     }
     let all = all.into_iter().filter_map(|(path, node)| Some((path, node?)));
     all.map(|(path, node)| {
@@ -331,22 +402,25 @@ fn owner(input: &Input, volume: &Persistent) -> u32 {
 
 fn one_volume(
     input: &Input,
+    info: &CommandInfo,
     volume: &Volume,
     wants: &mut Wants,
     note: &mut impl FnMut(&str),
 ) -> Option<Node> {
     match volume {
         Volume::Tmpfs(t) => {
-            if !t.subdirs.is_empty() || !t.files.is_empty() {
-                note("files and directories in a tmpfs have no counterpart, it begins empty");
+            let mut keys = vec![
+                ("size", Node::Number(t.size.unwrap_or(DEFAULT_SIZE))),
+                ("mode", Node::Octal(t.mode)),
+            ];
+            let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
+            if tmpfs::has_contents(t) && !input.can_populate_tmpfs {
+                note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir; the tmpfs starts empty");
+            } else if tmpfs::has_contents(t) && !is_writable {
+                // The process creates the contents itself.
+                keys.push(("user", Node::Number(info.user_id.into())));
             }
-            Some(Node::tagged(
-                "Tmpfs",
-                vec![
-                    ("size", Node::Number(t.size.unwrap_or(DEFAULT_SIZE))),
-                    ("mode", Node::Octal(t.mode)),
-                ],
-            ))
+            Some(Node::tagged("Tmpfs", keys))
         }
         // A size of 0 would be no limit at all.
         Volume::Empty => Some(Node::tagged(

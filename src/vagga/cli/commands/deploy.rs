@@ -94,7 +94,10 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         .join(format!(".tmp.{name}.deploy-{}", std::process::id()));
     let lock = storage.lock_build(&dir, true)?;
     let exported = to_lithos::export(project, &storage, name, parsed.after(1), &dir, globals.build_mode);
-    let status = exported.and_then(|exported| send(&program, argv, &exported));
+    let status = exported.and_then(|exported| {
+        warn_about_jobs(&exported.jobs, parsed.last(APPLICATION.key).unwrap_or(name));
+        send(&program, argv, &exported)
+    });
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     match (status?, removed?) {
@@ -124,6 +127,16 @@ fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure
     std::fs::File::open(key).map_err(|e| Failure::io("read", key, &e))?;
     words.extend(["--key".into(), key.into()]);
     Ok(words)
+}
+
+/// The scheduler writes only daemons to a node's processes file, so a job has to be run from the image.
+fn warn_about_jobs(jobs: &[String], sandbox: &str) {
+    for job in jobs {
+        log::warn!(
+            "{job}: this job is not run automatically; after the deployment, run it as root on one node that runs {sandbox} \
+             (after a rollback, replace `current` with the image name printed below): lithos cmd --image current {sandbox} {job}"
+        );
+    }
 }
 
 fn commit(project: &Path) -> Option<String> {

@@ -37,8 +37,14 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let storage = Storage::open(project)?;
     let processes = parsed.after(1);
     let mode = globals.build_mode;
-    for note in to_lithos::export(project, &storage, name, processes, dir.as_ref(), mode)?.notes {
+    let exported = to_lithos::export(project, &storage, name, processes, dir.as_ref(), mode)?;
+    for note in &exported.notes {
         log::warn!("{note}");
+    }
+    for job in &exported.jobs {
+        log::warn!(
+            "{job}: this job is not run automatically; run it as root on the server: lithos cmd {name} {job}"
+        );
     }
     output::out(&format!(
         "{dir}/images     copy to /var/lib/lithos/images/{name} on every machine\n{dir}/sandboxes  look through, then copy to \

@@ -1,0 +1,277 @@
+//! Walks the schema of `vagga.yaml`, so that a new key cannot be dropped from the export unnoticed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::processes;
+use super::translate::{translate, Input, Kind as ProcessKind, Output, Process};
+use crate::config::keys::Typed;
+use crate::config::{load_text, Kind};
+use crate::sys::namespace::{IdMap, MapMethod};
+use crate::vagga::config::{Config, Container, MainCommand};
+use crate::vagga::ids::IdMaps;
+use crate::vagga::program::Program;
+
+/// What the export does with a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Treatment {
+    /// The key changes the files for lithos.
+    Translated,
+    /// The key causes a warning.
+    Reported,
+    /// The key has no meaning in production, and changes nothing.
+    DevelopmentOnly,
+}
+use Treatment::{DevelopmentOnly, Reported, Translated};
+
+/// Each sample replaces one piece of this project. The comments mark places for further keys.
+const PROJECT: &str = "
+containers:
+  app:
+    setup: []
+    #container
+  other: { setup: [] }
+commands:
+  tool: !Command
+    container: app
+    work-dir: /
+    run: /bin/tool
+    #command
+  run: !Supervise
+    #group
+    children:
+      db: !Command { container: app, work-dir: /db, run: [/bin/db], ready: { tcp: 80 } }
+      web: !Command
+        container: app
+        work-dir: /srv
+        run: [/bin/web]
+        user-id: 1
+        volumes: { /memory: !Tmpfs { mode: 0o777 }, /data: !Persistent { name: data } }
+        #child
+";
+
+/// The key, its treatment, a piece of [`PROJECT`], and the replacement that sets the key.
+#[rustfmt::skip]
+const SAMPLES: &[(&str, Treatment, &str, &str)] = &[
+    ("container.environ", Translated, "#container", "environ: { A: b }"),
+    ("container.volumes", Translated, "#container", "volumes: { /x: !Tmpfs {} }"),
+    ("container.default_shell", Translated, "#container", "default-shell: [/bin/bash, -c, $cmdline]"),
+    ("container.resolv_conf_path", Reported, "#container", "resolv-conf-path: /x"),
+    ("container.hosts_file_path", Reported, "#container", "hosts-file-path: null"),
+    ("container.auto_clean", DevelopmentOnly, "#container", "auto-clean: true"),
+    ("container.image_cache_url", DevelopmentOnly, "#container", "image-cache-url: x"),
+    ("container.image_cache_sha256", DevelopmentOnly, "#container", "image-cache-sha256: x"),
+    ("container.image_cache_keyring", DevelopmentOnly, "#container", "image-cache-keyring: x"),
+    ("!Command.container", Reported, "{ container: app", "{ container: other"),
+    ("!Command.run", Translated, "[/bin/web]", "[/bin/other]"),
+    ("!Command.work_dir", Translated, "/srv", "/other"),
+    ("!Command.environ", Translated, "#child", "environ: { A: b }"),
+    ("!Command.volumes", Translated, "/memory", "/other"),
+    ("!Command.user_id", Translated, "user-id: 1", "user-id: 2"),
+    ("!Command.group_id", Translated, "#child", "group-id: 2"),
+    ("!Command.external_user_id", Translated, "#child", "external-user-id: 0"),
+    ("!Command.pass_tcp_socket", Translated, "#child", "pass-tcp-socket: '8000'"),
+    ("!Command.ready", Translated, "#child", "ready: { tcp: 81 }"),
+    ("!Command.ready.tcp", Translated, "tcp: 80", "tcp: 81"),
+    ("!Command.ready.file", Translated, "tcp: 80", "file: /run/x"),
+    ("!Command.ready.timeout", Translated, "tcp: 80", "tcp: 80, timeout: 9s"),
+    ("!Command.ready.command", Reported, "tcp: 80", "command: [x]"),
+    ("!Command.ready.interval", DevelopmentOnly, "tcp: 80", "tcp: 80, interval: 1s"),
+    ("!Command.job", Reported, "#child", "job: true"),
+    ("!Command.restart", Reported, "#child", "restart: on-failure"),
+    ("!Command.after", Reported, "#child", "after: [db]"),
+    ("!Command.network", Reported, "#child", "network: { ip: 172.23.0.1 }"),
+    ("!Command.write_mode", Reported, "#child", "write-mode: transient-hard-link-copy"),
+    ("!Command.supplementary_gids", Reported, "#child", "supplementary-gids: [5]"),
+    ("!Command.pid1mode", Reported, "#child", "pid1mode: exec"),
+    ("!Command.pid1mode", Reported, "#child", "pid1mode: wait-all-children"),
+    ("!Command.prerequisites", Reported, "#child", "prerequisites: [tool]"),
+    ("!Command.isolate_network", Reported, "#command", "isolate-network: true"),
+    ("!Command.options", Reported, "#command", "options: 'Usage: vagga tool'"),
+    ("!Command.accepts_arguments", DevelopmentOnly, "#command", "accepts-arguments: true"),
+    ("!Supervise.children", Translated, "web: !Command", "other: !Command"),
+    ("!Supervise.kill_unresponsive_after", Translated, "#group", "kill-unresponsive-after: 60"),
+    ("!Supervise.mode", Reported, "#group", "mode: wait-all-successful"),
+    ("!Supervise.prerequisites", Reported, "#group", "prerequisites: [tool]"),
+    ("!Supervise.isolate_network", Reported, "#group", "isolate-network: true"),
+    ("!Supervise.pass_tcp_socket", Reported, "#group", "pass-tcp-socket: '8000'"),
+    ("!Supervise.options", Reported, "#group", "options: 'Usage: vagga run'"),
+    ("!BridgeCommand", Reported, "web: !Command", "web: !BridgeCommand"),
+    ("!CapsuleCommand", DevelopmentOnly, "commands:", "commands:\n  capsule: !CapsuleCommand { run: x }"),
+    ("!Tmpfs.size", Translated, "mode: 0o777", "mode: 0o777, size: 1Mi"),
+    ("!Tmpfs.mode", Translated, "mode: 0o777", "mode: 0o700"),
+    ("!Tmpfs.subdirs", Translated, "mode: 0o777", "mode: 0o777, subdirs: { a: {} }"),
+    ("!Tmpfs.subdirs.mode", Translated, "mode: 0o777", "mode: 0o777, subdirs: { a: { mode: 0o700 } }"),
+    ("!Tmpfs.files", Translated, "mode: 0o777", "mode: 0o777, files: { a: b }"),
+    ("!Persistent.name", Translated, "name: data", "name: other"),
+    ("!Persistent.owner_uid", Translated, "name: data", "name: data, owner-uid: 5"),
+    ("!Persistent.owner_gid", Translated, "name: data", "name: data, owner-gid: 5"),
+    ("!Empty", Translated, "#container", "volumes: { /x: !Empty }"),
+    ("!CacheDir", Translated, "#container", "volumes: { /x: !CacheDir x }"),
+    ("!BindRO", Reported, "#container", "volumes: { /x: !BindRO /work/x }"),
+    ("!BindRW", Reported, "#container", "volumes: { /x: !BindRW /volumes/x }"),
+    ("!Snapshot", Reported, "#container", "volumes: { /x: !Snapshot {} }"),
+    ("!Container", Reported, "#container", "volumes: { /x: !Container other }"),
+    ("!VaggaBin", Reported, "#container", "volumes: { /x: !VaggaBin }"),
+];
+
+/// Keys of commands and groups that only concern vagga's own command line and terminal output.
+const PRESENTATION: [(&str, &str); 9] = [
+    ("description", "x"),
+    ("group", "x"),
+    ("aliases", "[x]"),
+    ("banner", "x"),
+    ("banner_delay", "1"),
+    ("epilog", "x"),
+    ("tags", "[x]"),
+    ("symlink_name", "x"),
+    ("expect_inotify_limit", "1"),
+];
+
+/// Keys that are translated with the help of a built image, which only the shell tests have.
+const NEEDS_IMAGE: [&str; 7] = [
+    "container.setup",
+    "container.data_dirs",
+    "container.environ_file",
+    "container.uids",
+    "container.gids",
+    "!Persistent.init_command",
+    "!Image",
+];
+
+/// Exports the container `app`. The notes of the result are all warnings of the export.
+fn export(text: &str) -> Output {
+    let config: Config =
+        load_text("vagga.yaml", text, &Config::KIND).unwrap_or_else(|e| panic!("{e}\n{text}"));
+    let container = &config.containers["app"];
+    let (found, notes) = processes::find(&config, "app", &[]).unwrap();
+    let processes = found.iter().map(|found| {
+        let program = Program::new(&found.info.run, &container.default_shell, &[]);
+        Process {
+            name: found.name.clone(),
+            kind: found.kind,
+            info: found.info,
+            group: found.group,
+            argv: program
+                .argv
+                .iter()
+                .map(|word| word.to_string_lossy().into())
+                .collect(),
+        }
+    });
+    let mut output = translate(&Input {
+        name: "app",
+        container,
+        environ: BTreeMap::new(),
+        ids: &IdMaps {
+            uid: IdMap(Vec::new()),
+            gid: IdMap(Vec::new()),
+            method: MapMethod::Direct,
+        },
+        can_populate_tmpfs: true,
+        processes: processes.collect(),
+    });
+    output.notes.extend(notes);
+    output.notes.extend(processes::jobs(&found));
+    output
+}
+
+fn treatment(piece: &str, replacement: &str) -> Treatment {
+    assert!(PROJECT.contains(piece), "{piece}");
+    let (before, after) = (export(PROJECT), export(&PROJECT.replacen(piece, replacement, 1)));
+    assert_eq!(before.notes, [""; 0]);
+    match (after.notes.is_empty(), after == before) {
+        (false, _) => Reported,
+        (true, false) => Translated,
+        (true, true) => DevelopmentOnly,
+    }
+}
+
+/// Collects the names of all keys below `path`. It skips the inside of the keys in `opaque`.
+fn collect_keys(kind: &Kind, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTreeSet<String>) {
+    if opaque.contains(path) {
+        keys.insert(path.to_string());
+        return;
+    }
+    match kind {
+        Kind::Structure(structure) => {
+            for key in structure.iter() {
+                let path = format!("{path}.{}", key.name);
+                collect_keys(&key.kind, &path, opaque, keys);
+                keys.insert(path);
+            }
+        }
+        Kind::Tagged { variants, .. } | Kind::Or(_, variants) => {
+            for variant in *variants {
+                collect_keys(&variant.kind, &format!("!{}", variant.tag), opaque, keys);
+            }
+        }
+        Kind::List(inner) | Kind::FilledList(inner) | Kind::Map(_, inner) | Kind::Nullable(inner) => {
+            collect_keys(inner, path, opaque, keys);
+        }
+        _ => {
+            keys.insert(path.to_string());
+        }
+    }
+}
+
+#[test]
+fn every_key_is_translated_reported_or_development_only() {
+    let mut classified: BTreeSet<String> = NEEDS_IMAGE.map(String::from).into();
+    let mut opaque = BTreeSet::from(NEEDS_IMAGE);
+    for (key, expected, piece, replacement) in SAMPLES {
+        assert_eq!(treatment(piece, replacement), *expected, "{key}");
+        classified.insert(key.to_string());
+        if *expected != Translated {
+            opaque.insert(key);
+        }
+    }
+    for (tag, place) in [("!Command", "#command"), ("!Supervise", "#group")] {
+        for (key, value) in PRESENTATION {
+            assert_eq!(
+                treatment(place, &format!("{key}: {value}")),
+                DevelopmentOnly,
+                "{key}"
+            );
+            classified.insert(format!("{tag}.{key}"));
+        }
+    }
+    let mut keys = BTreeSet::new();
+    collect_keys(&Container::KIND, "container", &opaque, &mut keys);
+    collect_keys(&MainCommand::KIND, "", &opaque, &mut keys);
+    let different: Vec<_> = keys.symmetric_difference(&classified).collect();
+    assert!(
+        different.is_empty(),
+        "the samples and the schema differ in {different:?}"
+    );
+}
+
+#[test]
+fn services_of_a_group_that_waits_for_all_children_are_daemons() {
+    for (keys, expected) in [
+        ("run: [x]", ProcessKind::Command),
+        ("run: !Image {}", ProcessKind::Command),
+        ("run: [x], restart: always", ProcessKind::Daemon),
+        ("run: [x], ready: { tcp: 80 }", ProcessKind::Daemon),
+        ("run: [x], pass-tcp-socket: '80'", ProcessKind::Daemon),
+        ("run: !Image {}, network: { ip: 172.23.0.2 }", ProcessKind::Daemon),
+        (
+            "run: !Image {}, write-mode: transient-hard-link-copy",
+            ProcessKind::Daemon,
+        ),
+        (
+            "run: !Image {}, network: { ip: 172.23.0.2 }, job: true",
+            ProcessKind::Command,
+        ),
+    ] {
+        let child = format!("!Command {{ container: app, {keys} }}");
+        let text = format!(
+            "containers: {{ app: {{ setup: [] }} }}\n\
+             commands: {{ up: !Supervise {{ mode: wait-all-successful, children: {{ web: {child} }} }} }}"
+        );
+        assert_eq!(
+            export(&text).entries,
+            [("up-web".to_string(), expected)],
+            "{keys}"
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! The `subdirs` and `files` of tmpfs volumes. lithos mounts a tmpfs empty, so a shell creates them before it
+//! executes the program. A new lithos key would make the release unusable on nodes that are not yet upgraded.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::filling::{quoted, SHELL};
+use crate::sys::path::Root;
+use crate::vagga::config::command::CommandInfo;
+use crate::vagga::config::volume::Tmpfs;
+use crate::vagga::config::{Container, Volume};
+
+const MKDIR: &str = "/bin/mkdir";
+
+/// Whether the image has the programs that [`populate_first`] uses.
+pub fn can_populate(image: &Root) -> bool {
+    image.exists(SHELL) && image.exists(MKDIR)
+}
+
+/// Whether the volume starts with directories or files.
+pub fn has_contents(tmpfs: &Tmpfs) -> bool {
+    !tmpfs.subdirs.is_empty() || !tmpfs.files.is_empty()
+}
+
+/// Returns a command line that populates the process's tmpfs volumes and then executes `argv`.
+pub fn populate_first(container: &Container, info: &CommandInfo, argv: &[String]) -> Vec<String> {
+    let volumes: BTreeMap<_, _> = container.volumes.iter().chain(&info.volumes).collect();
+    let mut steps = Vec::new();
+    for (mount_point, volume) in volumes {
+        let Volume::Tmpfs(tmpfs) = volume else {
+            continue;
+        };
+        let shell_path = |path: &Path| quoted(&mount_point.join(path).display().to_string());
+        for (path, subdir) in &tmpfs.subdirs {
+            steps.push(format!("{MKDIR} -p -m {:o} {}", subdir.mode, shell_path(path)));
+        }
+        for (path, text) in &tmpfs.files {
+            if let Some(parent) = path.parent().filter(|parent| *parent != Path::new("")) {
+                steps.push(format!("{MKDIR} -p {}", shell_path(parent)));
+            }
+            let text = quoted(text.as_deref().unwrap_or_default());
+            steps.push(format!("printf %s {text} > {}", shell_path(path)));
+        }
+    }
+    if steps.is_empty() {
+        return argv.to_vec();
+    }
+    let script = format!("{} && exec \"$@\"", steps.join(" && "));
+    [&[SHELL, "-c", &script, "--"].map(String::from), argv].concat()
+}
