@@ -77,35 +77,32 @@ SH
 }
 
 # bats test_tags=root
-@test "an OOM kill of the init is reported as out of memory, and a later manual kill is not" {
+@test "an OOM kill of the init is reported as out of memory, and a manual kill is not" {
     echo "writable-paths: {/data: $L/host}" | sandbox
-    shell web 'until [ -e /data/fill ]; do sleep 0.05; done; exec dd if=/dev/zero of=/tmp/upload bs=4096' \
-        'memory-limit: 16Mi' 'restart-timeout: 0.1' 'volumes: {/data: !Persistent /data, /tmp: !Tmpfs {size: 1Gi}}'
+    chmod 777 "$L/host"
+    script web 'memory-limit: 16Mi' 'restart-timeout: 0.1' 'volumes: {/data: !Persistent /data, /tmp: !Tmpfs {size: 1Gi}}' <<'SH'
+if mkdir /data/first-run; then a=x; while :; do a=$a$a; done; fi
+until [ -e /data/fill ]; do sleep 0.05; done
+exec dd if=/dev/zero of=/tmp/upload bs=4096
+SH
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree --log-level info
-    eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
+    is_ready() { [ "$(starts app/web.0)" -eq "$1" ] && grep -q '"ready":true' "$L/run/knots/app/web.0.exit"; }
+
+    # The cgroup still counts the OOM kill of the first run.
+    eventually is_ready 2
+    grep -q '"earlier_oom_kills":1' "$L/run/knots/app/web.0.exit"
+    knot=$(knot_of app/web.0)
+    kill -KILL "$knot"
+    eventually grep -q "(pid: $knot) killed by signal SIGKILL.9.$" "$L/log/master.log"
+
+    eventually is_ready 3
     knot=$(knot_of app/web.0)
     # The kernel picks the largest process, which is the init only by chance.
     echo 1000 > "/proc/$knot/oom_score_adj"
     touch "$L/host/fill"
     eventually grep -qF "(pid: $knot) killed by signal SIGKILL[9], out of memory" "$L/log/master.log"
     grep -q 'Tmpfs volumes and /dev/shm count against memory-limit' "$L/log/master.log"
-
-    # The cgroup keeps the count of this kill for the next container.
-    shell greedy 'echo 1000 > /proc/self/oom_score_adj; a=x; while :; do a=$a$a; done' 'memory-limit: 16Mi' 'restart-timeout: 60'
-    echo 'web: {image: img.v1, config: /config/greedy.yaml}' | processes
-    reload
-    is_greedy_killed() { grep -A 1 'Starting.*a=x' "$L/log/stderr/app.log" | grep -q 'out of memory'; }
-    eventually is_greedy_killed
-    sleeper idle 'memory-limit: 16Mi'
-    echo 'web: {image: img.v1, config: /config/idle.yaml}' | processes
-    reload
-    is_idle() { grep -q idle.yaml "$L/run/knots/app/web.0.json" && grep -q '"ready":true' "$L/run/knots/app/web.0.exit"; }
-    eventually is_idle
-    grep -q earlier_oom_kills "$L/run/knots/app/web.0.exit"
-    knot=$(knot_of app/web.0)
-    kill -KILL "$knot"
-    eventually grep -q "(pid: $knot) killed by signal SIGKILL.9.$" "$L/log/master.log"
 }
 
 # bats test_tags=root
