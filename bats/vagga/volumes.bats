@@ -390,3 +390,11 @@ YAML
     [ "$status" -eq 124 ]
     contains "$output" 'in the volume above it, /mnt,'
 }
+
+# bats test_tags=single
+@test "an external volume can be the host's /dev" {
+    commands <<'YAML'
+look: !Command { container: bb, volumes: { /data: !BindRO /volumes/devices }, run: "test -c /data/null && ! test -e /data/bin" }
+YAML
+    VAGGA_SETTINGS='external-volumes: { devices: /dev }' vagga look
+}

@@ -17,8 +17,7 @@ use prepare::SYSFS_FLAGS;
 pub use prepare::{Prepared, CGROUPS};
 pub use snapshot::in_memory;
 
-/// Where the new root is mounted until it becomes `/`: a directory that every host has, that no plan binds as
-/// a whole, and below which nothing is needed once all sources are open.
+/// Where the new root is mounted until it becomes `/`: a directory that every host has, and below which nothing is needed once all sources are open.
 const STAGE: &str = "/dev";
 /// Parts of procfs through which the real root, even without capabilities, would change the host.
 const GUARDED: [&str; 5] = ["sys", "sysrq-trigger", "irq", "bus", "fs"];
@@ -174,6 +173,19 @@ fn open_input(op: &Op) -> Result<Input, Failed> {
             source: Source::Root(_),
             ..
         } => Input::Nothing,
+        Op::Bind {
+            source: source @ Source::Host(path),
+            write,
+            ..
+        } if contains_stage(path) => {
+            let fd = open_source(source)?;
+            match mount::detach(fd.as_fd(), access(*write)) {
+                Ok(tree) => Input::Tree(tree),
+                // Before Linux 5.12 the host's root is still usable, except for its `/dev`.
+                Err(_) if path == Path::new("/") => Input::Path(fd),
+                Err(e) => return Err((path.clone(), e)),
+            }
+        }
         Op::Bind { source, .. } | Op::Volume { source, .. } => Input::Path(open_source(source)?),
         Op::Snapshot {
             from: Some(source), ..
@@ -188,6 +200,12 @@ fn open_input(op: &Op) -> Result<Input, Failed> {
         },
         _ => Input::Nothing,
     })
+}
+
+/// Whether a recursive bind of this host path would include the new root, once that is mounted at [`STAGE`]. Such a
+/// source has to be copied first.
+fn contains_stage(path: &Path) -> bool {
+    Path::new(STAGE).starts_with(path)
 }
 
 fn open_device(path: &Path) -> Result<Input, Failed> {
@@ -303,6 +321,10 @@ impl Builder {
                         (&inside, false)
                     }
                     (_, Input::Path(fd)) => (fd, true),
+                    (_, Input::Tree(tree)) => {
+                        let place = root.open_with(target, OFlag::O_PATH, 0)?;
+                        return mount::attach(tree.as_fd(), place.as_fd());
+                    }
                     _ => return Err(io::ErrorKind::InvalidInput.into()),
                 };
                 mount::bind(fd.as_fd(), root, target, recursive, access(*write))
