@@ -234,3 +234,19 @@ YAML
     wait
     [ -z "$(vagga _ps 2>/dev/null)" ]
 }
+
+# Another user's vagga looks for the socket in a different directory, and finds none.
+@test "_ps and _stop fail for a running group that they cannot reach" {
+    group
+    entry=$(echo .vagga/.running/*.json)
+    socket=/tmp/vagga-$(id -u)/run.$(stat -c '%d %i' "$entry" | xargs printf '%x.%x')
+    mv "$socket" "$socket.hidden"
+    run --separate-stderr vagga _ps
+    ps_result="$status $output"
+    run --separate-stderr vagga _stop
+    mv "$socket.hidden" "$socket"
+    [ "$status" -eq 121 ]
+    contains "$stderr" 'cannot be reached'
+    [[ $ps_result == 121*up*unreachable ]]
+    vagga _stop
+}

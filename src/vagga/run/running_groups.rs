@@ -2,6 +2,8 @@
 
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::thread;
+use std::time::Duration;
 
 use super::make::registry::{Found, Registry};
 use super::watch::control::{self, Answer, Child, Request};
@@ -9,6 +11,9 @@ use crate::config::suggest;
 use crate::vagga::config::Project;
 use crate::vagga::failure::Failure;
 use crate::vagga::storage::Storage;
+
+/// Time that an exiting process is given to release its registry file.
+const LOCK_RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// All groups of a project that run.
 #[derive(Debug)]
@@ -135,19 +140,21 @@ impl Found {
                 error: Some(error), ..
             })) => Err(Failure::new(format!("{name:?}: {error}"))),
             Ok(answer) => Ok(answer),
-            // It has ended since we have looked.
-            Err(e)
-                if matches!(
-                    e.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
-                ) =>
-            {
-                Ok(None)
-            }
+            // A missing socket proves nothing: each user and each container has a separate socket directory.
+            Err(_) if self.has_exited() => Ok(None),
             Err(e) => Err(Failure::new(format!(
-                "{name:?} runs as process {process}, but can't be asked: {e}"
+                "{name:?} is running as process {process}, but cannot be reached: {e}"
             ))
-            .with_hint("it belongs to another user, or has been started in another container")),
+            .with_hint("another user or another container started it; run this command there")),
+        }
+    }
+
+    /// A killed process closes its socket shortly before it releases its lock, so the lock is checked twice.
+    fn has_exited(&self) -> bool {
+        let is_unlocked = || matches!(self.is_running(), Ok(false));
+        is_unlocked() || {
+            thread::sleep(LOCK_RELEASE_DELAY);
+            is_unlocked()
         }
     }
 

@@ -22,8 +22,17 @@ const HEAD: [&str; 6] = ["COMMAND", "CHILD", "PID", "SINCE", "STATE", "PORTS"];
 
 fn run(project: &Project, _: &Globals, _: &Parsed) -> Result<u8, Failure> {
     let mut rows = vec![HEAD.map(String::from)];
+    let mut first_failure = None;
     for group in Groups::of(project)?.iter() {
-        let children = group.children()?.into_iter();
+        let children = match group.children() {
+            Ok(children) => children.into_iter(),
+            Err(failure) => {
+                let pid = group.running.process.to_string();
+                rows.push([group.name(), "-", &pid, "-", "unreachable", ""].map(String::from));
+                first_failure.get_or_insert(failure);
+                continue;
+            }
+        };
         rows.extend(children.map(|mut child| {
             if group.running.single {
                 child.name = "-".into();
@@ -35,7 +44,8 @@ fn run(project: &Project, _: &Globals, _: &Parsed) -> Result<u8, Failure> {
         output::err("vagga: nothing of this project runs\n");
         return Ok(0);
     }
-    output::out(&shown(&table(&rows)))
+    let status = output::out(&shown(&table(&rows)))?;
+    first_failure.map_or(Ok(status), Err)
 }
 
 fn row(command: &str, child: Child) -> [String; 6] {

@@ -34,12 +34,16 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
         }
         return Ok(0);
     }
+    let mut first_failure = None;
     for target in groups.targets(&parsed.positionals)? {
         let request = match target.child {
             Some(child) => Request::Stop(child.to_string()),
             None => Request::End,
         };
-        target.group.ask(&request)?;
+        // One unreachable group must not keep the others running.
+        if let Err(failure) = target.group.ask(&request) {
+            first_failure.get_or_insert(failure);
+        }
     }
-    Ok(0)
+    first_failure.map_or(Ok(0), Err)
 }

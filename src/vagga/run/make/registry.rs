@@ -37,6 +37,7 @@ pub struct Registry {
 pub struct Found {
     /// What it says.
     pub running: Running,
+    file: PathBuf,
     socket: PathBuf,
 }
 
@@ -170,13 +171,19 @@ fn weight(running: &Running) -> log::Level {
     }
 }
 
+/// Opens a registry file. Returns `None` if it has been removed.
+fn open_entry(path: &Path) -> io::Result<Option<File>> {
+    let options = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    match OpenOptions::new().read(true).custom_flags(options).open(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Reads a file, or removes it when nobody has locked it.
 fn look(path: &Path) -> io::Result<Option<Found>> {
-    let options = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-    let opened = OpenOptions::new().read(true).custom_flags(options).open(path);
-    let file = match opened {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        result => result?,
+    let Some(file) = open_entry(path)? else {
+        return Ok(None);
     };
     let socket = socket_of(&file)?;
     if lock_file(file.try_clone()?, false)?.is_some() {
@@ -186,10 +193,22 @@ fn look(path: &Path) -> io::Result<Option<Found>> {
     let mut text = Vec::new();
     (&file).take(LONGEST).read_to_end(&mut text)?;
     let running = serde_json::from_slice(&text)?;
-    Ok(Some(Found { running, socket }))
+    Ok(Some(Found {
+        running,
+        file: path.into(),
+        socket,
+    }))
 }
 
 impl Found {
+    /// Whether the group's process still holds the lock on its registry file.
+    pub fn is_running(&self) -> io::Result<bool> {
+        match open_entry(&self.file)? {
+            Some(file) if socket_of(&file)? == self.socket => Ok(lock_file(file, false)?.is_none()),
+            _ => Ok(false),
+        }
+    }
+
     /// A connection to who runs it.
     pub fn connect(&self) -> io::Result<UnixStream> {
         check_owner(self.socket.parent().unwrap_or(Path::new("/")))?;
