@@ -17,6 +17,7 @@ use crate::sys::fs::{Kind, Stat};
 pub use filter::Filter;
 pub use glob::whole_path;
 use glob::Rules;
+pub use ignored::IgnoreFile;
 use ignored::Ignored;
 pub use walk::{walk, WalkError};
 
@@ -127,11 +128,10 @@ impl Selection {
         Ok(Selection(Mode::Rules(rules)))
     }
 
-    /// What the lines of a `.dockerignore` leave; `below`: the source as a path of the directory that they are
-    /// about.
-    pub fn unless_ignored(lines: &[String], below: &str) -> Result<Selection, String> {
-        let lines = lines.iter().map(String::as_str);
-        Ignored::new(lines, below).map(|ignored| Selection(Mode::Ignored(ignored)))
+    /// Selects the entries that neither `file` nor the `extra` lines exclude. `below` is the path of the source,
+    /// relative to the build context.
+    pub fn unless_ignored(file: &IgnoreFile, extra: &[String], below: &str) -> Result<Selection, String> {
+        Ignored::new(file, extra, below).map(|ignored| Selection(Mode::Ignored(ignored)))
     }
 
     /// Whether the source itself is taken.

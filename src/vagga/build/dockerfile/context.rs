@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::sys::fs::Kind;
 use crate::sys::path::{leads_out, Root};
-use crate::vagga::selection::{whole_path, Selection};
+use crate::vagga::selection::{whole_path, IgnoreFile, Selection};
 
 /// Largest Dockerfile or `.dockerignore`, bytes.
 const MAX: u64 = 1 << 20;
@@ -18,8 +18,8 @@ const MAX_LINKS: u32 = 40;
 pub struct Context {
     /// Relative to the project.
     pub dir: PathBuf,
-    /// Lines of `.dockerignore`.
-    pub ignored: Vec<String>,
+    /// Its `.dockerignore`.
+    pub ignored: IgnoreFile,
 }
 
 /// What a `COPY` takes: a path of the context, and the file or directory of the project behind it.
@@ -63,11 +63,11 @@ impl Context {
         }
         let mut own = dockerfile.as_os_str().to_owned();
         own.push(".dockerignore");
-        let mut ignored = Vec::new();
+        let mut ignored = IgnoreFile::default();
         for path in [PathBuf::from(own), dir.join(".dockerignore")] {
             match read(project, &path) {
                 Ok(text) => {
-                    ignored = text.lines().map(str::to_string).collect();
+                    ignored = IgnoreFile::new(&text);
                     break;
                 }
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
@@ -80,10 +80,9 @@ impl Context {
     /// What is taken of a source.
     pub fn selection(&self, source: &Source, exclude: &[String]) -> Result<Selection, String> {
         let below = source.name.to_string_lossy();
-        let mut lines = self.ignored.clone();
         // Those of an instruction are relative to its source.
-        lines.extend(exclude.iter().map(|line| format!("{below}/{line}")));
-        Selection::unless_ignored(&lines, &below)
+        let extra: Vec<String> = exclude.iter().map(|line| format!("{below}/{line}")).collect();
+        Selection::unless_ignored(&self.ignored, &extra, &below)
     }
 
     /// What a word means, which may have wildcards. Errors: nothing, or something outside of the project.
