@@ -14,7 +14,7 @@ use super::record::{self, Known, Records};
 use super::stamp::Stamp;
 use super::{Digest, Sink, Version, VersionError};
 use crate::sys::tty;
-use crate::vagga::config::Project;
+use crate::vagga::config::{Project, Step};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::Storage;
 
@@ -23,6 +23,9 @@ const ROOM: usize = 64 << 20;
 /// A container that takes others more often than this, with all that those take, is named by its digest instead of all
 /// that it stands for: reading all that took minutes before each command.
 const TOO_OFTEN: u64 = 1 << 17;
+/// The same limit for the stages of a Dockerfile. Each use hashes the stage's files again, and a stage often contains
+/// the whole build context.
+const MAX_STAGE_USES: u64 = 64;
 /// Reading that takes longer is worth a line.
 const LONG: Duration = Duration::from_secs(2);
 
@@ -118,7 +121,17 @@ impl Memory {
 
     /// Whether a container is named by its digest, see [`TOO_OFTEN`].
     pub(super) fn is_too_long(&self, project: &Project, name: &str) -> bool {
-        self.uses(project, name, 0) > TOO_OFTEN
+        let mut steps = project
+            .config
+            .containers
+            .get(name)
+            .into_iter()
+            .flat_map(|c| &c.setup);
+        let limit = match steps.any(|step| matches!(step, Step::Instruction(_))) {
+            true => MAX_STAGE_USES,
+            false => TOO_OFTEN,
+        };
+        self.uses(project, name, 0) > limit
     }
 
     fn uses(&self, project: &Project, name: &str, depth: u32) -> u64 {
@@ -148,7 +161,7 @@ impl Memory {
     /// Keeps the steps of a container, if there is room.
     pub(super) fn keep(&self, name: &str, encoded: &Rc<Encoded>) {
         let all = self.kept.get() + encoded.own;
-        if all <= ROOM {
+        if all <= ROOM && !encoded.cut {
             self.kept.set(all);
             self.encoded
                 .borrow_mut()
@@ -283,6 +296,36 @@ mod tests {
         let f = parts(60);
         assert_eq!(f.version("part59"), f.version("part59"));
         assert_ne!(f.version("part59"), f.version("part58"));
+    }
+
+    #[test]
+    fn stages_that_copy_from_one_another_hash_the_context_a_bounded_number_of_times() {
+        let step = Step::Dockerfile(step("Dockerfile"));
+        let mut f = Fixture::new(vec![("c", container(vec![step]))]);
+        let stage = |n: usize| {
+            let copies = (n.saturating_sub(2)..n).map(|from| format!("COPY --from={from} /a /a\n"));
+            format!("FROM scratch\nCOPY a /a\n{}", copies.collect::<String>())
+        };
+        f.write("Dockerfile", &(0..18).map(stage).collect::<String>());
+        f.write("a", "first");
+        crate::vagga::build::dockerfile::expand_all(&mut f.project.config, &f.project.root);
+        let memory = Memory::silent();
+        let stages = f.project.config.containers.keys();
+        let written_out = stages.filter(|name| !memory.is_too_long(&f.project, name));
+        assert_eq!(written_out.count(), 8);
+        let first = f.version("c").unwrap();
+        f.write("a", "second");
+        assert_ne!(f.version("c").unwrap(), first);
+    }
+
+    #[test]
+    fn a_container_that_exceeds_the_memory_limit_is_encoded_again() {
+        let mut encoded = Encoded::default();
+        encoded.write(b"header");
+        encoded.write(&vec![0; ROOM]);
+        let memory = Memory::silent();
+        memory.keep("large", &Rc::new(encoded));
+        assert!(memory.replay("large", &mut Dump::default()).is_none());
     }
 
     #[test]
