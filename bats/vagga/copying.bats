@@ -32,6 +32,50 @@ YAML
     [ "$(stat -c %Y .vagga/exact/dir/hello)" = 1234567890 ]
 }
 
+# bats test_tags=single
+@test "Copy: preserved times may be later than source-date-epoch, other times are still reset" {
+    write_tree <<'YAML'
+containers:
+  site:
+    setup:
+    - !Tar { url: ./busybox.tar }
+    - !Copy { source: /work/dir, path: /www, preserve-times: true }
+    - !Sh "echo generated > /www/generated"
+  derived: { setup: [ !Container site, !Sh "chmod 600 /www/hello" ] }
+YAML
+    touch -d @1500000000 dir dir/* dir/subdir/file
+    for layers in true false; do
+        export VAGGA_SETTINGS="{ source-date-epoch: 1000000000, layers: $layers }"
+        vagga _build --force derived
+        for container in site derived; do
+            [ "$(stat -c %Y .vagga/$container/www/{hello,generated} | xargs)" = '1500000000 1000000000' ]
+        done
+    done
+    vagga _pack_image site | tar -x --wildcards '*www/hello'
+    [ "$(stat -c %Y www/hello)" = 1500000000 ]
+}
+
+# bats test_tags=single
+@test "Copy: a source that is a link within the project is followed" {
+    write_tree <<'YAML'
+containers:
+  c:
+    setup:
+    - !Copy { source: /work/settings, path: /settings }
+    - !Copy { source: /work/current, path: /current }
+    - !Copy { source: /work/outside, path: /outside }
+YAML
+    ln -s dir/hello settings; ln -s dir/subdir current; ln -s /etc/passwd outside
+    run vagga _build c
+    [ "$status" -eq 0 ]
+    contains "$output" '"/work/outside" is copied as a symbolic link'
+    [ "$(cat .vagga/c/settings .vagga/c/current/file)" = $'hello\nsubdir/file' ]
+    [ "$(readlink .vagga/c/outside)" = /etc/passwd ]
+    echo edited > dir/hello
+    vagga _build c
+    [ "$(cat .vagga/c/settings)" = edited ]
+}
+
 # bats test_tags=ids
 @test "Copy: another owner keeps the setuid bit" {
     write_tree <<'YAML'

@@ -144,6 +144,7 @@ impl Job<'_> {
             .map_err(|e| at("finishing the image failed", e))?;
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| b.state.startup.write(self.dir))
+            .and_then(|()| metadata::write_preserved_time(self.dir, b.state.newest_preserved_time))
             .map_err(|e| at("finishing the image failed", e.into()))?;
         self.index(timings)
             .map_err(|e| at("indexing the image failed", e))?;

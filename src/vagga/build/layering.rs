@@ -49,7 +49,9 @@ impl Builder<'_> {
             }
             return Ok(());
         }
+        let preserved = self.state.newest_preserved_time;
         self.on_stack(|stack| {
+            stack.newest_preserved_time = preserved;
             stack
                 .commit(&key, title, state)
                 .at("keep the layer", key.as_str())?;
@@ -216,9 +218,11 @@ impl Builder<'_> {
     /// `dir`.
     pub(super) fn materialise(&mut self, dir: &Path) -> Result<(), Failure> {
         let epoch = self.project.settings.source_date_epoch;
+        let preserved = self.state.newest_preserved_time;
         let Some(mut stack) = self.stack.take() else {
-            return Ok(settle::clamp(&self.root, epoch)?);
+            return Ok(settle::clamp_after(&self.root, epoch, preserved)?);
         };
+        stack.newest_preserved_time = preserved;
         self.leave_root(&stack)?;
         if stack.keyed {
             let key = stack.finished();
@@ -233,7 +237,7 @@ impl Builder<'_> {
                 // Layers that were kept have been through this.
                 match stack.keyed {
                     true => Ok(()),
-                    false => settle::clamp(&root, epoch),
+                    false => settle::clamp_after(&root, epoch, preserved),
                 }
             })
             .map_err(|e| Failure::io("make the image", &root, &e))?;

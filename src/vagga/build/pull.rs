@@ -17,7 +17,7 @@ use crate::sys::path::{leads_out, Root};
 use crate::sys::process::Status;
 use crate::vagga::archive::{decompress_ahead, unpack_tar, Options, Owners, Writer};
 use crate::vagga::config::settings::Unsigned;
-use crate::vagga::config::{Container, Settings};
+use crate::vagga::config::{Container, Settings, Step};
 use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::{self, digest};
 use crate::vagga::image::manifest::{self, Manifest};
@@ -172,6 +172,10 @@ impl Job<'_> {
             .map_err(|e| Failure::new(e.to_string()))?;
         for name in ["image.part", "image.asc"] {
             crate::sys::fs::remove_tree(&self.dir.join(name)).at("remove", name)?;
+        }
+        let mut steps = self.config.setup.iter();
+        if steps.any(|step| matches!(step, Step::Copy(copy) if copy.preserve_times)) {
+            return Ok(());
         }
         settle::clamp(&root, self.project.settings.source_date_epoch).at("set times in", &path)
     }

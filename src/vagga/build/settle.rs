@@ -66,8 +66,17 @@ fn machine_id(container: &str) -> String {
 
 /// Sets every time after `epoch` (seconds) in the tree back to it, the top included.
 pub fn clamp(root: &Root, epoch: i64) -> io::Result<()> {
+    clamp_after(root, epoch, 0)
+}
+
+/// Like [`clamp`], but keeps times up to `newest_preserved` (seconds). Files copied with `preserve-times` are older
+/// than the build, so the files that the build has written are still reset.
+pub fn clamp_after(root: &Root, epoch: i64, newest_preserved: i64) -> io::Result<()> {
     let limit = Time { sec: epoch, nsec: 0 };
-    change_times(root, &|_, time| Ok((time > limit).then_some(limit)))
+    let is_preserved = |time: Time| newest_preserved > epoch && time.sec <= newest_preserved;
+    change_times(root, &|_, time| {
+        Ok((time > limit && !is_preserved(time)).then_some(limit))
+    })
 }
 
 /// The time that something gets in place of its own, which is given, too; `None`: it keeps that.

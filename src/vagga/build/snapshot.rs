@@ -35,6 +35,8 @@ pub(super) struct Snapshot {
     /// Layers of earlier versions have none.
     #[serde(default)]
     startup: Startup,
+    #[serde(default)]
+    newest_preserved_time: i64,
     docker: Option<Docker>,
     pip: Option<PipConfig>,
     pips: Vec<Pip>,
@@ -59,6 +61,7 @@ pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
         sources,
         image_environ,
         startup,
+        newest_preserved_time,
         docker,
         pip,
         pips,
@@ -83,6 +86,7 @@ pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
         sources: sources.clone(),
         image_environ: image_environ.clone(),
         startup: startup.clone(),
+        newest_preserved_time: *newest_preserved_time,
         docker: docker.clone(),
         pip: pip.clone(),
         pips: pips.clone(),
@@ -118,6 +122,7 @@ pub(super) fn restore(b: &mut Builder, snapshot: Snapshot) -> Result<(), Failure
         sources: snapshot.sources,
         image_environ: snapshot.image_environ,
         startup: snapshot.startup,
+        newest_preserved_time: snapshot.newest_preserved_time,
         docker: snapshot.docker,
         pip: snapshot.pip,
         pips: snapshot.pips,

@@ -58,6 +58,8 @@ pub(super) struct Stack {
     pub done: usize,
     /// No file is younger, see [`settle::clamp`].
     epoch: i64,
+    /// See [`settle::clamp_after`].
+    pub newest_preserved_time: i64,
     /// False once it is not known any more what a layer would depend on: then nothing is committed.
     pub keyed: bool,
 }
@@ -93,6 +95,7 @@ impl Stack {
             part: 0,
             upper: None,
             done: 0,
+            newest_preserved_time: 0,
             epoch: job.project.settings.source_date_epoch,
             keyed: true,
         };
@@ -306,7 +309,7 @@ impl Stack {
     ) -> io::Result<()> {
         let part = self.draft.root.sub(self.part())?;
         part.remove_all("work")?;
-        settle::clamp(&part.sub(DIFF)?, self.epoch)?;
+        settle::clamp_after(&part.sub(DIFF)?, self.epoch, self.newest_preserved_time)?;
         let content = Content::of(&part.sub(DIFF)?)?;
         let marker = self.marker(key, title, Some(content), state);
         let kept = self

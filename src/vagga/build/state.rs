@@ -29,6 +29,8 @@ pub struct State {
     pub image_environ: BTreeMap<String, String>,
     /// How this image starts (`!FromImage`, `!Dockerfile`).
     pub startup: Startup,
+    /// The latest modification time that `preserve-times` has copied, in seconds since 1970; 0 if there is none.
+    pub newest_preserved_time: i64,
     /// What instructions of a Dockerfile leave to later ones; `None`: there were none.
     pub docker: Option<Docker>,
     /// The last `!PipConfig`.

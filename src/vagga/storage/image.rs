@@ -23,6 +23,12 @@ impl Image {
     pub fn root(&self) -> PathBuf {
         self.dir.join("root")
     }
+
+    /// The latest file time that an archive of the image may contain: `epoch`, or a later one that `preserve-times`
+    /// has copied.
+    pub fn time_limit(&self, epoch: i64) -> i64 {
+        epoch.max(super::metadata::preserved_time(&self.dir))
+    }
 }
 
 impl Storage {

@@ -103,6 +103,23 @@ pub fn read_environ(dir: &Path) -> io::Result<BTreeMap<String, String>> {
     serde_json::from_slice(&text).map_err(io::Error::other)
 }
 
+/// File with the latest time that `preserve-times` has copied into the image, in seconds since 1970.
+const PRESERVED_TIME: &str = "preserved_time";
+
+/// Records the latest preserved time, unless it is 0.
+pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
+    match seconds {
+        0 => Ok(()),
+        _ => fs::write(dir.join(PRESERVED_TIME), seconds.to_string()),
+    }
+}
+
+/// The latest preserved time of an image; 0 if none is recorded.
+pub fn preserved_time(dir: &Path) -> i64 {
+    let text = read_small(dir.join(PRESERVED_TIME)).unwrap_or_default();
+    String::from_utf8_lossy(&text).parse().unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,17 @@ impl From<WalkError> for VersionError {
     }
 }
 
+/// The target of the symbolic link at `path`, relative to the project. Returns `None` if `path` is not a link, or if
+/// the target is missing or outside the project.
+pub fn link_target(project: &Root, path: &Path) -> Option<PathBuf> {
+    if project.lstat(path).ok()?.kind() != Kind::Symlink {
+        return None;
+    }
+    let top = project.path().canonicalize().ok()?;
+    let target = project.path_inside(path).ok()?;
+    target.strip_prefix(top).ok().map(Path::to_path_buf)
+}
+
 /// A tree to hash.
 pub struct Tree<'a> {
     /// Root of the walk.

@@ -49,7 +49,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         layers: &storage.layers(),
         tag: parsed.last(TAG.key).unwrap_or(&version),
         environ,
-        epoch: project.settings.source_date_epoch,
+        epoch: image.time_limit(project.settings.source_date_epoch),
         packing: match parsed.has(ZSTD.key) {
             true => Packing::Zstd,
             false => Packing::Gzip,

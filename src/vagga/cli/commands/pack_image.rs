@@ -62,7 +62,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     if compression != Compression::None {
         crate::tell!("Packing and compressing the image of {container}, this may take a while...");
     }
-    let epoch = project.settings.source_date_epoch;
+    let epoch = image.time_limit(project.settings.source_date_epoch);
     match file {
         Some(path) => into_file(Path::new(path), |out| pack(&image, compression, epoch, out))?,
         None => {

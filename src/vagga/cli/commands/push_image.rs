@@ -24,7 +24,12 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let container = parsed.word(0);
     let (image, _used) = current(project, &globals, container)?;
     check_is_current(project, &globals, container, &image)?;
-    push::push(&image, script, project.settings.source_date_epoch).map(|()| 0)
+    push::push(
+        &image,
+        script,
+        image.time_limit(project.settings.source_date_epoch),
+    )
+    .map(|()| 0)
 }
 
 /// Others would get the image for the version in its name: it must be the one that the project has.

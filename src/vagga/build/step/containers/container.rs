@@ -35,6 +35,8 @@ impl BuildStep for Container {
         b.environ.extend(environ.clone());
         b.state.image_environ.extend(environ);
         b.state.startup = Startup::read(&image.dir).at("read the start of", &image.dir)?;
+        let newest = &mut b.state.newest_preserved_time;
+        *newest = metadata::preserved_time(&image.dir).max(*newest);
         self.replay(b)?;
         b.refresh_resolver()
     }

@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::Kind;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 use crate::vagga::selection::{Filter, Selection};
-use crate::vagga::version::tree::{Attributes, Tree};
+use crate::vagga::version::tree::{link_target, Attributes, Tree};
 
 keys! {
     /// Copies nothing, but a change of these files builds the container again.
@@ -30,15 +29,7 @@ impl BuildStep for Depends {
         };
         tree.hash(e, &selection)?;
         // Of a link only where it leads to is in the version.
-        let is_link = root
-            .lstat(&self.path)
-            .is_ok_and(|stat| stat.kind() == Kind::Symlink);
-        let inside = || {
-            let top = root.path().canonicalize().ok()?;
-            let target = root.path_inside(&self.path).ok()?;
-            target.strip_prefix(top).ok().map(Path::to_path_buf)
-        };
-        if let Some(target) = is_link.then(inside).flatten() {
+        if let Some(target) = link_target(&root, &self.path) {
             let source = &target;
             e.beside(|e| Tree { source, ..tree }.hash(e, &selection));
         }

@@ -7,9 +7,9 @@ use crate::config::schema::{Kind as Form, ABSOLUTE};
 use crate::sys::fs::{copy_selected, CopyOptions, CopyStats, Kind, Mode, Stat, Time, Verdict};
 use crate::sys::path::Root;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
-use crate::vagga::selection::{is_passing, Filter, Selection};
+use crate::vagga::selection::{is_passing, walk, Filter, Selection, WalkError};
 use crate::vagga::version::below_work;
-use crate::vagga::version::tree::{Attributes, Tree};
+use crate::vagga::version::tree::{link_target, Attributes, Tree};
 
 /// What files get as access and modification time, so that images do not depend on when the project was
 /// checked out.
@@ -58,14 +58,8 @@ impl BuildStep for Copy {
             b.progress.warn(warning);
         }
         let from = b.root.try_clone().at("open", "/")?;
-        let stats = copy(
-            &from,
-            &self.source,
-            &b.root,
-            &self.path,
-            &self.options(),
-            &selection,
-        );
+        let source = self.resolved_source(b)?;
+        let stats = copy(&from, &source, &b.root, &self.path, &self.options(), &selection);
         let stats = stats.map_err(|e| {
             let in_project = self.source.is_relative() && b.project.root.join(&self.source).exists();
             let place = Path::new("/work").join(&self.source);
@@ -78,7 +72,20 @@ impl BuildStep for Copy {
             }
         })?;
         report(b, &stats);
+        if self.preserve_times {
+            let newest = &mut b.state.newest_preserved_time;
+            let mut note = |_: &Path, stat: &Stat| -> Result<(), WalkError> {
+                *newest = stat.mtime.sec.max(*newest);
+                Ok(())
+            };
+            walk(&from, &source, &selection, &mut note).map_err(|e| Failure::new(e.to_string()))?;
+        }
         Ok(())
+    }
+
+    /// Earlier versions reset preserved times that were later than `source-date-epoch`.
+    fn revision(&self) -> u32 {
+        u32::from(self.preserve_times)
     }
 
     fn title(&self) -> String {
@@ -101,12 +108,37 @@ impl BuildStep for Copy {
     }
 }
 
+/// The project file or directory that a source stands for if it is a symbolic link. Links to images stay links.
+fn followed(project: &Root, source: &Path) -> Option<PathBuf> {
+    link_target(project, source).filter(|target| !target.starts_with(".vagga"))
+}
+
 impl Copy {
+    /// The path to copy from, in the container. A source that is a link within the project is followed, as by `cp`.
+    fn resolved_source(&self, b: &mut Builder) -> Result<PathBuf, Failure> {
+        let Some(relative) = below_work(&self.source) else {
+            return Ok(self.source.clone());
+        };
+        let project = Root::open(&b.project.root).at("open", &b.project.root)?;
+        if let Some(target) = followed(&project, relative) {
+            return Ok(Path::new("/work").join(target));
+        }
+        if let Ok(target) = project.read_link(relative) {
+            b.progress.warn(&format!(
+                "{:?} is copied as a symbolic link, because its target {target:?} is not a file of the project",
+                self.source
+            ));
+        }
+        Ok(self.source.clone())
+    }
+
     fn hash_files(&self, e: &mut Encoder, relative: &Path) -> Result<(), VersionError> {
         let selection = Selection::new(&self.filter).map_err(VersionError::failed)?;
+        let project = e.project_root()?;
+        let target = followed(&project, relative);
         let tree = Tree {
-            root: &e.project_root()?,
-            source: relative,
+            root: &project,
+            source: target.as_deref().unwrap_or(relative),
             shown: self.source.clone(),
             attributes: Attributes::Result {
                 umask: (!self.preserve_permissions).then_some(self.umask),
