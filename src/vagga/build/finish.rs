@@ -46,6 +46,12 @@ pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
     {
         ensure_dir(&b.root, path)?;
     }
+    // Mount points cannot be created later, when the root is read-only. A path that is a file gets no volume.
+    for path in &b.state.startup.volumes {
+        if let Err(e) = ensure_dir(&b.root, path) {
+            log::info!("cannot create the mount point of VOLUME {path:?}: {e}");
+        }
+    }
     if !config.data_dirs.is_empty() {
         warn_nested(b, &config.data_dirs);
         keep_only(&b.root, &config.data_dirs)?;

@@ -9,9 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use super::select::Wanted;
 use crate::sys::process;
-use crate::vagga::config::{Config, Container, MainCommand, Project, Volume};
+use crate::vagga::config::{CommandInfo, Config, Container, MainCommand, Project, Run, Volume};
 use crate::vagga::ids;
-use crate::vagga::storage::Storage;
+use crate::vagga::storage::{Storage, VolumeOwner};
 use crate::vagga::version::{Memory, VersionError};
 
 /// Names of the versions that links in `.vagga` point to.
@@ -78,6 +78,26 @@ pub fn mentioned_volumes(config: &Config) -> BTreeSet<String> {
             _ => None,
         })
         .collect()
+}
+
+/// The commands and services that keep the `VOLUME`s of their images. The images themselves may have been removed.
+pub fn image_volume_owners(config: &Config) -> Vec<VolumeOwner<'_>> {
+    let runs_image = |info: &CommandInfo| matches!(info.run, Run::Image(_));
+    let mut owners = Vec::new();
+    for (name, command) in &config.commands {
+        match command {
+            MainCommand::Command(info) if runs_image(info) => owners.push(VolumeOwner::command(name)),
+            MainCommand::Supervise(group) => {
+                let services = group
+                    .children
+                    .iter()
+                    .filter(|(_, child)| runs_image(child.info()));
+                owners.extend(services.map(|(service, _)| VolumeOwner::service(name, service)));
+            }
+            _ => {}
+        }
+    }
+    owners
 }
 
 /// How long ago a version was used: by `last_use`, or, for one without that file, by its directory, so that

@@ -208,7 +208,10 @@ fn clean_project(
         Action::Volumes => select::volumes(&list(&volumes)?, &|_| false),
         Action::UnusedVolumes => {
             let mentioned = current::mentioned_volumes(&project.config);
-            select::volumes(&list(&volumes)?, &|name| mentioned.contains(name))
+            let owners = current::image_volume_owners(&project.config);
+            let is_used =
+                |name: &str| mentioned.contains(name) || owners.iter().any(|owner| owner.owns(name));
+            select::volumes(&list(&volumes)?, &is_used)
         }
     };
     match action {

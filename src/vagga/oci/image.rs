@@ -237,6 +237,9 @@ pub struct Execution {
     /// Instructions for Dockerfiles that begin with the image.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
+    /// Mount points declared with `VOLUME`. The values are empty objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<BTreeMap<String, serde_json::Value>>,
 }
 
 /// A list that Docker writes as `null` when it is empty.

@@ -65,10 +65,15 @@ pub fn services(
     args: &Arguments,
     behind: &Behind<'_>,
 ) -> Result<Begun, Failure> {
-    let claim = match shared::use_or_claim(
+    let wanted = shared::group(
         project,
-        shared::group(project, globals, (name, info), args, behind),
-    )? {
+        &Storage::open(project)?,
+        globals,
+        (name, info),
+        args,
+        behind,
+    )?;
+    let claim = match shared::use_or_claim(project, wanted)? {
         Claim::Used(begun) => return Ok(begun),
         Claim::Free(claim) => claim,
     };
@@ -107,6 +112,7 @@ fn attended(
         globals,
         caller: &caller,
         command: Some(name),
+        service: None,
         lookup: None,
     };
     check_external_volumes(project)?;
@@ -121,7 +127,7 @@ fn attended(
                 Some(door) => Some(door),
                 None => shared::announce(
                     project,
-                    shared::group(project, globals, (name, info), args, behind),
+                    shared::group(project, &storage, globals, (name, info), args, behind)?,
                 )?,
             };
             supervise::run(&context, name, info, args, behind, door)?
@@ -171,6 +177,7 @@ pub fn in_container(
         globals,
         caller: &caller,
         command: None,
+        service: None,
         lookup: inside.and_then(|i| i.lookup.as_ref()),
     };
     check_external_volumes(project)?;

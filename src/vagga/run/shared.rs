@@ -4,16 +4,17 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 
+use super::decide::image_volumes;
 use super::decide::running::{self, Decision, Running};
 use super::make::registry::{Found, Registry};
 use super::watch::background::{self, Begun, Behind};
 use super::watch::door::Door;
 use super::watch::supervise::selected;
 use super::Arguments;
-use crate::vagga::config::{Project, SuperviseInfo};
+use crate::vagga::config::{Project, Run, SuperviseInfo};
 use crate::vagga::failure::Failure;
 use crate::vagga::options::Globals;
-use crate::vagga::storage::Storage;
+use crate::vagga::storage::{Storage, VolumeOwner};
 
 /// How often a group that runs is asked again when it does not answer: it may have ended just now.
 const TRIES: u32 = 25;
@@ -41,18 +42,35 @@ enum Place {
 /// What others have to know of a group.
 pub fn group(
     project: &Project,
+    storage: &Storage,
     globals: &Globals,
     (name, info): (&str, &SuperviseInfo),
     args: &Arguments,
     behind: &Behind<'_>,
-) -> Running {
+) -> Result<Running, Failure> {
     let isolated = globals.isolate_network || info.common.isolate_network || behind.place.is_some();
     let children = selected(&info.children, &args.only, &args.exclude).into_iter();
     let children: Vec<_> = children.map(|(child, c)| (child, c.info())).collect();
-    Running {
+    let mut running = Running {
         needs: behind.services.iter().map(|one| one.process()).collect(),
         ..Running::new(project, name, isolated, &children)
+    };
+    for (child, info) in children
+        .iter()
+        .filter(|(_, info)| matches!(info.run, Run::Image(_)))
+    {
+        let container = project.config.containers.get(&info.container);
+        let image = storage.current(&info.container);
+        if let (Some(container), Some(image), Some(taken)) =
+            (container, image, running.children.get_mut(*child))
+        {
+            let volumes = image_volumes::find(VolumeOwner::service(name, child), container, info, &image)?;
+            taken
+                .volumes
+                .extend(volumes.into_values().map(|volume| volume.name));
+        }
     }
+    Ok(running)
 }
 
 /// Uses services that run already, and waits until they are ready. Errors: exit 121 when what runs is in the

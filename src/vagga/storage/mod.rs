@@ -3,6 +3,7 @@
 //! Nothing here reads more than the entries it is asked for: the cost of opening a storage does not grow with
 //! the number of images in it.
 
+mod anonymous;
 mod cache;
 mod checkout;
 mod closed;
@@ -15,6 +16,7 @@ mod signs;
 mod startup;
 mod subdir;
 
+pub use anonymous::VolumeOwner;
 pub use image::Image;
 pub use signs::IGNORE_FILES;
 pub use startup::Startup;

@@ -37,6 +37,8 @@ pub enum Op {
     WorkDir(String),
     /// `USER`
     User(String),
+    /// `VOLUME`
+    Volume(Vec<String>),
     /// `SHELL`
     Shell(Vec<String>),
     /// `ENTRYPOINT`
@@ -154,14 +156,7 @@ pub struct Inline {
 }
 
 /// Instructions without a meaning for files and programs.
-const SILENT: [&str; 6] = [
-    "EXPOSE",
-    "LABEL",
-    "MAINTAINER",
-    "HEALTHCHECK",
-    "STOPSIGNAL",
-    "VOLUME",
-];
+const SILENT: [&str; 5] = ["EXPOSE", "LABEL", "MAINTAINER", "HEALTHCHECK", "STOPSIGNAL"];
 
 /// Reads an instruction; `None` if it means nothing here.
 pub fn parse(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
@@ -178,6 +173,10 @@ pub fn parse(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
         "COPY" | "ADD" => copy(rest, &line.documents, line.keyword == "ADD").map(Op::Copy),
         "WORKDIR" => Ok(Op::WorkDir(rest.into())),
         "USER" => Ok(Op::User(rest.into())),
+        "VOLUME" => Ok(Op::Volume(match program(rest) {
+            Program::Words(paths) => paths,
+            Program::Text(text) => words::split(&text),
+        })),
         "SHELL" => match program(rest) {
             Program::Words(words) if !words.is_empty() => Ok(Op::Shell(words)),
             _ => Err("a list in JSON is expected, as in [\"/bin/bash\", \"-c\"]".into()),

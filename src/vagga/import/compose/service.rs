@@ -133,7 +133,7 @@ impl Scope<'_> {
         if !pairs.is_empty() {
             own.push(Entry::new("environ", Yaml::pairs(pairs)));
         }
-        let mounted = self.volumes(item, &container, files.volumes, notes);
+        let mounted = self.volumes(name, item, &container, files.volumes, notes);
         if !mounted.is_empty() {
             own.push(Entry::new("volumes", Yaml::Map(mounted)));
         }
@@ -268,9 +268,16 @@ impl Scope<'_> {
     }
 
     /// Volumes, with those of `files`, and memory.
-    fn volumes(&self, item: &Item, container: &str, files: Vec<Entry>, notes: &mut Vec<Note>) -> Vec<Entry> {
+    fn volumes(
+        &self,
+        name: &str,
+        item: &Item,
+        container: &str,
+        files: Vec<Entry>,
+        notes: &mut Vec<Note>,
+    ) -> Vec<Entry> {
         let mut all = match item.get("volumes") {
-            Some(list) => volumes::translate(list, container, self.whole.get("volumes"), notes),
+            Some(list) => volumes::translate(list, name, self.whole.get("volumes"), notes),
             None => Vec::new(),
         };
         let watched = item.get("develop").map(|d| volumes::watched(d, container));

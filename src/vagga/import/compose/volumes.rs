@@ -3,8 +3,10 @@
 use std::path::{Component, Path, PathBuf};
 
 use super::item::Item;
+use super::UP;
 use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::Note;
+use crate::vagga::storage::VolumeOwner;
 
 /// The socket by which a service talks to the engine of Docker.
 pub fn socket_of_engine(list: &Item) -> Option<&Item> {
@@ -27,8 +29,8 @@ struct Mount {
 /// Files of the host that every container has already, or that are about its clock.
 const NEEDLESS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/resolv.conf"];
 
-/// Translates the list for a service in `container`, by mount point. `top`: `volumes` of the whole file.
-pub fn translate(list: &Item, container: &str, top: Option<&Item>, notes: &mut Vec<Note>) -> Vec<Entry> {
+/// Translates the list of a service, by mount point. `top`: `volumes` of the whole file.
+pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec<Note>) -> Vec<Entry> {
     let mut all: Vec<Entry> = Vec::new();
     for item in list.list() {
         let mut note = |text: String| notes.push(Note::new(&item.at, format!("volumes: {text}")));
@@ -49,7 +51,10 @@ pub fn translate(list: &Item, container: &str, top: Option<&Item>, notes: &mut V
         }
         let value = match mount.kind {
             "tmpfs" => Yaml::tagged("Tmpfs", Yaml::Map(Vec::new())),
-            "anonymous" => of_image(container),
+            "anonymous" => {
+                let name = VolumeOwner::service(UP, service).volume_name(Path::new(&mount.target));
+                Yaml::tagged("Persistent", Yaml::text(name))
+            }
             "volume" => {
                 if let Some(odd) = top.and_then(|top| top.get(&mount.source)).and_then(strange) {
                     note(format!("{}: {odd}", mount.source));

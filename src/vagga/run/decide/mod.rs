@@ -5,6 +5,7 @@ pub mod capsule;
 pub mod environ;
 pub mod environ_file;
 pub mod home;
+pub mod image_volumes;
 pub mod inotify;
 pub mod of_image;
 pub mod running;

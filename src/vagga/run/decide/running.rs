@@ -51,7 +51,7 @@ pub struct Running {
 /// What a child takes that there is only once.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
-    /// Its `!Persistent` volumes.
+    /// Its `!Persistent` volumes and the `VOLUME`s of its image.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
     /// Where it listens in the network of the machine.
@@ -60,6 +60,12 @@ pub struct Taken {
     /// Stands for its keys in the configuration.
     #[serde(default)]
     pub definition: String,
+}
+
+impl Taken {
+    fn has_same_definition(&self, other: &Taken) -> bool {
+        !self.definition.is_empty() && self.definition == other.definition
+    }
 }
 
 /// What to do about a group that is to start.
@@ -107,7 +113,7 @@ impl Running {
         let same_group = self.command == wanted.command;
         let has = |(name, child): (&String, &Taken)| {
             let own = self.children.get(name);
-            own.is_some_and(|own| same_group || own == child)
+            own.is_some_and(|own| same_group || own == child || own.has_same_definition(child))
         };
         let same_place = (&self.project, self.isolated) == (&wanted.project, wanted.isolated);
         same_place && wanted.children.iter().all(has)
@@ -122,8 +128,7 @@ impl Running {
     ) -> Option<(&'a str, String)> {
         let same_group = self.command == wanted.command;
         let is_one = |(name, own): (&String, &Taken), (other, child): (&String, &Taken)| {
-            let alike = !own.definition.is_empty() && own.definition == child.definition;
-            alike || (same_group && name == other)
+            own.has_same_definition(child) || (same_group && name == other)
         };
         self.children.iter().find_map(|own| {
             let mut twins = wanted.children.iter().filter(|child| is_one(own, *child));

@@ -1,6 +1,7 @@
 //! Everything about one process in a container, decided before anything is started.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::os::fd::OwnedFd;
@@ -11,6 +12,7 @@ use crate::container::{Base, Plan, Source};
 use crate::sys::fs::Lock;
 use crate::sys::path::Root;
 use crate::vagga::config::command::{CommandInfo, Pid1Mode, WriteMode};
+use crate::vagga::config::volume::Persistent;
 use crate::vagga::config::{Container, Project, Run, Volume};
 use crate::vagga::cover::{self, Cover};
 use crate::vagga::failure::{exit, Failure, IoContext};
@@ -18,11 +20,11 @@ use crate::vagga::ids::{self, IdMaps, Ids};
 use crate::vagga::network::hosts;
 use crate::vagga::options::Globals;
 use crate::vagga::session;
-use crate::vagga::storage::{metadata, Image, Storage};
+use crate::vagga::storage::{metadata, Image, Storage, VolumeOwner};
 
 use super::environ::{self, Configured, Environ};
-use super::of_image;
 use super::volumes::{self, HostFile, Manner, Sources, WORK};
+use super::{image_volumes, of_image};
 use crate::vagga::program::Program;
 use crate::vagga::run::make::chore::Chore;
 use crate::vagga::run::make::home_cache;
@@ -49,6 +51,8 @@ pub struct Context<'a> {
     pub caller: &'a [(OsString, OsString)],
     /// The top-level command, which may be the init command of a volume.
     pub command: Option<&'a str>,
+    /// The service being prepared, if the command is a group.
+    pub service: Option<&'a str>,
     /// Files of names for a network of its own; `None`: those of the host.
     pub lookup: Option<&'a Lookup>,
 }
@@ -122,6 +126,7 @@ impl Context<'_> {
             },
             _ => Manner::Usual,
         };
+        let image_volumes = self.image_volumes(container, info, &image)?;
         let (info, arguments) = of_image::said(info, &image, &maps, arguments)?;
         let (info, arguments) = (&info, &arguments[..]);
         let ids = command_ids(info, &maps)?;
@@ -140,7 +145,7 @@ impl Context<'_> {
             false => Cover::of(self.project),
         };
         let seen = (guard, &cover, reads, manner);
-        let mut ops = self.operations(container, info, seen, &chores, &fillings)?;
+        let mut ops = self.operations(container, info, &image_volumes, seen, &chores, &fillings)?;
         let mut environ = self.environ(&image, container, info, fixed)?;
         session::add_certificates(&mut ops);
         ops.extend(session::agent(&mut environ.above, session::agent_of(self.caller)));
@@ -188,6 +193,23 @@ impl Context<'_> {
             fillings: fillings.into_inner(),
             _held: self.storage.use_image(&image),
         })
+    }
+
+    fn image_volumes(
+        &self,
+        container: &Container,
+        info: &CommandInfo,
+        image: &Image,
+    ) -> Result<BTreeMap<PathBuf, Persistent>, Failure> {
+        if let Some(warning) = image_volumes::unrecorded_warning(info, image) {
+            log::warn!("{warning}");
+        }
+        let owner = match (self.command, self.service) {
+            (Some(group), Some(service)) => VolumeOwner::service(group, service),
+            (Some(command), None) => VolumeOwner::command(command),
+            (None, _) => return Ok(BTreeMap::new()),
+        };
+        image_volumes::find(owner, container, info, image)
     }
 
     fn environ(
@@ -250,6 +272,7 @@ impl Context<'_> {
         &self,
         container: &Container,
         info: &CommandInfo,
+        image_volumes: &BTreeMap<PathBuf, Persistent>,
         (guard, cover, reads_storage, manner): (bool, &Cover, bool, Manner),
         chores: &RefCell<Vec<Chore>>,
         fillings: &RefCell<Vec<Filling>>,
@@ -294,6 +317,7 @@ impl Context<'_> {
             },
             image: &image,
             persistent: &persistent,
+            image_volumes,
             home_cache: match manner {
                 Manner::Usual => self.home_cache(info, chores),
                 Manner::OfImage { .. } => None,

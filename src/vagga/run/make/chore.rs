@@ -113,7 +113,8 @@ fn begin_like(root: &Root, name: &PathBuf, image: &Root, path: &PathBuf) -> io::
         tolerate_owner: true,
         ..CopyOptions::default()
     };
-    copy_tree(image, path, root, name, &options).map(drop)
+    // `path` may be a symbolic link to the directory.
+    copy_tree(&image.sub(path)?, "/", root, name, &options).map(drop)
 }
 
 fn empty(root: &Root, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {

@@ -121,7 +121,13 @@ fn prepared(
     let one = |(index, (child, command)): (usize, &(&str, &ChildCommand))| {
         let fixed = child_variables(name, child, variables);
         let lookup = network.and_then(|n| n.lookup(index)).or(shared.as_ref());
-        let mut process = Context { lookup, ..*context }.process(&keys(command), &[], &fixed)?;
+        let service = Some(*child);
+        let mut process = Context {
+            service,
+            lookup,
+            ..*context
+        }
+        .process(&keys(command), &[], &fixed)?;
         process.environ.reach_directly(&neighbours);
         // The group decides about its network.
         Ok(ProcessSpec {

@@ -101,6 +101,11 @@ impl BuildStep for Instruction {
         done.map_err(|e| e.about(&self.place))
     }
 
+    /// Earlier versions dropped the volumes of the base image.
+    fn revision(&self) -> u32 {
+        u32::from(matches!(self.op, Op::From { .. }))
+    }
+
     fn title(&self) -> String {
         self.title.clone()
     }
@@ -168,6 +173,12 @@ impl Instruction {
                 dockerfile::enter(b, &dir)?;
             }
             Op::User(user) => b.state.startup.user = self.word(b, user)?,
+            Op::Volume(paths) => {
+                for path in paths {
+                    let path = self.word(b, path)?;
+                    b.state.startup.add_volume(&path);
+                }
+            }
             Op::Shell(words) => b.state.docker.get_or_insert_default().shell = words.clone(),
             Op::Entrypoint(program) => {
                 b.state.startup.entrypoint = self.argv(b, program);

@@ -60,9 +60,9 @@ impl BuildStep for FromImage {
         b.refresh_resolver()
     }
 
-    /// Earlier versions forgot how the image starts.
+    /// Earlier versions dropped the image's entry point (revision 0) and its volumes (revision 1).
     fn revision(&self) -> u32 {
-        1
+        2
     }
 
     fn title(&self) -> String {
@@ -208,5 +208,9 @@ fn take_configuration(b: &mut Builder, configuration: &Configuration) {
         command: from.cmd.clone(),
         work_dir: from.working_dir.clone(),
         user: from.user.clone(),
+        ..Startup::default()
     };
+    for path in from.volumes.iter().flat_map(|volumes| volumes.keys()) {
+        b.state.startup.add_volume(path);
+    }
 }

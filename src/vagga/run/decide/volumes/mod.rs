@@ -47,6 +47,8 @@ pub struct Sources<'a> {
     pub image: &'a dyn Fn(&str) -> Result<Source, Failure>,
     /// Directory of a persistent volume for this run, by where it is mounted.
     pub persistent: &'a dyn Fn(&Path, &Persistent) -> Result<Source, Failure>,
+    /// The image's `VOLUME`s by mount point, see [`super::image_volumes`].
+    pub image_volumes: &'a BTreeMap<PathBuf, Persistent>,
     /// What the home directory of commands has in `.cache`, where it is in [`home::OTHERWISE`].
     pub home_cache: Option<Source>,
     /// What is covered in the project.
@@ -84,6 +86,9 @@ pub fn operations(
         Manner::Usual => defaults(),
         Manner::OfImage { writable } => of_image(writable),
     };
+    for (path, volume) in s.image_volumes {
+        volumes.insert(path.clone(), Volume::Persistent(volume.clone()));
+    }
     for (path, volume) in container.volumes.iter().chain(own) {
         volumes.insert(path.clone(), volume.clone());
     }
@@ -91,7 +96,12 @@ pub fn operations(
     let in_storage = |path: &PathBuf| path.starts_with("/work/.vagga");
     let read = s.reads_storage || volumes.keys().any(in_storage);
     ops.extend(s.cover.ops(s.project, Path::new(WORK), read));
-    for (path, volume) in &volumes {
+    let mut ordered: Vec<_> = volumes.iter().collect();
+    if !s.image_volumes.is_empty() {
+        // Configured volumes go on top, because a `VOLUME` may name the same directory through a symbolic link.
+        ordered.sort_by_key(|(path, _)| own.contains_key(*path) || container.volumes.contains_key(*path));
+    }
+    for (path, volume) in ordered {
         check_target(path)?;
         let mounts = mount(path, volume, s)?;
         match s.manner {

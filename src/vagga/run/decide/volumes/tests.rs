@@ -34,6 +34,7 @@ fn plan(container: &Container, own: &[(&str, Volume)]) -> Result<Vec<String>, Fa
             hosts: Some(HostFile::Host("/etc/hosts".as_ref())),
             image: &|name| Ok(Source::Host(PathBuf::from("/i").join(name))),
             persistent: &|_, p| Ok(Source::Host(PathBuf::from("/v").join(&p.name))),
+            image_volumes: &BTreeMap::new(),
             cover: &Cover::default(),
             reads_storage: false,
             guard: false,

@@ -43,7 +43,7 @@ commands:
           MISSING: ""
         volumes:
           /app: !BindRW /work/app
-          /app/node_modules: !Snapshot { container: web }
+          /app/node_modules: !Persistent up.web.app-node_modules.fa11bf5a
           /data/uploads: !Persistent uploads
         after: [db, migrate]
       # compose.yaml:44: logging has no counterpart

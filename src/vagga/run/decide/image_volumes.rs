@@ -1,0 +1,68 @@
+//! The `VOLUME`s of an image, as persistent volumes of the commands that use `run: !Image`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::volumes::WORK;
+use crate::sys::fs::Kind;
+use crate::sys::path::Root;
+use crate::vagga::config::volume::Persistent;
+use crate::vagga::config::{CommandInfo, Container, Run};
+use crate::vagga::failure::{Failure, IoContext};
+use crate::vagga::storage::{Image, Startup, VolumeOwner};
+
+/// Standard mounts, which a `VOLUME` must not hide (images with systemd declare `/sys/fs/cgroup`).
+const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", WORK];
+
+/// The volumes that the image adds to a command, by mount point.
+///
+/// A configured volume at the same path wins. So does one above it, unlike in Docker: it may already contain data
+/// at that path, which a new volume would hide.
+pub fn find(
+    owner: VolumeOwner<'_>,
+    container: &Container,
+    info: &CommandInfo,
+    image: &Image,
+) -> Result<BTreeMap<PathBuf, Persistent>, Failure> {
+    if !matches!(info.run, Run::Image(_)) {
+        return Ok(BTreeMap::new());
+    }
+    let startup = Startup::read(&image.dir).at("read the start of", &image.dir)?;
+    let root = Root::open(image.root()).at("open", image.root())?;
+    let is_free = |path: &PathBuf| {
+        let configured = container.volumes.keys().chain(info.volumes.keys());
+        let mut taken = configured.map(PathBuf::as_path).chain(RESERVED.map(Path::new));
+        !taken.any(|above| path.starts_with(above))
+    };
+    // Some images declare a file, such as a socket, that the user is expected to mount.
+    let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != Kind::Dir);
+    let volume = |path: PathBuf| {
+        let volume = Persistent {
+            name: owner.volume_name(&path),
+            init_command: None,
+            owner_uid: 0,
+            owner_gid: 0,
+        };
+        (path, volume)
+    };
+    let paths = startup.volumes.into_iter();
+    Ok(paths
+        .filter(|path| is_free(path) && !is_file(path))
+        .map(volume)
+        .collect())
+}
+
+/// A warning for an image that was built before vagga recorded `VOLUME`s.
+///
+/// The image is not rebuilt automatically: its tag may name a newer database by now, which could not open the
+/// existing named volumes.
+pub fn unrecorded_warning(info: &CommandInfo, image: &Image) -> Option<String> {
+    let is_affected = matches!(info.run, Run::Image(_)) && Startup::read(&image.dir).ok()?.may_lack_volumes();
+    let name = &image.name;
+    is_affected.then(|| {
+        format!(
+            "container {name:?} was built by vagga 0.10 or earlier, so data in its VOLUMEs is not kept; \
+             rebuild it with `vagga _build --force {name}`"
+        )
+    })
+}

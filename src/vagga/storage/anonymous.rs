@@ -1,0 +1,116 @@
+//! Names of anonymous volumes: an image's `VOLUME`s, and Compose volumes without a source.
+//!
+//! A name has the form `OWNER.MOUNT-POINT.DIGEST`, for example `up.db.var-lib-mysql.0123abcd`. It does not depend
+//! on the image, so the data survives rebuilds and upgrades. Changing the form would detach existing volumes.
+
+use std::path::Path;
+
+use blake2::{Blake2b512, Digest as _};
+use rustc_serialize::hex::ToHex;
+
+/// Maximum length of each readable part. Three parts and the suffixes of temporary names fit in a file name.
+const MAX_PART_CHARS: usize = 60;
+const DIGEST_CHARS: usize = 8;
+
+/// The command, or the service of a group, that an anonymous volume belongs to.
+#[derive(Debug, Clone, Copy)]
+pub struct VolumeOwner<'a> {
+    command: &'a str,
+    service: Option<&'a str>,
+}
+
+impl<'a> VolumeOwner<'a> {
+    /// A top-level command.
+    pub fn command(command: &'a str) -> VolumeOwner<'a> {
+        VolumeOwner {
+            command,
+            service: None,
+        }
+    }
+
+    /// A service of a group. Groups keep their data apart, so that tests cannot reset a development database. The
+    /// exception is `up-PROFILE`, which `_import` writes for a Compose profile: it uses the volumes of `up`.
+    pub fn service(group: &'a str, service: &'a str) -> VolumeOwner<'a> {
+        VolumeOwner {
+            command: if group.starts_with("up-") { "up" } else { group },
+            service: Some(service),
+        }
+    }
+
+    /// The name of this owner's volume at `mount_point`.
+    pub fn volume_name(&self, mount_point: &Path) -> String {
+        let path = mount_point.to_string_lossy();
+        // The readable parts are ambiguous (`/a/b` and `/a-b`); the digest is not.
+        let identity = [self.command, self.service.unwrap_or_default(), &path].join("\0");
+        let mut digest = Blake2b512::digest(identity).as_slice().to_hex();
+        digest.truncate(DIGEST_CHARS);
+        let path = readable(path.trim_start_matches('/'));
+        format!("{}{path}.{digest}", self.prefix())
+    }
+
+    /// Whether `volume` has the form of this owner's names, at any mount point.
+    pub fn owns(&self, volume: &str) -> bool {
+        let rest = volume.strip_prefix(&self.prefix());
+        let digest = rest.and_then(|rest| Some(rest.split_once('.')?.1));
+        digest.is_some_and(|d| d.len() == DIGEST_CHARS && d.bytes().all(|b| b.is_ascii_hexdigit()))
+    }
+
+    fn prefix(&self) -> String {
+        let parts = std::iter::once(self.command).chain(self.service);
+        parts.map(|part| readable(part) + ".").collect()
+    }
+}
+
+fn readable(text: &str) -> String {
+    let safe = |c: char| match c.is_ascii_alphanumeric() || c == '_' {
+        true => c,
+        false => '-',
+    };
+    text.chars().take(MAX_PART_CHARS).map(safe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    fn name(group: &str, service: &str, path: &str) -> String {
+        VolumeOwner::service(group, service).volume_name(Path::new(path))
+    }
+
+    #[test]
+    fn names_are_stable() {
+        assert_eq!(name("up", "db", "/var/lib/mysql"), "up.db.var-lib-mysql.6f77dd7c");
+        assert_eq!(name("up-debug", "db", "/data"), name("up", "db", "/data"));
+    }
+
+    #[test]
+    fn different_owners_and_mount_points_get_different_file_names() {
+        let long = "x".repeat(300);
+        let names = [
+            name("up", "db", "/a/b"),
+            name("up", "db", "/a-b"),
+            name("up", "replica", "/a/b"),
+            name("test", "db", "/a/b"),
+            name("..", "../db", "/a/b"),
+            name(&long, &long, &format!("/{long}/1")),
+            name(&long, &long, &format!("/{long}/2")),
+            VolumeOwner::command("db").volume_name(Path::new("/a/b")),
+        ];
+        assert_eq!(BTreeSet::from(names.clone()).len(), names.len());
+        for name in names {
+            assert!(
+                name.len() < 200 && !name.contains('/') && !name.starts_with('.'),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_owner_recognizes_only_its_volumes() {
+        let owner = VolumeOwner::service("up", "db");
+        assert!(owner.owns(&name("up", "db", "/data.d")));
+        assert!(!owner.owns(&name("up", "db2", "/data")) && !owner.owns("up.db.backup"));
+        assert!(!VolumeOwner::command("up").owns(&name("up", "db", "/data")));
+    }
+}
