@@ -253,6 +253,7 @@ RUN <<END\nx|Dockerfile:2: the here-document has no end
 RUN --security=insecure x|a build gets no rights
 WORKDIR /work|/work is where vagga has the project
 ENV A=${A|has no end
+FROM scratch AS x/../../../../pictures|Dockerfile:2: FROM: invalid stage name
 CASES
     printf 'FROM scratch AS first\n' > Dockerfile
     run --separate-stderr vagga _build web

@@ -17,6 +17,7 @@ pub mod config;
 pub mod cover;
 pub mod docopt;
 pub mod doctor;
+pub mod expansion;
 pub mod failure;
 pub mod fetch;
 pub mod ids;

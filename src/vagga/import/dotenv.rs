@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::interpolate::{fill, Filled, Variables};
+use crate::vagga::expansion::Budget;
 
 /// One variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +30,10 @@ impl Variables for Known<'_> {
             .get(name)
             .map(String::as_str)
             .or_else(|| self.before.get(name))
+    }
+
+    fn budget(&self) -> &Budget {
+        self.before.budget()
     }
 }
 
@@ -150,9 +155,11 @@ fn unescaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vagga::import::interpolate::VariableMap;
 
     fn read(text: &str) -> Vec<(usize, String, Option<String>)> {
-        let none = BTreeMap::from([("OUT".to_string(), "side".to_string())]);
+        let mut none = VariableMap::default();
+        none.values.insert("OUT".into(), "side".into());
         let all = parse(text, &none).unwrap().into_iter();
         all.map(|a| (a.line, a.name, a.value)).collect()
     }
@@ -180,7 +187,7 @@ mod tests {
 
     #[test]
     fn mistakes_have_their_line() {
-        let none = BTreeMap::new();
+        let none = VariableMap::default();
         for (text, line, part) in [
             ("A=1\nB=\"x\nC=1\n", 2, "of B: there is no second \""),
             ("\nA B=1\n", 2, "NAME=VALUE"),

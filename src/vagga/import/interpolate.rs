@@ -1,14 +1,33 @@
 //! `${NAME}` in compose files and `.env`.
 
+use std::collections::BTreeMap;
+
+use crate::vagga::expansion::{nest, Budget};
+
 /// Values of variables.
 pub trait Variables {
     /// The value; `None`: not set.
     fn get(&self, name: &str) -> Option<&str>;
+
+    /// The budget that every expansion with these variables is charged to.
+    fn budget(&self) -> &Budget;
 }
 
-impl Variables for std::collections::BTreeMap<String, String> {
+/// Variables in a map.
+#[derive(Debug, Default)]
+pub struct VariableMap {
+    /// Values by name.
+    pub values: BTreeMap<String, String>,
+    budget: Budget,
+}
+
+impl Variables for VariableMap {
     fn get(&self, name: &str) -> Option<&str> {
-        std::collections::BTreeMap::get(self, name).map(String::as_str)
+        self.values.get(name).map(String::as_str)
+    }
+
+    fn budget(&self) -> &Budget {
+        &self.budget
     }
 }
 
@@ -31,6 +50,7 @@ pub struct Filled {
 pub fn fill(text: &str, variables: &dyn Variables) -> Result<Filled, String> {
     let mut reader = Reader {
         rest: text,
+        depth: 0,
         variables,
         out: Filled::default(),
     };
@@ -40,6 +60,8 @@ pub fn fill(text: &str, variables: &dyn Variables) -> Result<Filled, String> {
 
 struct Reader<'a> {
     rest: &'a str,
+    /// Number of `${` that are open.
+    depth: u32,
     variables: &'a dyn Variables,
     out: Filled,
 }
@@ -96,6 +118,7 @@ impl<'a> Reader<'a> {
         }
         let variables = self.variables;
         let value = variables.get(name);
+        variables.budget().spend(value.map_or(0, str::len))?;
         if !braces {
             return Ok(self.value(name, value));
         }
@@ -106,7 +129,9 @@ impl<'a> Reader<'a> {
             Some(sign @ ('-' | '+' | '?')) => {
                 self.rest = self.rest.get(1..).unwrap_or_default();
                 let (used, unset, odd) = (self.out.used.len(), self.out.unset.len(), self.out.odd);
+                self.depth = nest(self.depth)?;
                 let word = self.until(Some('}'))?;
+                self.depth -= 1;
                 match (sign, is_set) {
                     ('-', false) | ('+', true) => word,
                     ('?', false) => return Err(format!("{name} has to be set: {word}")),
@@ -145,12 +170,13 @@ impl<'a> Reader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeMap;
 
-    fn variables() -> BTreeMap<String, String> {
-        [("A", "one"), ("EMPTY", ""), ("B", "two")]
-            .map(|(k, v)| (k.into(), v.into()))
-            .into()
+    fn variables() -> VariableMap {
+        let values = [("A", "one"), ("EMPTY", ""), ("B", "two")].map(|(k, v)| (k.into(), v.into()));
+        VariableMap {
+            values: values.into(),
+            budget: Budget::default(),
+        }
     }
 
     #[test]

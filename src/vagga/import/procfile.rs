@@ -1,8 +1,7 @@
 //! A Procfile as a group: a child for each line, in the container of the project's language.
 
-use std::collections::BTreeMap;
-
 use crate::sys::path::Root;
+use crate::vagga::import::interpolate::VariableMap;
 use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::{dotenv, language, read, Note, Written};
 use crate::vagga::run::decide::environ_file;
@@ -91,8 +90,8 @@ fn variables(project: &Root, notes: &mut Vec<Note>) -> Result<(Option<Entry>, Pa
     let Some(text) = read(project, FILE)? else {
         return Ok((None, Vec::new()));
     };
-    let all =
-        dotenv::parse(&text, &BTreeMap::new()).map_err(|(line, why)| format!("{FILE}:{line}: {why}"))?;
+    let all = dotenv::parse(&text, &VariableMap::default())
+        .map_err(|(line, why)| format!("{FILE}:{line}: {why}"))?;
     if !text.contains('$') && environ_file::parse(text.as_bytes()).is_ok() {
         let kept = Entry::new("environ-file", Yaml::text(format!("/work/{FILE}")));
         return Ok((Some(kept), Vec::new()));

@@ -6,9 +6,30 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use super::{fail, Failure, Storage};
+use super::{check_real_dir, fail, Failure, Storage};
+
+/// The directories of the cache that vagga writes to by path, and the number of levels below each that must be free of
+/// symbolic links. Deeper levels hold checkouts and unpacked archives, where links are legitimate.
+const DOWNLOAD_DIRS: [(&str, u32); 5] = [
+    ("debian", 2),
+    ("downloads", 1),
+    ("git", 0),
+    ("git-config", 1),
+    ("oci", 1),
+];
 
 impl Storage {
+    /// Refuses a cache inside the project if a symbolic link would redirect downloads out of it.
+    pub fn check_cache(&self) -> Result<(), Failure> {
+        if !self.cache.starts_with(&self.vagga_dir) || !check_real_dir(&self.cache)? {
+            return Ok(());
+        }
+        let link = DOWNLOAD_DIRS
+            .iter()
+            .find_map(|(name, levels)| find_link(&self.cache.join(name), *levels));
+        link.map_or(Ok(()), |link| Err(link_in_cache(&link)))
+    }
+
     /// Makes a directory of the cache, if it is missing. Errors: a bad name, or a link that another user may
     /// have made.
     pub fn make_cache_dir(&self, name: &Path) -> Result<PathBuf, Failure> {
@@ -25,17 +46,32 @@ impl Storage {
         for (depth, part) in name.components().enumerate() {
             path.push(part);
             if path.is_symlink() && !(is_shared && depth == 0) {
-                return Err(fail(format!(
-                    "{path:?} is a link, which a cache must not have in its way"
-                ))
-                .with_hint(format!(
-                    "remove it: rm {path:?}; to keep caches elsewhere use the setting cache-dir"
-                )));
+                return Err(link_in_cache(&path));
             }
         }
         fs::create_dir_all(&dir).map_err(|e| super::refused("Can't create cache directory", &dir, &e))?;
         Ok(dir)
     }
+}
+
+/// Returns `path` if it is a symbolic link, or else a link at most `levels` below it.
+fn find_link(path: &Path, levels: u32) -> Option<PathBuf> {
+    if path.is_symlink() {
+        return Some(path.into());
+    }
+    let levels = levels.checked_sub(1)?;
+    let entries = fs::read_dir(path).ok()?.flatten();
+    let mut candidates = entries.filter(|entry| !entry.file_type().is_ok_and(|kind| kind.is_file()));
+    candidates.find_map(|entry| find_link(&entry.path(), levels))
+}
+
+fn link_in_cache(path: &Path) -> Failure {
+    fail(format!(
+        "{path:?} is a link, which a cache must not have in its way"
+    ))
+    .with_hint(format!(
+        "remove it: rm {path:?}; to keep caches elsewhere use the setting cache-dir"
+    ))
 }
 
 #[cfg(test)]
@@ -62,6 +98,25 @@ mod tests {
             symlink(&t.0, storage.cache.join("top")).unwrap();
             assert!(make("a/link").is_err() && make("a/link/x").is_err() && make("../a").is_err());
             assert_eq!(make("top").is_ok(), trusts_the_top);
+        }
+    }
+
+    #[test]
+    fn downloads_are_not_redirected_by_links() {
+        for (path, is_refused) in [
+            (".cache", true),
+            (".cache/downloads", true),
+            (".cache/downloads/x.part", true),
+            (".cache/oci/sha256", true),
+            (".cache/git-config/checkout/link", false),
+            (".cache/npm/link", false),
+        ] {
+            let t = Temp::new("cache");
+            let storage = Storage::open(&project(&t, Settings::default())).unwrap();
+            let link = storage.vagga_dir.join(path);
+            fs::create_dir_all(link.parent().unwrap()).unwrap();
+            symlink(&t.0, &link).unwrap();
+            assert_eq!(storage.check_cache().is_err(), is_refused, "{path}");
         }
     }
 }

@@ -3,10 +3,10 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
 
-use super::{fail, Failure, Storage};
+use super::{check_container_name, fail, is_real_dir, Failure, Storage};
 use crate::sys::fs::{lock_file, Lock};
 
 /// One built version of a container.
@@ -36,10 +36,15 @@ impl Storage {
     pub fn current(&self, name: &str) -> Option<Image> {
         let version = self.linked_version(name)?;
         let dir = self.roots().join(version);
-        dir.is_dir().then(|| Image {
+        self.is_image_dir(&dir).then(|| Image {
             name: name.to_string(),
             dir,
         })
+    }
+
+    /// Whether `dir` is a directory of `.roots` that is reached without symbolic links. Using an image writes to it.
+    pub fn is_image_dir(&self, dir: &Path) -> bool {
+        is_real_dir(dir) && is_real_dir(&self.roots())
     }
 
     /// Directory name (`NAME.HASH8`) that the container's link names, whether or not it exists.
@@ -51,8 +56,10 @@ impl Storage {
             .strip_prefix(".roots")
             .ok()?;
         let mut parts = rest.components();
-        let version = PathBuf::from(parts.next()?.as_os_str());
-        (parts.as_path() == Path::new("root")).then_some(version)
+        let Component::Normal(version) = parts.next()? else {
+            return None;
+        };
+        (parts.as_path() == Path::new("root")).then(|| version.into())
     }
 
     /// The container's link in the project, `.vagga/NAME`.
@@ -62,6 +69,7 @@ impl Storage {
 
     /// Points `.vagga/NAME` to the image, atomically; nothing is written when it already does.
     pub fn set_current(&self, image: &Image) -> Result<(), Failure> {
+        check_container_name(&image.name)?;
         let version = image.dir.file_name().unwrap_or_default();
         let target = self.link_prefix.join(".roots").join(version).join("root");
         let link = self.link(&image.name);
@@ -184,5 +192,24 @@ mod tests {
         assert!(s.lock_unused(&i.dir).unwrap().is_none());
         drop(used);
         assert!(s.lock_unused(&i.dir).unwrap().is_some());
+    }
+
+    #[test]
+    fn an_image_behind_a_link_is_not_used() {
+        use std::os::unix::fs::symlink;
+        let t = Temp::new("image");
+        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+        let i = image(&s, "x", "00000001");
+        s.set_current(&i).unwrap();
+        for dir in [i.dir.clone(), s.roots()] {
+            let outside = t.0.join("outside");
+            fs::rename(&dir, &outside).unwrap();
+            symlink(&outside, &dir).unwrap();
+            assert_eq!(s.current("x"), None, "{dir:?}");
+            fs::remove_file(&dir).unwrap();
+            fs::rename(&outside, &dir).unwrap();
+        }
+        symlink(".roots/../root", s.link("y")).unwrap();
+        assert_eq!((s.current("x"), s.current("y")), (Some(i), None));
     }
 }

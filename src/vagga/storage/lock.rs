@@ -60,7 +60,7 @@ mod tests {
         let t = Temp::new("lock");
         let s = Storage::open(&project(&t, Settings::default())).unwrap();
         s.create_dir(&s.roots()).unwrap();
-        let dir = s.build_dir("x", None);
+        let dir = s.build_dir("x", None).unwrap();
         let first = s.lock_build(&dir, false).unwrap();
         let e = s.lock_build(&dir, false).unwrap_err();
         assert!(

@@ -105,11 +105,12 @@ impl Storage {
     }
 
     /// The directory in which a container is being built; `short` with the setting `versioned-build-dir`.
-    pub fn build_dir(&self, name: &str, short: Option<&str>) -> PathBuf {
-        self.roots().join(match short {
+    pub fn build_dir(&self, name: &str, short: Option<&str>) -> Result<PathBuf, Failure> {
+        check_container_name(name)?;
+        Ok(self.roots().join(match short {
             Some(short) => format!(".tmp.{name}.{short}"),
             None => format!(".tmp.{name}"),
-        })
+        }))
     }
 
     /// Creates an internal directory (`.roots`, `.cache`, `.volumes`…) that must be a real directory.
@@ -122,6 +123,22 @@ impl Storage {
 pub fn is_project_dir(dir: &Path) -> bool {
     let images = dir.join(".roots");
     dir.join(".lnk").is_symlink() || (images.is_dir() && !images.is_symlink())
+}
+
+/// Refuses a container name that is not a single path component. Such names can come from sources other than
+/// `vagga.yaml`: the command line, or the stages of a Dockerfile.
+pub fn check_container_name(name: &str) -> Result<(), Failure> {
+    match matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
+        true => Err(fail(format!(
+            "invalid container name {name:?}: it must be a plain file name"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// True for a directory, false for a symbolic link to one.
+pub fn is_real_dir(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|m| m.is_dir())
 }
 
 /// Creates a directory of vagga's own if it is missing; anything but a real directory is refused.
@@ -147,15 +164,23 @@ fn refused(what: &str, path: &Path, e: &io::Error) -> Failure {
         .find_map(|dir| Some((dir, fs::metadata(dir).ok()?.uid())));
     let own = nix::unistd::geteuid().as_raw();
     match place.filter(|(_, owner)| e.kind() == io::ErrorKind::PermissionDenied && *owner != own) {
-        Some((dir, owner)) => failure.with_hint(format!(
-            "{dir:?} belongs to user {owner}{}: sudo chown -R {own} {dir:?}",
-            if owner == 0 {
-                " (root), as after sudo or docker"
-            } else {
-                ""
-            }
-        )),
+        Some((dir, owner)) => failure.with_hint(ownership_hint(dir, owner, own)),
         None => failure,
+    }
+}
+
+fn ownership_hint(dir: &Path, owner: u32, own: u32) -> String {
+    let project = dir
+        .ancestors()
+        .find(|above| above.ends_with(".vagga"))
+        .and_then(Path::parent);
+    let is_own_project = fs::metadata(project.unwrap_or(dir)).is_ok_and(|m| m.uid() == own);
+    match owner {
+        0 => {
+            format!("{dir:?} belongs to user 0 (root), as after sudo or docker: sudo chown -R {own} {dir:?}")
+        }
+        _ if is_own_project => format!("{dir:?} belongs to user {owner}: sudo chown -R {own} {dir:?}"),
+        _ => format!("{dir:?} belongs to user {owner}; run vagga as that user, or work in your own clone"),
     }
 }
 
@@ -275,5 +300,49 @@ pub(crate) mod tests {
         );
         fs::create_dir(&dir).unwrap();
         assert_eq!(Storage::open(&p).unwrap().cache, dir);
+    }
+
+    #[test]
+    fn container_names_cannot_leave_the_storage() {
+        let t = Temp::new("storage");
+        let s = Storage::open(&project(&t, Settings::default())).unwrap();
+        for name in ["x/../../../pictures", "/etc", "..", ""] {
+            let image = Image {
+                name: name.into(),
+                dir: s.roots().join("x.00000001"),
+            };
+            for error in [
+                s.build_dir(name, None).unwrap_err(),
+                s.set_current(&image).unwrap_err(),
+            ] {
+                assert!(
+                    error.message.contains("invalid container name"),
+                    "{name}: {error}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn no_backup_tag_is_written_through_a_link() {
+        let t = Temp::new("storage");
+        let p = project(&t, Settings::default());
+        let pictures = t.0.join("pictures");
+        fs::create_dir(&pictures).unwrap();
+        fs::create_dir(p.root.join(".vagga")).unwrap();
+        for name in [".roots", ".layers", ".cache", ".home-cache"] {
+            symlink(&pictures, p.root.join(".vagga").join(name)).unwrap();
+        }
+        Storage::open(&p).unwrap();
+        assert_eq!(fs::read_dir(&pictures).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn chown_is_suggested_only_in_the_users_own_project() {
+        let t = Temp::new("storage");
+        let dir = t.0.join(".vagga/.roots");
+        let project_owner = fs::metadata(&t.0).unwrap().uid();
+        assert!(ownership_hint(&dir, 4711, project_owner).contains("chown"));
+        assert!(!ownership_hint(&dir, 4711, project_owner + 1).contains("chown"));
     }
 }

@@ -6,6 +6,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::is_real_dir;
+
 /// In `.vagga`, for git, and under the other name for searches that do not ask git (ripgrep, fd, ag). Links
 /// of containers and names with a dot are ours; files of the configuration and directories may be the
 /// project's.
@@ -48,7 +50,7 @@ pub(super) fn put_up(vagga_dir: &Path, base: &Path) {
 
 /// Tags a directory, if it is there and one of those that can be built again.
 pub(super) fn tag(dir: &Path) {
-    if BUILT_AGAIN.iter().any(|name| dir.ends_with(name)) && dir.is_dir() {
+    if BUILT_AGAIN.iter().any(|name| dir.ends_with(name)) && is_real_dir(dir) {
         write_new(&dir.join(TAG), TAGGED);
     }
 }

@@ -5,6 +5,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::text::{begins_document, Document, Fault, Line};
 use super::words;
+use crate::vagga::expansion::Budget;
 
 /// What one instruction does. What tells nothing about files and programs (`EXPOSE`, `LABEL`…) is left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -225,6 +226,12 @@ fn from(rest: &str) -> Result<Op, String> {
         [image, r#as, name] if r#as.eq_ignore_ascii_case("as") => (image, Some(name.to_ascii_lowercase())),
         _ => return Err("FROM IMAGE, or FROM IMAGE AS NAME, is expected".into()),
     };
+    // The name becomes part of a container's name, and thus of a directory's.
+    if let Some(name) = name.as_ref().filter(|name| name.contains(['/', '\0'])) {
+        return Err(format!(
+            "invalid stage name {name:?}; use letters, digits, `-`, `_` and `.`"
+        ));
+    }
     Ok(Op::From {
         image: image.into(),
         platform,
@@ -242,7 +249,7 @@ fn arg(rest: &str, escape: char) -> Result<Op, String> {
         None => (word.as_str(), None),
     };
     Ok(Op::Arg {
-        name: words::expand(name, escape, &mut |_| None)?,
+        name: words::expand(name, escape, &Budget::default(), &mut |_| None)?,
         default,
         given: None,
     })

@@ -9,6 +9,10 @@ use std::collections::BTreeMap;
 use super::instruction::{parse, MountKind, Op};
 use super::text::{self, Fault};
 use super::words;
+use crate::vagga::expansion::Budget;
+
+/// Maximum number of stages in a file. Stages that copy from one another are planned recursively.
+const MAX_STAGES: usize = 256;
 
 /// What is to be built of a file.
 #[derive(Debug, Clone, Copy)]
@@ -54,6 +58,7 @@ pub fn plan(text: &str, request: Request<'_>) -> Result<Plan, Fault> {
         global: BTreeMap::new(),
         request,
         escape: text.escape,
+        budget: Budget::default(),
     };
     for line in &text.lines {
         if let Some(op) = parse(line, text.escape)? {
@@ -90,6 +95,7 @@ struct File<'a> {
     global: BTreeMap<String, String>,
     request: Request<'a>,
     escape: char,
+    budget: Budget,
 }
 
 impl File<'_> {
@@ -115,6 +121,12 @@ impl File<'_> {
                         "FROM: the name of the image is empty: a variable in it has no value (`args`)",
                     ));
                 }
+                if self.stages.len() >= MAX_STAGES {
+                    return Err(Fault::new(
+                        line,
+                        format!("FROM: the file has more than {MAX_STAGES} stages"),
+                    ));
+                }
                 self.stages.push(Stage {
                     name: name.clone(),
                     from: placed,
@@ -137,11 +149,16 @@ impl File<'_> {
                     None => outside.or_else(|| self.global.get(name.as_str()).cloned()),
                     Some(_) => outside,
                 };
+                self.spend(given.as_ref().map_or(0, String::len), line)?;
                 self.push(placed);
             }
             _ => self.push(placed),
         }
         Ok(())
+    }
+
+    fn spend(&self, bytes: usize, line: usize) -> Result<(), Fault> {
+        self.budget.spend(bytes).map_err(|why| Fault::new(line, why))
     }
 
     fn push(&mut self, placed: Placed) {
@@ -174,7 +191,7 @@ impl File<'_> {
     /// A word of a `FROM`, or before it.
     fn globally(&self, text: &str, line: usize) -> Result<String, Fault> {
         let mut lookup = |name: &str| self.global.get(name).cloned().or_else(|| self.given(name));
-        words::expand(text, self.escape, &mut lookup).map_err(|why| Fault::new(line, why))
+        words::expand(text, self.escape, &self.budget, &mut lookup).map_err(|why| Fault::new(line, why))
     }
 
     /// The number of the stage that is wanted.
@@ -204,7 +221,11 @@ impl File<'_> {
     /// Everything that leads to the end of a stage.
     fn steps(&self, number: usize, others: &mut BTreeMap<String, Vec<Placed>>) -> Result<Vec<Placed>, Fault> {
         let mut chain = vec![number];
-        let mut known = Known::default();
+        let mut known = Known {
+            args: BTreeMap::new(),
+            environ: BTreeMap::new(),
+            budget: &self.budget,
+        };
         let mut steps = Vec::new();
         while let Some(base) = chain.last().and_then(|last| self.base(*last)) {
             chain.push(base);
@@ -223,6 +244,9 @@ impl File<'_> {
             });
             known.args.clear();
             for placed in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
+                // Every stage that is based on this one gets its own copy of the instruction.
+                let size = serde_json::to_vec(&placed.op).map_or(0, |json| json.len());
+                self.spend(size_of::<Placed>() + placed.title.len() + size, placed.line)?;
                 if let Op::OnBuild(op) = &placed.op {
                     triggers.push(Placed {
                         op: (**op).clone(),
@@ -261,7 +285,7 @@ impl File<'_> {
         &self,
         placed: &mut Placed,
         number: usize,
-        known: &Known,
+        known: &Known<'_>,
         others: &mut BTreeMap<String, Vec<Placed>>,
     ) -> Result<(), Fault> {
         let line = placed.line;
@@ -336,13 +360,14 @@ impl File<'_> {
 }
 
 /// Values of variables as far as the file says them; those of images are not known yet.
-#[derive(Debug, Default)]
-struct Known {
+#[derive(Debug)]
+struct Known<'a> {
     args: BTreeMap<String, Option<String>>,
     environ: BTreeMap<String, Option<String>>,
+    budget: &'a Budget,
 }
 
-impl Known {
+impl Known<'_> {
     fn learn(&mut self, op: &Op, escape: char) -> Result<(), String> {
         match op {
             Op::Arg { name, default, given } => {
@@ -391,7 +416,7 @@ impl Known {
                 None
             }
         };
-        words::expand(text, escape, &mut lookup)
+        words::expand(text, escape, self.budget, &mut lookup)
     }
 }
 
@@ -476,6 +501,7 @@ mod tests {
                 "none to give",
             ),
             ("FROM a\nONBUILD FROM b", 2, "cannot stand behind it"),
+            ("FROM a AS x/../../y", 1, "invalid stage name"),
             ("FROM a\nSHELL sh", 2, "JSON"),
         ] {
             let fault = planned(text, None, &[]).unwrap_err();
@@ -484,5 +510,27 @@ mod tests {
                 "{text:?}: {fault:?}"
             );
         }
+    }
+
+    #[test]
+    fn expansion_is_limited() {
+        let doubling =
+            |keyword: &str, lines| format!("{keyword} A=x\n") + &format!("{keyword} A=$A$A\n").repeat(lines);
+        let large = doubling("ARG", 20);
+        for (text, part) in [
+            (format!("FROM a\n{}", doubling("ENV", 40)), "expands to more than"),
+            (format!("{}FROM a", doubling("ARG", 40)), "expands to more than"),
+            (
+                format!("{large}FROM a\n{}", "ARG A\n".repeat(100)),
+                "expands to more than",
+            ),
+            (format!("{large}FROM ${{A//x/$A}}"), "expands to more than"),
+            (format!("FROM {}", "${A:-".repeat(100_000)), "nested more than"),
+            ("FROM a\n".repeat(1000), "stages"),
+        ] {
+            let fault = planned(&text, None, &[]).unwrap_err();
+            assert!(fault.text.contains(part), "{part}: {fault:?}");
+        }
+        planned(&format!("FROM a\n{}", doubling("ENV", 16)), None, &[]).unwrap();
     }
 }

@@ -3,6 +3,8 @@
 
 use regex::Regex;
 
+use crate::vagga::expansion::{nest, Budget};
+
 /// Looks up a variable; `None`: not set.
 pub type Lookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
 
@@ -40,22 +42,31 @@ pub fn split(text: &str) -> Vec<String> {
 /// A word as the instruction means it: without its quotes, with the values of variables.
 ///
 /// Errors: say what is wrong with the word.
-pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
+pub fn expand(text: &str, escape: char, budget: &Budget, lookup: Lookup<'_>) -> Result<String, String> {
     let mut reader = Reader {
         chars: text.chars().collect(),
         at: 0,
+        depth: 0,
         escape,
+        budget,
         lookup,
     };
     reader.until(None)
 }
 
 /// The same for the text of a here-document, in which quotes mean nothing.
-pub fn expand_document(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
+pub fn expand_document(
+    text: &str,
+    escape: char,
+    budget: &Budget,
+    lookup: Lookup<'_>,
+) -> Result<String, String> {
     let mut reader = Reader {
         chars: text.chars().collect(),
         at: 0,
+        depth: 0,
         escape,
+        budget,
         lookup,
     };
     let mut out = String::new();
@@ -76,7 +87,10 @@ pub fn expand_document(text: &str, escape: char, lookup: Lookup<'_>) -> Result<S
 struct Reader<'a, 'b> {
     chars: Vec<char>,
     at: usize,
+    /// Number of `${` that are open.
+    depth: u32,
     escape: char,
+    budget: &'b Budget,
     lookup: &'b mut (dyn FnMut(&str) -> Option<String> + 'a),
 }
 
@@ -145,21 +159,29 @@ impl Reader<'_, '_> {
             let name = self.name();
             return Ok(match name.is_empty() {
                 true => "$".into(),
-                false => (self.lookup)(&name).unwrap_or_default(),
+                false => self.value(&name)?.unwrap_or_default(),
             });
         }
         let name = self.name();
         if name.is_empty() {
             return Err("after `${` the name of a variable is missing".into());
         }
-        let value = (self.lookup)(&name);
+        let value = self.value(&name)?;
+        self.depth = nest(self.depth)?;
         let value = self.modified(&name, value)?;
+        self.depth -= 1;
         match self.takes('}') {
             true => Ok(value),
             false => Err(format!(
                 "`${{{name}` has no end, or one that Dockerfiles do not have"
             )),
         }
+    }
+
+    fn value(&mut self, name: &str) -> Result<Option<String>, String> {
+        let value = (self.lookup)(name);
+        self.budget.spend(value.as_ref().map_or(0, String::len))?;
+        Ok(value)
     }
 
     fn name(&mut self) -> String {
@@ -210,10 +232,9 @@ impl Reader<'_, '_> {
                 let pattern = self.until(Some('/'))?;
                 self.takes('/');
                 let other = self.until(Some('}'))?;
-                Ok(match all {
-                    true => value.replace(&pattern, &other),
-                    false => value.replacen(&pattern, &other, 1),
-                })
+                let count = if all { value.matches(&pattern).count() } else { 1 };
+                self.budget.spend(count.saturating_mul(other.len()))?;
+                Ok(value.replacen(&pattern, &other, count))
             }
             _ => Err(format!("`${{{name}{sign}` is not known")),
         }
@@ -278,7 +299,11 @@ mod tests {
             ("5$", "5$"),
             ("$1", "$1"),
         ] {
-            assert_eq!(expand(text, '\\', &mut lookup).as_deref(), Ok(expected), "{text}");
+            assert_eq!(
+                expand(text, '\\', &Budget::default(), &mut lookup).as_deref(),
+                Ok(expected),
+                "{text}"
+            );
         }
         for (text, part) in [
             ("${NO:?say it}", "NO is not set: say it"),
@@ -289,7 +314,7 @@ mod tests {
             ("\"a", "double quote"),
             ("${}", "missing"),
         ] {
-            let error = expand(text, '\\', &mut lookup).unwrap_err();
+            let error = expand(text, '\\', &Budget::default(), &mut lookup).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }
@@ -300,7 +325,7 @@ mod tests {
             split(" a=\"b c\"  'd e'\\ f\tg "),
             ["a=\"b c\"", "'d e'\\ f", "g"]
         );
-        let text = expand_document("'$A' \\$A \\n \"x\"", '\\', &mut lookup);
+        let text = expand_document("'$A' \\$A \\n \"x\"", '\\', &Budget::default(), &mut lookup);
         assert_eq!(text.as_deref(), Ok("'one.two.three' $A \\n \"x\""));
     }
 }

@@ -143,7 +143,7 @@ impl<'a> Lifecycle<'a> {
     fn check_and_build(&mut self, name: &str, config: &Container) -> Result<Image, Failure> {
         let ids = ids::maps_for(&config.uids, &config.gids)?;
         if self.force {
-            self.begin_builds();
+            self.begin_builds()?;
             config.setup.iter().try_for_each(|step| self.fetch(step, true))?;
         }
         if let Some(image) = self.recalled(name, &ids) {
@@ -166,7 +166,7 @@ impl<'a> Lifecycle<'a> {
             ))
             .with_exit(exit::NOT_READY));
         }
-        if self.begin_builds() {
+        if self.begin_builds()? {
             version = self.version(name, &ids)?;
         }
         ids::announce();
@@ -187,14 +187,16 @@ impl<'a> Lifecycle<'a> {
 
     /// From now on nothing in the cache is believed that a repository has brought. True when that makes a
     /// difference.
-    fn begin_builds(&self) -> bool {
-        let begun = self.for_builds.get().is_some();
-        let own = self.for_builds.get_or_init(|| with_own_cache(self.storage));
-        let differs = !begun && own.cache != self.storage.cache;
+    fn begin_builds(&self) -> Result<bool, Failure> {
+        if self.for_builds.get().is_some() {
+            return Ok(false);
+        }
+        let own = with_own_cache(self.storage)?;
+        let differs = self.for_builds.get_or_init(|| own).cache != self.storage.cache;
         if differs {
             self.memory.forget();
         }
-        differs
+        Ok(differs)
     }
 
     /// The storage with the cache for now.
@@ -266,7 +268,7 @@ impl<'a> Lifecycle<'a> {
         let short = version
             .filter(|_| settings.versioned_build_dir)
             .map(|version| version.short());
-        let dir = storage.build_dir(name, short.as_deref());
+        let dir = storage.build_dir(name, short.as_deref())?;
         let held = storage.lock_build(&dir, self.waits)?;
         Ok((dir, held))
     }

@@ -62,6 +62,7 @@ impl Lifecycle<'_> {
             .storage
             .image_dir(name, &version.filter(|_| !self.force)?.short());
         match metadata::same_maps(&dir, ids) {
+            Ok(true) if !self.storage.is_image_dir(&dir) => None,
             Ok(true) if is_tracked_image(&dir) || metadata::is_copy(&dir, ids) => None,
             Ok(true) if !self.has_same_files(name, &dir) => None,
             Ok(true) => Some(Image {

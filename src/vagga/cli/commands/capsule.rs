@@ -151,7 +151,7 @@ fn script(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
 
 /// The file of an address, fetched once.
 fn fetched(project: &Project, url: &str, options: &Options) -> Result<PathBuf, Failure> {
-    let storage = with_own_cache(&Storage::open(project)?);
+    let storage = with_own_cache(&Storage::open(project)?)?;
     let fail = |e: fetch::FetchError| Failure::new(e.to_string());
     let urls = [url.to_string()];
     let request = Request {

@@ -87,6 +87,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         argv.extend(values.map(|value| format!("{}={value}", flag.names.concat()).into()));
     }
     let storage = Storage::open(project)?;
+    crate::vagga::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
     // `_clean --temporary` finds it, should this program be killed.
     let dir = storage

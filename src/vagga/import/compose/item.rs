@@ -51,9 +51,13 @@ impl Filler<'_> {
             .get(node.place.source)
             .map_or("", |source| source.name.as_str());
         let at: Rc<str> = format!("{name}:{}", node.place.line).into();
+        let budget = self.variables.budget();
+        let spend = |bytes| budget.spend(bytes).map_err(|why| format!("{at}: {why}"));
+        spend(size_of::<Item>())?;
         let value = match &node.content {
             Content::Null => Value::Null,
             Content::Text { text, .. } => {
+                spend(text.len())?;
                 let filled = fill(text, self.variables).map_err(|why| format!("{at}: {why}"))?;
                 if filled.odd {
                     let text = "a single `$` stays one; Compose wants `$$`";
@@ -113,6 +117,17 @@ impl Item {
             tag: None,
             value: Value::Map(Vec::new()),
         }
+    }
+
+    /// Approximate memory use in bytes, including all descendants.
+    pub fn size(&self) -> usize {
+        let content = match &self.value {
+            Value::Null => 0,
+            Value::Text(text) => text.len(),
+            Value::List(items) => items.iter().map(Item::size).sum(),
+            Value::Map(entries) => entries.iter().map(|(key, item)| key.len() + item.size()).sum(),
+        };
+        size_of::<Item>() + content
     }
 
     /// The text of a scalar.
@@ -307,12 +322,12 @@ fn as_map(value: &Value) -> Value {
 mod tests {
     use super::*;
     use crate::config::Document;
-    use std::collections::BTreeMap;
+    use crate::vagga::import::interpolate::VariableMap;
 
     fn item(text: &str) -> Item {
         let (node, sources) = Document::parse("c", text).into_node().unwrap();
         let mut filler = Filler {
-            variables: &BTreeMap::new(),
+            variables: &VariableMap::default(),
             used: Vec::new(),
             notes: Vec::new(),
         };

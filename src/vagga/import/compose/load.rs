@@ -2,17 +2,23 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use super::item::{Filler, Item, Value};
+use super::extends::{self, ServiceFile};
+use super::item::{Filler, Item};
 pub use super::paths::join;
 use super::paths::rebase;
 use crate::config::Document;
 use crate::sys::path::Root;
+use crate::vagga::expansion::Budget;
 use crate::vagga::import::interpolate::Variables;
 use crate::vagga::import::{dotenv, read, Note};
 
 /// Files that include one another deeper than this do so for ever.
 const MAX_DEPTH: u32 = 20;
+
+/// Charged to the expansion budget for each file that is read, besides its size. It limits the number of reads.
+const FILE_COST_BYTES: usize = 4096;
 
 /// The variable of the caller's directory.
 pub const DIRECTORY: &str = "PWD";
@@ -21,6 +27,7 @@ pub const DIRECTORY: &str = "PWD";
 #[derive(Debug, Default)]
 pub struct Environment {
     values: BTreeMap<String, String>,
+    budget: Budget,
 }
 
 impl Variables for Environment {
@@ -30,6 +37,10 @@ impl Variables for Environment {
             DIRECTORY => Some("."),
             _ => self.values.get(name).map(String::as_str),
         }
+    }
+
+    fn budget(&self) -> &Budget {
+        &self.budget
     }
 }
 
@@ -50,6 +61,10 @@ impl Variables for Taken<'_> {
         }
         value
     }
+
+    fn budget(&self) -> &Budget {
+        self.from.budget()
+    }
 }
 
 /// Values of a file, where others have none.
@@ -61,6 +76,10 @@ struct Defaults<'a> {
 impl Variables for Defaults<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.above.get(name).or_else(|| self.own.get(name))
+    }
+
+    fn budget(&self) -> &Budget {
+        self.above.budget()
     }
 }
 
@@ -119,14 +138,8 @@ pub fn load(
     filler: &mut Filler<'_>,
     depth: u32,
 ) -> Result<Item, String> {
-    let text = read(project, file)?.ok_or_else(|| format!("{file}: there is no such file"))?;
-    let parsed = Document::parse(file, &text).into_node();
-    let (node, sources) = parsed.map_err(|problems| problems.to_string().trim_end().to_string())?;
-    let mut own = filler.item(&node, &sources)?;
-    rebase(&mut own, dir);
-    if depth < MAX_DEPTH {
-        extend_from_files(project, &mut own, dir, filler, depth)?;
-    }
+    let mut own = parse(project, file, dir, filler)?;
+    extend_from_files(project, &mut own, dir, filler)?;
     let included = own.get("include").cloned();
     for item in included.iter().flat_map(Item::list) {
         if depth >= MAX_DEPTH {
@@ -136,6 +149,18 @@ pub fn load(
         below.lay("", own);
         own = below;
     }
+    Ok(own)
+}
+
+/// Reads one file without resolving its `include` and `extends` keys.
+fn parse(project: &Root, file: &str, dir: &str, filler: &mut Filler<'_>) -> Result<Item, String> {
+    let text = read(project, file)?.ok_or_else(|| format!("{file}: there is no such file"))?;
+    let spent = filler.variables.budget().spend(FILE_COST_BYTES + text.len());
+    spent.map_err(|why| format!("{file}: {why}"))?;
+    let parsed = Document::parse(file, &text).into_node();
+    let (node, sources) = parsed.map_err(|problems| problems.to_string().trim_end().to_string())?;
+    let mut own = filler.item(&node, &sources)?;
+    rebase(&mut own, dir);
     Ok(own)
 }
 
@@ -202,72 +227,40 @@ fn is_there(project: &Root, file: &str) -> bool {
     read(project, file).is_ok_and(|text| text.is_some())
 }
 
-/// Services that extend one of another file.
+/// Resolves `extends` keys that name a file. Each file is read once. The other `extends` keys are resolved after all
+/// files have been merged.
 fn extend_from_files(
     project: &Root,
     whole: &mut Item,
     dir: &str,
     filler: &mut Filler<'_>,
-    depth: u32,
 ) -> Result<(), String> {
+    let budget = filler.variables.budget();
+    let origin = Rc::new(ServiceFile {
+        path: String::new(),
+        dir: dir.into(),
+        services: Item::of_map(&whole.at),
+    });
+    let mut cache: BTreeMap<String, Rc<ServiceFile>> = BTreeMap::new();
+    let mut open = |path: &str| {
+        if !cache.contains_key(path) && is_there(project, path) {
+            let other = parse(project, path, dir_of(path), filler)?;
+            let file = ServiceFile {
+                path: path.into(),
+                dir: dir_of(path).into(),
+                services: other
+                    .get("services")
+                    .cloned()
+                    .unwrap_or_else(|| Item::of_map(&other.at)),
+            };
+            cache.insert(path.into(), Rc::new(file));
+        }
+        Ok(cache.get(path).cloned())
+    };
     for service in whole.get_mut("services").into_iter().flat_map(Item::values_mut) {
-        let Some(extends) = service.get("extends").cloned() else {
-            continue;
-        };
-        let file = extends.text_of("file").and_then(|file| join(dir, file));
-        let Some(file) = file.filter(|file| is_there(project, file)) else {
-            continue;
-        };
-        let other = load(project, &file, dir_of(&file), filler, depth + 1)?;
-        let name = extends.text_of("service").unwrap_or_default();
-        let services = other
-            .get("services")
-            .cloned()
-            .unwrap_or_else(|| Item::of_map(&extends.at));
-        let Some(base) = services.get(name) else {
-            return Err(format!(
-                "{}: extends: there is no service {name:?} in {file}",
-                extends.at
-            ));
-        };
-        let base = extended(&services, base, 0)?;
-        lay_over(service, base);
+        *service = extends::resolve(&origin, service, &mut open, budget)?;
     }
     Ok(())
-}
-
-/// A service with what it `extends` in the same file.
-pub fn extended(services: &Item, item: &Item, depth: u32) -> Result<Item, String> {
-    let Some(extends) = item.get("extends") else {
-        return Ok(item.clone());
-    };
-    let name = extends.text().or_else(|| extends.text_of("service"));
-    let base = services.get(name.unwrap_or_default());
-    let Some(base) = base.filter(|_| extends.get("file").is_none() && depth < MAX_DEPTH) else {
-        // Told of by the service, which has the key still.
-        return Ok(item.clone());
-    };
-    let mut own = item.clone();
-    lay_over(&mut own, extended(services, base, depth + 1)?);
-    Ok(own)
-}
-
-/// Puts what a service extends below it.
-fn lay_over(service: &mut Item, mut base: Item) {
-    // What others wait for is theirs.
-    base.remove("depends_on");
-    service.remove("extends");
-    let own = std::mem::replace(&mut service.value, Value::Null);
-    let at = service.at.clone();
-    base.lay(
-        "",
-        Item {
-            at,
-            tag: None,
-            value: own,
-        },
-    );
-    *service = base;
 }
 
 /// The directory of a file of the project.

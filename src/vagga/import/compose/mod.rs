@@ -2,6 +2,7 @@
 
 mod containers;
 mod environment;
+mod extends;
 mod files;
 mod healthcheck;
 mod item;
@@ -15,6 +16,7 @@ mod volumes;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::rc::Rc;
 
 use crate::sys::path::Root;
 use crate::vagga::import::interpolate::Variables;
@@ -22,6 +24,7 @@ use crate::vagga::import::yaml::{document, Entry, Yaml};
 use crate::vagga::import::{Note, Written};
 
 use containers::Containers;
+use extends::ServiceFile;
 use item::{Filler, Item};
 use load::{Environment, Taken};
 use service::{Scope, Service};
@@ -90,9 +93,14 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
         taken: BTreeSet::new(),
         containers: Containers::new(project, &taken, services),
     };
+    let merged = Rc::new(ServiceFile {
+        path: String::new(),
+        dir: dir.into(),
+        services: services.clone(),
+    });
     let mut all = Vec::new();
     for (number, (name, item)) in services.entries().iter().enumerate() {
-        let item = load::extended(services, item, 0)?;
+        let item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
         all.push(scope.service(name, &item, number));
     }
     let gone: Vec<String> = all

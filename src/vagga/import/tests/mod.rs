@@ -72,6 +72,62 @@ fn mistakes_are_told_with_their_line() {
 }
 
 #[test]
+fn services_can_extend_their_own_file() {
+    let heir = |name| format!("  {name}: {{ extends: {{ file: compose.yaml, service: middle }} }}\n");
+    let heirs: String = ["a", "b", "c"].map(heir).concat();
+    let text = format!(
+        "services:\n  base: {{ image: example.org/a, environment: {{ A: one, B: one }} }}\n  \
+         middle: {{ extends: base, environment: {{ B: two }} }}\n{heirs}"
+    );
+    let dir = project(&[("compose.yaml", &text)]);
+    let written = import(dir.path(), &[]).unwrap().text;
+    assert_eq!(written.matches("A: one, B: two").count(), 4, "{written}");
+}
+
+#[test]
+fn cycles_of_extends_are_errors() {
+    for text in [
+        "services: { a: { extends: a } }",
+        "services: { a: { extends: b }, b: { extends: a } }",
+        "services: { a: { extends: { file: compose.yaml, service: a } } }",
+        "services: { a: { extends: { file: other.yaml, service: b } } }",
+    ] {
+        let other = "services: { b: { extends: { file: compose.yaml, service: a } } }";
+        let dir = project(&[("compose.yaml", text), ("other.yaml", other)]);
+        let error = import(dir.path(), &[]).unwrap_err();
+        assert!(error.message.contains("extends itself"), "{text}: {error}");
+    }
+}
+
+#[test]
+fn expansion_is_limited() {
+    let doubling = |lines| "A=x\n".to_string() + &"A=$A$A\n".repeat(lines);
+    let service =
+        |command: &str| format!("services:\n  web: {{ image: example.org/a, command: [{command}] }}\n");
+    let heirs: String = (0..100)
+        .map(|n| format!("  heir{n}: {{ extends: web }}\n"))
+        .collect();
+    for (env, compose, part) in [
+        (doubling(40), service("x"), "expands to more than"),
+        (doubling(20), service(&"$A,".repeat(100)), "expands to more than"),
+        (
+            doubling(20),
+            service("x").replace("command", "x-large").replace("[x]", "$A") + &heirs,
+            "expands to more than",
+        ),
+        (
+            format!("A={}", "${A:-".repeat(100_000)),
+            service("x"),
+            "nested more than",
+        ),
+    ] {
+        let dir = project(&[(".env", &env), ("compose.yaml", &compose)]);
+        let error = import(dir.path(), &[]).unwrap_err();
+        assert!(error.message.contains(part), "{part}: {error}");
+    }
+}
+
+#[test]
 fn nothing_is_overwritten() {
     let dir = project(&[("vagga.yaml", "mine")]);
     assert!(write(dir.path(), "other")

@@ -7,7 +7,7 @@ use crate::sys::fs::{lock, lock_waiting, Kind, Lock};
 use crate::vagga::config::volume::Persistent;
 use crate::vagga::config::{cross, Project};
 use crate::vagga::failure::{exit, Failure};
-use crate::vagga::storage::Storage;
+use crate::vagga::storage::{is_real_dir, Storage};
 
 use super::chore::Chore;
 use super::stored::Stored;
@@ -59,15 +59,7 @@ pub fn prepare(
     command: Option<&str>,
     like: Option<(Stored, PathBuf)>,
 ) -> Result<Prepared, Failure> {
-    let name = Path::new(&volume.name);
-    let mut parts = name.components();
-    let (first, more) = (parts.next(), parts.next());
-    if !matches!(first, Some(Component::Normal(_))) || more.is_some() || volume.name.starts_with(".tmp.") {
-        return Err(fail(format!(
-            "mount !Persistent {:?}: the name of a volume must be a plain file name",
-            volume.name
-        )));
-    }
+    let name = checked_name(&volume.name)?;
     let path = storage.base.join(".volumes");
     storage.create_dir(&path)?;
     let volumes = Stored::new(&project.root, storage, &path);
@@ -88,6 +80,17 @@ pub fn prepare(
         }
         Err(e) => Err(fail(format!("Can't read {:?}: {e}", dir.full()))),
     }
+}
+
+fn checked_name(name: &str) -> Result<&Path, Failure> {
+    let mut parts = Path::new(name).components();
+    let (first, more) = (parts.next(), parts.next());
+    if !matches!(first, Some(Component::Normal(_))) || more.is_some() || name.starts_with(".tmp.") {
+        return Err(fail(format!(
+            "mount !Persistent {name:?}: the name of a volume must be a plain file name"
+        )));
+    }
+    Ok(Path::new(name))
 }
 
 /// A volume that is not there yet; `fills`: the command being run is the one that fills it.
@@ -148,9 +151,10 @@ fn create(
 
 /// Waits as long as another process fills a volume; false when it is still to be filled then.
 pub fn is_filled(storage: &Storage, name: &str) -> Result<bool, Failure> {
+    checked_name(name)?;
     let volumes = storage.base.join(".volumes");
     let is_there = || volumes.join(name).symlink_metadata().is_ok();
-    if is_there() || !volumes.is_dir() {
+    if is_there() || !is_real_dir(&volumes) {
         return Ok(is_there());
     }
     let path = volumes.join(lock_name(name));
@@ -191,6 +195,7 @@ mod tests {
         for name in ["../x", "/etc", "a/b", "", "..", ".tmp.x"] {
             let e = prepare(&p, &s, &volume(name, None), None, None).unwrap_err();
             assert!(e.message.contains("plain file name"), "{name}: {e}");
+            assert_eq!(is_filled(&s, name), Err(e));
         }
         fs::create_dir(s.base.join(".volumes")).unwrap();
         std::os::unix::fs::symlink("/etc", s.base.join(".volumes/l")).unwrap();

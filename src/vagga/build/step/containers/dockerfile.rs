@@ -10,6 +10,7 @@ use crate::vagga::build::dockerfile::{self, alone, Context, Op, Program};
 use crate::vagga::build::state::Docker;
 use crate::vagga::build::step::containers::from_image::FromImage;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
+use crate::vagga::expansion::Budget;
 
 keys! {
     /// Builds from a Dockerfile as it stands; it must be the first step.
@@ -229,11 +230,17 @@ impl Instruction {
 
     /// A word with the values that variables have now.
     fn word(&self, b: &Builder, text: &str) -> Result<String, Failure> {
-        dockerfile::expand(text, self.escape, &mut |name| variable(b, name)).map_err(Failure::new)
+        dockerfile::expand(text, self.escape, &Budget::default(), &mut |name| {
+            variable(b, name)
+        })
+        .map_err(Failure::new)
     }
 
     fn document(&self, b: &Builder, text: &str) -> Result<String, Failure> {
-        dockerfile::expand_document(text, self.escape, &mut |name| variable(b, name)).map_err(Failure::new)
+        dockerfile::expand_document(text, self.escape, &Budget::default(), &mut |name| {
+            variable(b, name)
+        })
+        .map_err(Failure::new)
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::program::reader;
+use crate::vagga::failure::Failure;
 use crate::vagga::storage::Storage;
 
 /// Instead of a cache that is from a repository.
@@ -45,11 +46,18 @@ pub fn is_tracked(dir: &Path) -> bool {
 
 /// The storage with a cache that no repository has brought: what is there would stand for downloads that have
 /// no digest.
-pub fn with_own_cache(storage: &Storage) -> Storage {
+pub fn with_own_cache(storage: &Storage) -> Result<Storage, Failure> {
     let mut own = storage.clone();
     own.make_shared();
     if storage.cache.starts_with(&storage.vagga_dir) && is_tracked(&storage.cache) {
         own.cache = storage.base.join(OWN_CACHE);
+        if is_tracked(&own.cache) {
+            return Err(Failure::new(format!(
+                "cannot use the cache {:?}: it is tracked by git",
+                own.cache
+            ))
+            .with_hint("remove it from the repository: git rm -r .vagga"));
+        }
         if own.shared == storage.cache {
             own.shared = own.cache.clone();
         }
@@ -58,5 +66,6 @@ pub fn with_own_cache(storage: &Storage) -> Storage {
             storage.cache
         );
     }
-    own
+    own.check_cache()?;
+    Ok(own)
 }

@@ -1,0 +1,40 @@
+//! Limits on what Dockerfiles, `.env` files and Compose files expand to.
+//!
+//! Limiting the size of the input is not enough: 40 lines of `A=$A$A` describe a terabyte.
+
+use std::cell::Cell;
+
+/// Total bytes that one input may expand to. A Compose file with 2,000 services needs about a fifth of it.
+const MAX_EXPANDED_BYTES: usize = 32 << 20;
+/// Maximum depth of `${A:-${B:-…}}`. The parsers are recursive.
+const MAX_NESTING: u32 = 64;
+
+/// Counts the bytes that the expansion of one input has produced.
+#[derive(Debug, Default)]
+pub struct Budget {
+    spent: Cell<usize>,
+}
+
+impl Budget {
+    /// Accounts for `bytes` more. Fails once the total exceeds the limit.
+    pub fn spend(&self, bytes: usize) -> Result<(), String> {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        match self.spent.get() > MAX_EXPANDED_BYTES {
+            true => Err(format!(
+                "the file expands to more than {} MiB; look for definitions that repeat one another",
+                MAX_EXPANDED_BYTES >> 20
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Returns the depth inside one more `${…}`, or an error if that is too deep.
+pub fn nest(depth: u32) -> Result<u32, String> {
+    match depth < MAX_NESTING {
+        true => Ok(depth + 1),
+        false => Err(format!(
+            "variables are nested more than {MAX_NESTING} levels deep"
+        )),
+    }
+}

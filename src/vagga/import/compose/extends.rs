@@ -1,0 +1,84 @@
+//! `extends`: a service inherits the keys of another service, in the same file or in another one.
+
+use std::rc::Rc;
+
+use super::item::Item;
+use super::paths::join;
+use crate::vagga::expansion::Budget;
+
+/// Maximum length of a chain of services that extend one another.
+const MAX_CHAIN: usize = 64;
+
+/// The services of one file, before their `extends` keys are resolved.
+pub struct ServiceFile {
+    /// Path in the project; empty for the merged configuration.
+    pub path: String,
+    /// The directory that relative paths start from.
+    pub dir: String,
+    /// The `services` mapping.
+    pub services: Item,
+}
+
+/// Opens a file of the project. Returns `None` if it is not available.
+pub type OpenFile<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Rc<ServiceFile>>, String>;
+
+/// Returns `service` of `file` with everything it inherits. If the base is not available, the `extends` key stays, and
+/// the translation of the service reports it.
+///
+/// Errors: `FILE:LINE: REASON`.
+pub fn resolve(
+    file: &Rc<ServiceFile>,
+    service: &Item,
+    open: OpenFile<'_>,
+    budget: &Budget,
+) -> Result<Item, String> {
+    let mut file = file.clone();
+    let mut resolved = service.clone();
+    let mut heirs = Vec::new();
+    let mut visited: Vec<(String, String)> = Vec::new();
+    while let Some(extends) = resolved.get("extends") {
+        let fail = |reason: String| format!("{}: extends: {reason}", extends.at);
+        let name = extends
+            .text()
+            .or_else(|| extends.text_of("service"))
+            .unwrap_or_default();
+        if let Some(path) = extends.text_of("file") {
+            let Some(other) = join(&file.dir, path)
+                .map(|path| open(&path))
+                .transpose()?
+                .flatten()
+            else {
+                break;
+            };
+            if other.services.get(name).is_none() {
+                return Err(fail(format!("there is no service {name:?} in {}", other.path)));
+            }
+            file = other;
+        }
+        let Some(base) = file.services.get(name) else {
+            break;
+        };
+        let key = (file.path.clone(), name.to_string());
+        if visited.contains(&key) {
+            return Err(fail(format!(
+                "service {name:?} extends itself; remove one `extends` of the cycle"
+            )));
+        }
+        if visited.len() >= MAX_CHAIN {
+            return Err(fail(format!("more than {MAX_CHAIN} services extend one another")));
+        }
+        visited.push(key);
+        budget.spend(base.size()).map_err(fail)?;
+        heirs.push(std::mem::replace(&mut resolved, base.clone()));
+    }
+    Ok(heirs.into_iter().rev().fold(resolved, inherit))
+}
+
+/// Merges `service` over its `base`.
+fn inherit(mut base: Item, mut service: Item) -> Item {
+    // Dependencies are not inherited.
+    base.remove("depends_on");
+    service.remove("extends");
+    base.lay("", Item { tag: None, ..service });
+    base
+}
