@@ -13,6 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::record::is_image_name;
+use super::volumes::PersistentConfigs;
 
 /// Bytes read at a time, and of a line.
 const PIECE: usize = 64 << 10;
@@ -91,6 +92,8 @@ pub struct Role {
     pub version: Option<String>,
     /// How it fares.
     pub state: State,
+    /// Whether some instance started too recently to have proved that it stays up.
+    pub is_observed: bool,
 }
 
 impl Role {
@@ -154,6 +157,31 @@ pub struct Known {
     pub image_dirs: BTreeSet<PathBuf>,
     /// The version of the newest configuration, once it is installed here.
     pub configuration: Option<String>,
+    /// The order, authority and volumes of the releases in `versions`.
+    pub deployments: Deployments,
+}
+
+/// Facts about deployed releases that are not variables. The scheduler gets both fields as they are.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deployments {
+    /// By application and version.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub releases: BTreeMap<String, BTreeMap<String, ReleaseInfo>>,
+    /// The container files with a persistent volume, by image.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub persistent: PersistentConfigs,
+}
+
+/// One deployed release.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ReleaseInfo {
+    /// The name of its image.
+    pub image: String,
+    /// Whether a later deployment has replaced it, whatever the order of their names.
+    pub superseded: bool,
+    /// Whether an owner signed it rather than a deploy key.
+    pub by_owner: bool,
 }
 
 /// Where an image comes from, and why it stays.

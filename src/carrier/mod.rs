@@ -8,6 +8,7 @@
 //! | `record`, `numbers`, `told` | what travels beside `image::description` |
 //! | `reader`, `listing`, `pace` | what both sides do: read blocks, compare directories, keep to a rate |
 //! | `stock` | what is here, how it becomes complete, and what stays |
+//! | `volumes` | finds the processes of an image that have persistent volumes |
 //! | `exchange` | which machine is asked for what: without sockets and clock |
 //! | `process`, `lines` | the process that verwalter starts, and what both tell each other |
 //! | `send` | the other side: `verwalter_ctl deploy` |
@@ -30,6 +31,7 @@ pub mod sandbox;
 pub mod send;
 mod stock;
 pub mod told;
+pub mod volumes;
 
 /// The port of a carrier is that of verwalter and this.
 pub const PORT_AFTER: u16 = 1;

@@ -47,6 +47,18 @@ pub struct Said {
     pub key: String,
     /// When, seconds since the epoch.
     pub signed: u64,
+    /// Whether the release replaces all earlier ones, whatever their names. Releases that 0.10 deployed
+    /// do not, so that an upgrade of verwalter cannot activate an old release that never ran.
+    #[serde(default)]
+    pub supersedes: bool,
+}
+
+impl Said {
+    /// Returns a digest of the image and the variables.
+    pub fn content_digest(&self) -> String {
+        let images: Vec<&str> = self.images.iter().map(|image| image.id.as_str()).collect();
+        digest(serde_json::json!([images, self.variables]).to_string().as_bytes()).to_hex()
+    }
 }
 
 /// An image of a version.
@@ -134,8 +146,7 @@ impl Record {
 
     /// The same image and variables.
     pub fn says_the_same(&self, other: &Record) -> bool {
-        let content = |record: &Record| (record.image().id.clone(), record.said.variables.clone());
-        content(self) == content(other)
+        self.said.content_digest() == other.said.content_digest()
     }
 
     /// Tells records of one name apart. The lesser one counts on all machines, whichever they saw first: the earlier.
@@ -277,6 +288,7 @@ pub(super) mod tests {
             ids: None,
             key: "SHA256:x".into(),
             signed: 100,
+            supersedes: true,
         }
     }
 

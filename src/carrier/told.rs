@@ -10,6 +10,7 @@ use super::lines::{Activation, State, Upgrade};
 use super::listing::Listing;
 use super::record::Said;
 use super::sandbox::Ids;
+use super::volumes::PersistentConfigs;
 
 /// What a machine tells others of itself.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +36,8 @@ pub struct News {
     pub grants: Option<Grants>,
     /// The effects of the node's latest configuration. Release 0.10.0 does not send this field.
     pub activation: Option<Activation>,
+    /// The container files with a persistent volume, for each complete image. Empty for a 0.10 node.
+    pub persistent: PersistentConfigs,
 }
 
 impl News {
@@ -51,6 +54,9 @@ pub struct Running {
     pub version: String,
     /// How it fares.
     pub state: State,
+    /// Whether some instance started too recently to have proved that it stays up.
+    #[serde(default)]
+    pub is_observed: bool,
 }
 
 /// What one has to know to deploy an application to a machine.
@@ -101,6 +107,8 @@ pub struct Course {
     pub newer: BTreeSet<String>,
     /// For a configuration with `keys/`: the revoked keys that each node may still accept. Release 0.10.0 does not send this field.
     pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// Identifies the content that the version's name stands for on this node. Absent for a 0.10 node.
+    pub content: Option<String>,
 }
 
 /// A machine in a [`Course`].

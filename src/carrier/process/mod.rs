@@ -27,6 +27,7 @@ use super::stock::keeping::Keeping;
 use super::stock::revocations::Revocations;
 use super::stock::scheduled::Scheduled;
 use super::stock::Stock;
+use super::volumes::{self, PersistentConfigs};
 use super::PIECE;
 use crate::cluster::{Clock, Keys, Now};
 use crate::http::{self, CallId, Client, Id, Limits, Server};
@@ -68,6 +69,7 @@ struct Carrier {
     installer: Installer,
     keeping: Keeping,
     revocations: Revocations,
+    persistent: PersistentConfigs,
     scheduled: Scheduled,
     exchange: Exchange,
     questions: BTreeMap<CallId, Ask>,
@@ -128,6 +130,7 @@ impl Carrier {
             installer: Installer::open(&dir.join("installed.json")),
             keeping: Keeping::open(&dir.join("good.json")),
             revocations: Revocations::open(&dir.join("revoked.json")),
+            persistent: PersistentConfigs::new(),
             scheduled: Scheduled::new(&settings.schedule),
             settings,
             clock: Clock::default(),
@@ -264,6 +267,9 @@ impl Carrier {
         }
         let (has_more, has_finished) = self.stock.work(now.steady);
         self.is_changed |= has_finished;
+        if is_changed || has_finished {
+            volumes::update(&mut self.persistent, &self.stock);
+        }
         if !self.exchange.awaits_versions() && self.installer.turn(&self.stock, &self.rules, now.steady) {
             self.renew();
             self.is_changed = true;

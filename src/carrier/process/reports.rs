@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::Carrier;
 use crate::carrier::accept::Rules;
-use crate::carrier::lines::{Known, Note, Role, State};
+use crate::carrier::lines::{Known, Note, ReleaseInfo, Role, State};
 use crate::carrier::record::{application_of, Record, CONFIGURATION};
 use crate::carrier::release_variables;
 use crate::carrier::told::{Course, Machine, News, Running};
@@ -32,14 +32,16 @@ pub(super) fn runs(carrier: &Carrier) -> BTreeMap<String, Running> {
             Some((
                 carrier.stock.versions.of_role(application, role)?.age(),
                 &role.state,
+                role.is_observed,
             ))
         });
-        let ((_, version), state) = versions.max()?;
+        let ((_, version), state, is_observed) = versions.max()?;
         Some((
             application.into(),
             Running {
                 version: version.into(),
                 state: state.clone(),
+                is_observed,
             },
         ))
     };
@@ -65,6 +67,7 @@ pub(super) fn news(carrier: &Carrier, mut runs: BTreeMap<String, Running>, now: 
         runs,
         grants: Some(carrier.rules.grants()),
         activation: Some(carrier.orders.activation.clone()),
+        persistent: carrier.persistent.clone(),
     };
     for (application, (record, why)) in &carrier.refusals {
         // Until the next deployment.
@@ -133,12 +136,9 @@ pub(super) fn known(carrier: &Carrier) -> Known {
         .into_iter()
         .chain(carrier.exchange.silent().map(|(_, news)| news))
         .collect();
-    for record in stock.versions.all().filter(|record| !record.is_configuration()) {
-        let image = &record.image().name;
-        if stock.is_needed(image) || ever.iter().any(|news| news.part(image) >= 1.0) {
-            let variables = scheduler_variables(&carrier.rules, record, &mut known.restricted_releases);
-            let versions = known.versions.entry(record.said.application.clone()).or_default();
-            versions.insert(record.said.version.clone(), variables.into());
+    for application in stock.versions.applications() {
+        if application != CONFIGURATION {
+            add_releases(&mut known, carrier, application, &ever);
         }
     }
     known.zones = ever
@@ -179,6 +179,36 @@ fn scheduler_variables(rules: &Rules, record: &Record, warnings: &mut Vec<String
         record.name()
     ));
     release_variables::restricted(record)
+}
+
+/// Adds the releases of an application whose image is complete on one of `nodes`, or needed here.
+fn add_releases(known: &mut Known, carrier: &Carrier, application: &str, nodes: &[&News]) {
+    let mut superseded = false;
+    // The newest release comes first.
+    for record in carrier.stock.versions.of(application) {
+        let (image, version) = (&record.image().name, &record.said.version);
+        if !carrier.stock.is_needed(image) && !nodes.iter().any(|news| news.part(image) >= 1.0) {
+            continue;
+        }
+        let variables = scheduler_variables(&carrier.rules, record, &mut known.restricted_releases);
+        let versions = known.versions.entry(application.into()).or_default();
+        versions.insert(version.clone(), variables.into());
+        let release = ReleaseInfo {
+            image: image.clone(),
+            superseded,
+            by_owner: carrier
+                .rules
+                .who(&record.said.key)
+                .is_some_and(|who| who.is_owner()),
+        };
+        let deployments = &mut known.deployments;
+        let releases = deployments.releases.entry(application.into()).or_default();
+        releases.insert(version.clone(), release);
+        if let Some(configs) = nodes.iter().find_map(|news| news.persistent.get(image)) {
+            deployments.persistent.insert(image.clone(), configs.clone());
+        }
+        superseded |= record.said.supersedes;
+    }
 }
 
 pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
@@ -236,6 +266,7 @@ pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
             .or_else(|| roles.find_map(|(name, _)| upgrades.get(name)))
             .cloned(),
         newer: newer.map(|other| other.said.version.clone()).collect(),
+        content: Some(record.said.content_digest()),
         unrevoked_keys: None,
     }
 }

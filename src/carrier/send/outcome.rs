@@ -17,6 +17,8 @@ const STEADY: u64 = 5000;
 const PATIENCE: u64 = 60_000;
 /// How much machines have of the image is told this often at most.
 const TELL: u64 = 2000;
+/// The scheduler gets this long to select a version whose name sorts before the running one.
+const SELECTION_TIMEOUT_MILLIS: u64 = 10_000;
 /// More machines are counted, not named.
 const NAMED: usize = 5;
 
@@ -25,6 +27,8 @@ const NAMED: usize = 5;
 pub struct Follower {
     application: String,
     version: String,
+    /// The digest of the image and variables that were deployed under that name.
+    content: String,
     begun: u64,
     wait: u64,
     /// Lines that are said once.
@@ -47,6 +51,7 @@ impl Follower {
         Follower {
             application: said.application.clone(),
             version: said.version.clone(),
+            content: said.content_digest(),
             begun: now,
             wait,
             ..Follower::default()
@@ -63,6 +68,17 @@ impl Follower {
 
     /// What is new, and the exit code if it is over.
     pub fn step(&mut self, course: &Course, now: u64) -> (Vec<String>, Option<i32>) {
+        if course
+            .content
+            .as_ref()
+            .is_some_and(|content| *content != self.content)
+        {
+            let line = format!(
+                "{} will not run: another deployment used the same version name first; deploy again with another name",
+                self.name()
+            );
+            return (vec![line], Some(UNFINISHED));
+        }
         let mut lines = self.changes(course, now);
         let seen = |machine: &Machine| {
             let runs = machine.runs.as_ref().map(|runs| runs.version.clone());
@@ -78,8 +94,9 @@ impl Follower {
             CONFIGURATION => self.in_force(course),
             _ if self.wait == 0 => self.arrived(course),
             _ => self
-                .runs(course, now)
-                .or_else(|| self.gone(course, is_stuck || is_late)),
+                .runs(course, now, is_late)
+                .or_else(|| self.gone(course, is_stuck || is_late))
+                .or_else(|| self.outranked(course, now)),
         };
         let end = end.or_else(|| {
             let (awaited, is_wrong) = self.awaited(course);
@@ -130,6 +147,12 @@ impl Follower {
                 _ => {}
             }
         }
+        let (healthy, all) = running(course, version);
+        if self.wait > 0 && healthy == all && is_observed(course, version) {
+            once.push(format!(
+                "{version} has started: checking that its instances stay up"
+            ));
+        }
         lines.extend(once.into_iter().filter(|line| self.said.insert(line.clone())));
         lines
     }
@@ -165,7 +188,8 @@ impl Follower {
         (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} machines", self.name())]))
     }
 
-    fn runs(&mut self, course: &Course, now: u64) -> Option<(i32, Vec<String>)> {
+    /// A `--wait` that is shorter than the observation of new instances shortens the observation.
+    fn runs(&mut self, course: &Course, now: u64, is_late: bool) -> Option<(i32, Vec<String>)> {
         let (well, all) = running(course, &self.version);
         self.steady = (all > 0 && well == all).then(|| self.steady.unwrap_or(now));
         let is_over = course
@@ -177,7 +201,37 @@ impl Follower {
             self.name(),
             (now - self.begun) / 1000
         );
-        (is_over && now >= self.steady? + STEADY).then_some((0, vec![line]))
+        let has_proved_stable = is_late || !is_observed(course, &self.version);
+        (is_over && has_proved_stable && now >= self.steady? + STEADY).then_some((0, vec![line]))
+    }
+
+    /// Detects a scheduler that orders versions by name and keeps one that sorts after ours. This applies to
+    /// version files in `runtime/`, to custom schedulers and to a leader of version 0.10.
+    fn outranked(&self, course: &Course, now: u64) -> Option<(i32, Vec<String>)> {
+        let upgrade = course.upgrade.as_ref();
+        let is_idle = upgrade.is_none_or(|upgrade| {
+            upgrade.from == upgrade.to && upgrade.failed.as_ref() != Some(&self.version)
+        });
+        let has_arrived = course.machines.values().all(|machine| machine.part >= 1.0);
+        let could_be_selected = is_idle && has_arrived && course.lacks_leader.is_none();
+        if self.was_scheduled || !could_be_selected || now < self.seen.1 + SELECTION_TIMEOUT_MILLIS {
+            return None;
+        }
+        let scheduled = || {
+            course
+                .machines
+                .values()
+                .find_map(|machine| machine.scheduled.as_ref())
+        };
+        let active = upgrade.map(|upgrade| &upgrade.to).or_else(scheduled)?;
+        if numbers_in(active) <= numbers_in(&self.version) {
+            return None;
+        }
+        let line = format!(
+            "{} will not run: the scheduler keeps {active}, whose name sorts after it; deploy again with a greater --version",
+            self.name()
+        );
+        Some((UNFINISHED, vec![line]))
     }
 
     /// It went back, or a newer one has taken its place.
@@ -199,7 +253,7 @@ impl Follower {
             return Some((
                 UNFINISHED,
                 vec![format!(
-                    "{} is no longer wanted: {newer} has taken its place",
+                    "{} is no longer wanted: {newer} has taken its place; to return to it, deploy it under a new version name",
                     self.name()
                 )],
             ));
@@ -270,6 +324,20 @@ impl Follower {
         });
         (lines, is_wrong || is_unused)
     }
+}
+
+/// Returns whether some instance of the version started too recently to have proved that it stays up.
+fn is_observed(course: &Course, version: &str) -> bool {
+    let mut running = course
+        .machines
+        .values()
+        .filter_map(|machine| machine.runs.as_ref());
+    running.any(|runs| runs.version == version && runs.is_observed)
+}
+
+fn numbers_in(version: &str) -> Vec<u64> {
+    let numbers = version.split(|c: char| !c.is_ascii_digit());
+    numbers.filter_map(|digits| digits.parse().ok()).collect()
 }
 
 /// Machines on which a version runs as the schedule wants it, and all that are to run the application.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{read_key, Deployment};
 use crate::carrier::record::{image_name, Image, Record, Said, CONFIGURATION};
@@ -150,6 +151,7 @@ impl Parcel {
             ids,
             key: openssh::fingerprint(key.public()),
             signed,
+            supersedes: is_image,
         };
         let record =
             Record::new(said, key).ok_or_else(|| format!("{}: the key cannot sign", of.key.display()))?;
@@ -205,12 +207,17 @@ fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description
     describe_part(&root, &|_, _| (0, 0), &is_chosen)
 }
 
-/// `v20261224.103105`, so that newer ones are greater.
+/// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
+/// two deployments that reach different nodes within one second.
 fn version(now: u64) -> String {
     let date = Date::from_seconds(now as i64).to_string();
     let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
     let (day, time) = digits.split_at(digits.len().min(8));
-    format!("v{day}.{time}")
+    let millis = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .subsec_millis();
+    format!("v{day}.{time}.{millis:03}")
 }
 
 /// The line beside an image that `lithos_crypt sign` has written, if there is one.

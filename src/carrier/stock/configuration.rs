@@ -104,7 +104,11 @@ impl Installer {
             None if self.due(stock).is_empty() => State::Runs,
             None => State::Starts,
         };
-        Some(Running { version, state })
+        Some(Running {
+            version,
+            state,
+            is_observed: false,
+        })
     }
 
     /// Why something is not in place.

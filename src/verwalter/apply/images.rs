@@ -58,9 +58,9 @@ impl Images {
         Some(format!("{image}, {} % of it are here", (part * 100.0) as u64))
     }
 
-    /// No role waits.
-    pub fn is_settled(&self) -> bool {
-        self.waits.is_empty()
+    /// Returns the roles that wait for an image.
+    pub fn waiting_roles(&self) -> impl Iterator<Item = &str> {
+        self.waits.keys().map(String::as_str)
     }
 }
 
@@ -97,12 +97,15 @@ mod tests {
         ]);
         let mut images = Images::default();
         assert_eq!(images.possible(&asked, &memory), asked);
-        assert!(images.set(BTreeMap::from([("shop.2".to_string(), 0.6)])) && images.is_settled());
+        assert!(images.set(BTreeMap::from([("shop.2".to_string(), 0.6)])) && images.waits.is_empty());
         let possible = images.possible(&asked, &memory);
         assert_eq!(possible.keys().collect::<Vec<_>>(), ["news", "shop"]);
         assert_eq!(possible["shop"], role("shop.1"));
         assert_eq!(images.awaited_by("shop").unwrap(), "shop.2, 60 % of it are here");
-        assert_eq!((images.awaited_by("news"), images.is_settled()), (None, false));
+        assert_eq!(
+            (images.awaited_by("news"), images.waits.is_empty()),
+            (None, false)
+        );
         assert!(!images.set(BTreeMap::from([("shop.2".to_string(), 0.9)])));
         assert!(images.set(BTreeMap::new()));
         assert_eq!(images.possible(&asked, &memory), asked);

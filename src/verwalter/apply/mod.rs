@@ -305,8 +305,15 @@ impl Apply {
 
     /// Everything is as the schedule wants it.
     pub fn is_settled(&self) -> bool {
-        let mut roles = self.queue.roles().values();
-        self.images.is_settled() && roles.all(|role| matches!(role.state(), State::Applied))
+        self.unapplied().next().is_none()
+    }
+
+    /// Returns the roles that are not yet as the schedule wants them. A role may appear twice.
+    pub fn unapplied(&self) -> impl Iterator<Item = &str> {
+        let roles = self.queue.roles().iter();
+        let busy = roles.filter(|(_, role)| !matches!(role.state(), State::Applied));
+        busy.map(|(name, _)| name.as_str())
+            .chain(self.images.waiting_roles())
     }
 
     /// Whether templates have changed and the roles have not been compared with them yet.

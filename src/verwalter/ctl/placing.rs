@@ -14,6 +14,8 @@ use crate::verwalter::schedule::difference::plain;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Looks in vain before it is given up: a new leader is elected in less.
 const PATIENCE: u32 = 30;
+/// A node with errors may never apply its whole schedule. The drain stops waiting for it after this many polls.
+const MAX_POLLS_WITH_ERRORS: u32 = 30;
 
 /// What the command line says about `drain`.
 pub struct Drain<'a> {
@@ -63,6 +65,7 @@ impl Drain<'_> {
     /// Says what is left, until that is nothing, or nothing that can move.
     fn follow(&self, node: &mut Node) -> Result<i32, String> {
         let (mut said, mut failures) = (String::new(), 0);
+        let mut polls_with_errors = 0;
         loop {
             match Left::of(node, self.host) {
                 Ok(None) => return Err(format!("{} gets work again", self.host)),
@@ -76,6 +79,18 @@ impl Drain<'_> {
                         return Ok(code);
                     }
                     failures = 0;
+                    polls_with_errors = if left.has_errors && left.going.is_empty() {
+                        polls_with_errors + 1
+                    } else {
+                        0
+                    };
+                    if polls_with_errors == MAX_POLLS_WITH_ERRORS {
+                        say(&format!(
+                            "cannot verify that {0} is empty, because a role fails there; see verwalter status --node {0}",
+                            self.host
+                        ))?;
+                        return Ok(NOT_ALL_WELL);
+                    }
                 }
                 Err(e) if failures == PATIENCE => return Err(e),
                 Err(_) => failures += 1,
@@ -96,6 +111,7 @@ struct Left {
     roles: Vec<String>,
     /// What was to end there has ended.
     is_settled: bool,
+    has_errors: bool,
 }
 
 impl Left {
@@ -106,10 +122,12 @@ impl Left {
         let machines = node.machines()?;
         let machine = machines.iter().find(|machine| machine["hostname"] == host);
         let machine = machine.cloned().unwrap_or_default();
+        let mut has_errors = machine["errors"].as_u64() > Some(0);
         let is_settled = match machine["leads"] == true {
             true => {
                 let status = node.remote.get(leader, "/v1/status")?;
                 let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
+                has_errors = roles.iter().any(|role| !role["error"].is_null());
                 roles
                     .iter()
                     .all(|role| role["state"] == "applied" && role["is_leaving"] != true)
@@ -117,11 +135,8 @@ impl Left {
             false => machine["applied"] == true && machine["schedule"]["hash"] == schedule["hash"],
         };
         // A machine that is off has nothing that could end.
-        Ok(Left::read(
-            &schedule["data"],
-            host,
-            is_settled || machine["alive"] == false,
-        ))
+        let left = Left::read(&schedule["data"], host, is_settled || machine["alive"] == false);
+        Ok(left.map(|left| Left { has_errors, ..left }))
     }
 
     fn read(schedule: &Value, host: &str, is_settled: bool) -> Option<Left> {
@@ -144,6 +159,7 @@ impl Left {
                 .collect(),
             going,
             is_settled,
+            has_errors: false,
         })
     }
 

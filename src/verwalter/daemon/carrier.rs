@@ -17,13 +17,14 @@ use super::instances::Instances;
 use super::network::Network;
 use super::scheduling::Scheduling;
 use crate::carrier::accept::{Rules, FILE};
-use crate::carrier::lines::{Activation, Known, Lines, Orders, Role, Settings, State};
+use crate::carrier::lines::{Activation, Deployments, Known, Lines, Orders, Role, Settings, State};
 use crate::carrier::process::{NAME, SOCKET};
 use crate::carrier::{image_dir, sandbox, PORT_AFTER};
+use crate::sys::calendar;
 use crate::sys::monotonic::millis;
 use crate::sys::poller::{Interest, Poller};
 use crate::sys::process::{spawn, wait, Child, Start, WaitOptions};
-use crate::verwalter::instances::{self, troubles, Services};
+use crate::verwalter::instances::{self, troubles, Instance, Services};
 use crate::verwalter::schedule::disk;
 
 /// A process that has ended is started again after so long, and twice as long each time, milliseconds.
@@ -33,6 +34,9 @@ const AGAIN: (u64, u64) = (1000, 60_000);
 const EARLY: u64 = 10_000;
 /// It is told what is new this often at most: a leader of many machines has thousands of turns a second.
 const TELL: u64 = 100;
+/// A deployment succeeds only after each new instance has run this long. Applications often crash
+/// at the end of their startup, long after a process without a readiness check counts as ready.
+const OBSERVATION_MILLIS: u64 = 20_000;
 /// Lines of the error of a role that are told.
 const LINES: usize = 4;
 
@@ -154,8 +158,9 @@ impl Carrier {
         if said {
             match running.lines.last::<Known>() {
                 Ok(Some(known)) => {
-                    is_news =
-                        complete(&known) != complete(&self.known) || known.versions != self.known.versions;
+                    is_news = complete(&known) != complete(&self.known)
+                        || known.versions != self.known.versions
+                        || known.deployments != self.known.deployments;
                     running.is_heard = true;
                     (self.known, self.failures, self.error) = (known, 0, None);
                 }
@@ -242,6 +247,11 @@ impl Carrier {
         &self.known.versions
     }
 
+    /// The order, authority and volumes of deployed releases.
+    pub fn deployments(&self) -> &Deployments {
+        &self.known.deployments
+    }
+
     /// Where another machine stands, if its carrier has told it.
     pub fn zone(&self, machine: &str) -> Option<String> {
         self.known.zones.get(machine).cloned()
@@ -290,6 +300,7 @@ fn settings(options: &Options) -> Settings {
 }
 
 fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64) -> Orders {
+    let wall_millis = calendar::now().unsigned_abs() * 1000;
     let machine = |id| {
         let mut address = network.address(id)?;
         address.set_port(address.port().saturating_add(PORT_AFTER));
@@ -310,6 +321,7 @@ fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64
     for status in statuses {
         if let Some(role) = roles.get_mut(&status.role) {
             role.state = state(&status.role, status.state, status.error, instances.own());
+            observe(role, instances.own().get(&status.role), wall_millis);
         }
     }
     let mut needed: BTreeSet<String> = Role::of(asked.values()).images;
@@ -362,6 +374,18 @@ fn state(role: &str, rendering: &str, error: Option<String>, instances: &Service
         (_, None, Some(error)) => State::Fails(error.lines().take(LINES).map(String::from).collect()),
         ("applied", ..) if own.all(|instance| instance.is_ready()) => State::Runs,
         _ => State::Starts,
+    }
+}
+
+/// Marks a running role whose instances have not yet run for [`OBSERVATION_MILLIS`]. An instance that
+/// has failed within that time makes the role count as starting again.
+fn observe(role: &mut Role, daemons: Option<&BTreeMap<String, Vec<Instance>>>, wall_millis: u64) {
+    let instances = daemons.into_iter().flat_map(BTreeMap::values).flatten();
+    for instance in instances.filter(|instance| wall_millis.abs_diff(instance.since) < OBSERVATION_MILLIS) {
+        role.is_observed = true;
+        if instance.restarts > 0 && role.state == State::Runs {
+            role.state = State::Starts;
+        }
     }
 }
 

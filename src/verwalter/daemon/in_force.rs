@@ -13,6 +13,7 @@ use crate::http::{Id, Response};
 use crate::sys::calendar::Date;
 use crate::sys::poller::Poller;
 use crate::verwalter::apply::{Apply, Program, RoleStatus, Settings, Variables};
+use crate::verwalter::instances::roles::{PartialSchedule, RoleProgress};
 use crate::verwalter::roles;
 use crate::verwalter::schedule::{backup, disk, Schedule};
 
@@ -264,11 +265,27 @@ impl InForce {
 
     /// A schedule is in force: all its roles are rendered.
     pub fn is_settled(&self) -> bool {
+        self.has_queued_all_roles() && self.apply.is_settled()
+    }
+
+    /// Returns which roles have failed, and which have not been applied for the current schedule.
+    pub fn role_progress(&self) -> RoleProgress {
+        let is_partial = self.has_queued_all_roles() && !self.apply.is_settled();
+        let hash = self.hash.as_ref().filter(|_| is_partial);
+        RoleProgress {
+            failed: self.apply.failed().map(String::from).collect(),
+            partial: hash.map(|hash| PartialSchedule {
+                hash: hash.clone(),
+                unapplied: self.apply.unapplied().map(String::from).collect(),
+            }),
+        }
+    }
+
+    fn has_queued_all_roles(&self) -> bool {
         self.hash.is_some()
             && self.adopted.is_none()
             && !self.query_module.finds_roles()
             && self.ask_again.is_none()
-            && self.apply.is_settled()
     }
 
     /// The hash of the schedule that [`InForce::status`] describes. `None` while a new schedule or new templates are being read.

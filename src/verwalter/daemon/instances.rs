@@ -12,6 +12,7 @@ use crate::cluster::{MachineId, Now};
 use crate::http::{Call, Method, Ready};
 use crate::verwalter::election::Member;
 use crate::verwalter::instances::lithos::Lithos;
+use crate::verwalter::instances::roles::{RoleHealth, RoleProgress};
 use crate::verwalter::instances::{self, Kind, Said, Services, Trouble};
 use crate::verwalter::schedule::canonical;
 
@@ -35,6 +36,10 @@ const TIME: u64 = 3000;
 /// lithos has ended what it was told to end after this time, or says that it is at it, ms.
 const LEFT_OVER: u64 = 10_000;
 
+/// Per-role progress is published only when a schedule takes longer than this to apply. Otherwise
+/// the leader would fetch two more reports from every node for every schedule.
+const SLOW_APPLY_MILLIS: u64 = 1000;
+
 /// What this machine knows.
 pub struct Instances {
     hostname: String,
@@ -43,6 +48,15 @@ pub struct Instances {
     own: Services,
     look_at: u64,
     was_in_force: bool,
+    /// The current progress of the roles on this node.
+    role_progress: RoleProgress,
+    /// The monotonic time at which this node last had its whole schedule applied.
+    last_settled_at: u64,
+    /// The progress at the last scan of the instances. Both are published together, because a role
+    /// must not appear applied beside the instances of its previous version.
+    published_progress: RoleProgress,
+    /// Whether any node's published progress has changed since the scheduler was last notified.
+    has_role_changes: bool,
     /// What others have said, with its number.
     heard: BTreeMap<MachineId, (u64, Said)>,
     /// Machines that have something new, and when they are asked (again).
@@ -77,6 +91,10 @@ impl Instances {
             own: Services::new(),
             look_at: 0,
             was_in_force: false,
+            role_progress: RoleProgress::default(),
+            last_settled_at: 0,
+            published_progress: RoleProgress::default(),
+            has_role_changes: false,
             heard: BTreeMap::new(),
             wanted: BTreeMap::new(),
             part: (false, None),
@@ -107,6 +125,43 @@ impl Instances {
         }
         self.was_in_force = is_in_force;
         is_in_force && self.look_at > now.steady
+    }
+
+    /// Records the progress of the roles on this node, and schedules a scan if it has to be published.
+    pub fn set_role_progress(&mut self, mut progress: RoleProgress, now: Now) {
+        if self.was_in_force {
+            self.last_settled_at = now.steady;
+        }
+        if progress.failed.is_empty() && now.steady < self.last_settled_at + SLOW_APPLY_MILLIS {
+            progress.partial = None;
+        }
+        if progress != self.published_progress {
+            self.look_at = now.steady;
+        }
+        self.role_progress = progress;
+    }
+
+    /// Returns whether the scheduler should run because roles have made progress on some node.
+    pub fn take_role_changes(&mut self) -> bool {
+        std::mem::take(&mut self.has_role_changes)
+    }
+
+    /// Returns the health of each role on a peer, or on this node if `id` is `None`.
+    pub fn role_health(&self, id: Option<MachineId>, newest_schedule: Option<&str>) -> RoleHealth {
+        let Some(id) = id else {
+            return RoleHealth::new(&self.published_progress, &self.own, newest_schedule);
+        };
+        match self.heard.get(&id) {
+            Some((
+                _,
+                Said {
+                    roles: Some(progress),
+                    instances,
+                    ..
+                },
+            )) => RoleHealth::new(progress, instances, newest_schedule),
+            _ => RoleHealth::default(),
+        }
     }
 
     /// Whether this machine has errors other than those of instances. If it leads, all hear of that.
@@ -147,6 +202,10 @@ impl Instances {
     }
 
     fn look(&mut self, network: &Network, now: Now) {
+        if self.role_progress != self.published_progress {
+            self.published_progress = self.role_progress.clone();
+            (self.is_news, self.has_role_changes) = (true, true);
+        }
         let ailing = self.find_ailing(network);
         self.is_news |= ailing != self.ailing;
         self.ailing = ailing;
@@ -193,6 +252,7 @@ impl Instances {
         let said = Said {
             instances: self.own.clone(),
             troubles: self.troubles.iter().filter(|_| self.part.0).cloned().collect(),
+            roles: Some(self.published_progress.clone()),
         };
         // This machine knows which errors it has.
         let own = ailing(&self.hostname);
@@ -273,6 +333,8 @@ impl Instances {
         let right = answer.ok().filter(|body| Some(number(body)) == expected);
         match right.and_then(|body| serde_json::from_slice::<Said>(&body).ok()) {
             Some(said) => {
+                let previous = self.heard.get(&id).map(|(_, report)| &report.roles);
+                self.has_role_changes |= previous != Some(&said.roles);
                 self.heard.insert(id, (expected.unwrap_or_default(), said));
                 self.wanted.remove(&id);
                 self.is_news = true;

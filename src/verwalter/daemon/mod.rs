@@ -339,6 +339,8 @@ impl Daemon {
             errors: (errors + failing + self.instances.own_troubles()) as u32,
             services: self.instances.number(),
         });
+        self.instances
+            .set_role_progress(self.in_force.role_progress(), now);
     }
 
     /// Everything that is wrong with this daemon, by subject; failed roles are not among it.
@@ -414,7 +416,7 @@ impl Daemon {
     /// something to say.
     fn decide(&mut self, said: bool, now: Now) {
         self.scheduling.look_at(self.network.election().members(), now);
-        if self.network.has_progressed() {
+        if self.network.has_progressed() | self.instances.take_role_changes() {
             self.scheduling.progressed(now);
         }
         self.network.set_able(!self.scheduling.scheduler().is_refused());

@@ -244,6 +244,7 @@ fn state(
                     && report.schedule.as_ref().map(|stamp| &stamp.hash) == newest.as_ref()
             }),
             instances: instances.counts(Some(member.id)),
+            role_health: instances.role_health(Some(member.id), newest.as_deref()),
         })
     });
     State {
@@ -260,5 +261,7 @@ fn state(
         errors: network.own().errors.into(),
         applied: network.own().applied,
         instances: instances.counts(None),
+        role_health: instances.role_health(None, newest.as_deref()),
+        deployments: carrier.deployments().clone(),
     }
 }

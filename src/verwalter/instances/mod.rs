@@ -3,6 +3,7 @@
 
 pub mod lithos;
 pub mod log;
+pub mod roles;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -104,6 +105,9 @@ pub struct Said {
     pub instances: Services,
     /// Those of the whole cluster, if it leads.
     pub troubles: Vec<Trouble>,
+    /// Absent in the report of a 0.10 node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub roles: Option<roles::RoleProgress>,
 }
 
 /// What is wrong with services on a machine.

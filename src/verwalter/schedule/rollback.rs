@@ -9,6 +9,10 @@ const UPGRADES: &str = "upgrades";
 /// Where it has what must not run twice: `{"ROLE/DAEMON": {on, at, …}}`.
 const ONCE: &str = "once";
 
+/// The key of the daemons that are pinned to the nodes with their data: `{"ROLE/DAEMON": {at, idle}}`.
+const PINNED: &str = "pinned";
+/// The key of the finished rollouts that a crash loop can still roll back.
+const WATCHED: &str = "watched";
 /// Where it has the machines that operators have drained.
 const DRAINED: &str = "drained";
 
@@ -35,16 +39,24 @@ pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<S
     }
     start_nothing_twice(&mut data, present);
     // Whoever works on a machine does so still.
-    match present.get(DRAINED) {
-        Some(drained) => drop(data.insert(DRAINED.into(), drained.clone())),
-        None => drop(data.remove(DRAINED)),
-    }
+    keep_present(&mut data, present, DRAINED);
+    keep_present(&mut data, present, WATCHED);
     data
 }
 
+fn keep_present(data: &mut Map<String, Value>, present: &Map<String, Value>, key: &str) {
+    match present.get(key) {
+        Some(value) => drop(data.insert(key.into(), value.clone())),
+        None => drop(data.remove(key)),
+    }
+}
+
 /// Leaves what must not run twice only where it is told to run now. The scheduler moves it, when it has ended there.
+/// A pinned daemon is treated the same way, because its earlier node does not have its current data.
 fn start_nothing_twice(data: &mut Map<String, Value>, present: &Map<String, Value>) {
-    let all = [data.get(ONCE), present.get(ONCE)].into_iter().flatten();
+    let all = [data.get(ONCE), present.get(ONCE), present.get(PINNED)]
+        .into_iter()
+        .flatten();
     let names: BTreeSet<String> = all
         .filter_map(Value::as_object)
         .flat_map(|all| all.keys().cloned())
@@ -67,10 +79,8 @@ fn start_nothing_twice(data: &mut Map<String, Value>, present: &Map<String, Valu
             }
         }
     }
-    match present.get(ONCE) {
-        Some(once) => drop(data.insert(ONCE.into(), once.clone())),
-        None => drop(data.remove(ONCE)),
-    }
+    keep_present(data, present, ONCE);
+    keep_present(data, present, PINNED);
 }
 
 #[cfg(test)]
@@ -116,6 +126,18 @@ mod tests {
         let (beta, gamma) = (data(json!({"beta": {}})), data(json!({"gamma": {}})));
         assert_eq!(data_of(&beta, &gamma), gamma);
         assert_eq!(data_of(&beta, &Map::new()), Map::new());
+    }
+
+    #[test]
+    fn a_pinned_daemon_does_not_return_to_its_earlier_node() {
+        let schedule = |host: &str| {
+            let nodes = json!({host: {"roles": {"db": {"daemons": {"server": {"instances": 1}}}}}});
+            let data = json!({"nodes": nodes, "pinned": {"db/server": {"at": {host: 1}}}});
+            data.as_object().cloned().unwrap()
+        };
+        let restored = data_of(&schedule("a"), &schedule("b"));
+        assert_eq!(restored["pinned"], schedule("b")["pinned"]);
+        assert_eq!(restored["nodes"]["a"]["roles"]["db"]["daemons"], json!({}));
     }
 
     #[test]

@@ -7,6 +7,8 @@
 //! * `partition`: how many of the `known` machines are `reachable`, this one included; `unanswered` addresses of others, if none was heard;
 //! * `images`: by name how much of it each machine has, up to 1;
 //! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` of this machine and of each peer;
+//! * `role_errors` and `unapplied_roles` of the same nodes, see [`RoleHealth`];
+//! * `releases` and `persistent`, see [`Deployments`];
 //! * of each peer `alive`, and `since`, the moment (ms) from which on that has been so.
 
 use std::borrow::Cow;
@@ -18,8 +20,10 @@ use serde_derive::Serialize;
 use serde_json::{Map, Value};
 
 use super::super::schedule::{canonical, Schedule, Stamp};
+use crate::carrier::lines::Deployments;
 use crate::cluster::MachineId;
 use crate::verwalter::facts::Facts;
+use crate::verwalter::instances::roles::RoleHealth;
 
 /// What the daemon knows when a run begins. All times are ms since the epoch.
 #[derive(Debug, Clone)]
@@ -52,6 +56,10 @@ pub struct State {
     pub applied: bool,
     /// How the instances of each role fare here, as for peers.
     pub instances: Option<Value>,
+    /// The health of each role on this node.
+    pub role_health: RoleHealth,
+    /// The order, authority and volumes of deployed releases.
+    pub deployments: Deployments,
 }
 
 /// Another machine.
@@ -85,6 +93,9 @@ pub struct Peer {
     /// How the instances of each role fare there; `None`: nothing is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instances: Option<Value>,
+    /// The health of each role on that node.
+    #[serde(flatten)]
+    pub role_health: RoleHealth,
 }
 
 /// The fields that are not JSON yet; `parents` and `runtime` follow.
@@ -99,6 +110,10 @@ struct Text<'a> {
     applied: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     instances: Option<&'a Value>,
+    #[serde(flatten)]
+    role_health: &'a RoleHealth,
+    #[serde(flatten)]
+    deployments: &'a Deployments,
     parent_stamps: Vec<&'a Stamp>,
     partition: Partition,
     peers: BTreeMap<MachineId, &'a Peer>,
@@ -133,6 +148,8 @@ impl State {
             errors: self.errors,
             applied: self.applied,
             instances: self.instances.as_ref(),
+            role_health: &self.role_health,
+            deployments: &self.deployments,
             parent_stamps: parents.iter().map(|parent| parent.stamp()).collect(),
             partition: Partition {
                 reachable: self.peers.iter().filter(|peer| peer.alive).count() + 1,
@@ -204,6 +221,7 @@ pub(super) mod tests {
             errors: 0,
             applied: true,
             instances: None,
+            role_health: RoleHealth::default(),
         }
     }
 
@@ -222,6 +240,8 @@ pub(super) mod tests {
             errors: 0,
             applied: true,
             instances: None,
+            role_health: RoleHealth::default(),
+            deployments: Deployments::default(),
         }
     }
 

@@ -413,6 +413,7 @@ impl World {
             errors: 0,
             applied: applied(machine),
             instances: None,
+            role_health: Default::default(),
         };
         let others = self.machines.iter().filter(|machine| machine.id != me.id);
         State {
@@ -429,6 +430,8 @@ impl World {
             errors: 0,
             applied: !self.is_watched() || me.is_settled,
             instances: None,
+            role_health: Default::default(),
+            deployments: Default::default(),
         }
     }
 }

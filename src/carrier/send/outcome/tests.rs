@@ -16,6 +16,7 @@ fn course(versions: [&str; 2]) -> Course {
         runs: Some(Running {
             version: version.into(),
             state: State::Runs,
+            is_observed: false,
         }),
         ..Machine::default()
     };
@@ -71,6 +72,39 @@ fn a_version_runs_when_it_has_been_ready_everywhere_for_a_while() {
             Some(0)
         )
     );
+}
+
+#[test]
+fn success_waits_until_new_instances_have_stayed_up() {
+    let mut observed = course(["v2", "v2"]);
+    let beta = observed.machines.get_mut("beta").unwrap();
+    beta.runs.as_mut().unwrap().is_observed = true;
+    let mut patient = follower(900_000);
+    assert_eq!(patient.step(&observed, 0).1, None);
+    assert_eq!(patient.step(&observed, 19_000).1, None);
+    assert_eq!(patient.step(&course(["v2", "v2"]), 20_000).1, Some(0));
+    let mut hurried = follower(10_000);
+    assert_eq!(hurried.step(&observed, 0).1, None);
+    assert_eq!(hurried.step(&observed, 10_000).1, Some(0));
+}
+
+#[test]
+fn a_name_that_stands_for_other_content_is_not_a_success() {
+    let mut other = course(["v2", "v2"]);
+    other.content = Some("other".into());
+    let (lines, code) = follower(0).step(&other, 0);
+    assert!(code == Some(UNFINISHED) && lines[0].contains("same version name"));
+    other.content = Some(said("v2").content_digest());
+    assert_eq!(follower(0).step(&other, 0).1, Some(0));
+}
+
+#[test]
+fn a_version_that_loses_by_name_is_reported_within_seconds() {
+    for (active, expected) in [("v10", Some(UNFINISHED)), ("v1", None)] {
+        let (mut follower, course) = (follower(900_000), course([active, active]));
+        assert_eq!(follower.step(&course, 0).1, None);
+        assert_eq!(follower.step(&course, 10_000).1, expected, "{active}");
+    }
 }
 
 #[test]

@@ -16,11 +16,14 @@ const TOOLBOX: &[(&str, &str)] = &[
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),
     ("toolbox/func", include_str!("toolbox/func.lua")),
+    ("toolbox/health", include_str!("toolbox/health.lua")),
     ("toolbox/json", include_str!("toolbox/json.lua")),
     ("toolbox/log", include_str!("toolbox/log.lua")),
     ("toolbox/moves", include_str!("toolbox/moves.lua")),
     ("toolbox/once", include_str!("toolbox/once.lua")),
+    ("toolbox/pins", include_str!("toolbox/pins.lua")),
     ("toolbox/place", include_str!("toolbox/place.lua")),
+    ("toolbox/releases", include_str!("toolbox/releases.lua")),
     ("toolbox/repr", include_str!("toolbox/repr.lua")),
     ("toolbox/room", include_str!("toolbox/room.lua")),
     ("toolbox/role", include_str!("toolbox/role.lua")),
@@ -30,6 +33,7 @@ const TOOLBOX: &[(&str, &str)] = &[
     ("toolbox/update", include_str!("toolbox/update.lua")),
     ("toolbox/upgrade", include_str!("toolbox/upgrade.lua")),
     ("toolbox/version", include_str!("toolbox/version.lua")),
+    ("toolbox/watch", include_str!("toolbox/watch.lua")),
     // Names by which older schedulers know parts of the last one.
     ("toolbox/version_util", "return require 'toolbox/version'"),
     (

@@ -376,6 +376,7 @@ fn the_toolbox_passes_its_tests() {
     for tests in [
         include_str!("toolbox/tests.lua"),
         include_str!("toolbox/placement_tests.lua"),
+        include_str!("toolbox/safety_tests.lua"),
     ] {
         let (schedule, log) = run_within(limits, &[("main", main), ("tests", tests)], &json!({}));
         let ran = schedule.unwrap_or_else(|e| panic!("in the last of these tests:\n{log}\n{e}"));

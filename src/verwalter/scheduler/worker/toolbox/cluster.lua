@@ -12,13 +12,17 @@
 -- Instances stay where they are as long as their machine lives. What is missing goes to the machines with the fewest instances, in the zone with the
 -- fewest.
 local func = require "toolbox/func"
+local health = require "toolbox/health"
 local json = require "toolbox/json"
 local moves = require "toolbox/moves"
 local once = require "toolbox/once"
+local pins = require "toolbox/pins"
 local place = require "toolbox/place"
+local releases = require "toolbox/releases"
 local room = require "toolbox/room"
 local upgrade = require "toolbox/upgrade"
 local version = require "toolbox/version"
+local watch = require "toolbox/watch"
 local cluster = {}
 
 -- Short names of the machines that live, this one included, sorted.
@@ -89,7 +93,10 @@ function cluster.plan(state, options)
     local plan = {
         state = state, hosts = {}, load = {}, roles = {}, nodes = {}, versions = {}, changes = {}, problems = {},
         zones = zones(state), drained = drained, left = {}, moving = {}, away = {}, parents = by_role(state),
+        pinned = {}, watched = {},
     }
+    -- A pin outlives its daemon, because the data is still on the node when the daemon is added again.
+    for i = #state.parents, 1, -1 do plan.pinned = state.parents[i].pinned and func.copy(state.parents[i].pinned) or plan.pinned end
     for _, host in ipairs(cluster.alive(state)) do
         plan.nodes[host] = { roles = {} }
         if drained[host] then plan.left[host] = {} else plan.hosts[#plan.hosts + 1] = host end
@@ -191,6 +198,7 @@ end
 -- `grace`: for so many seconds the instances of a machine that falls silent are not started elsewhere.
 -- `once`: there are never more than `count`. What moves starts when it has ended where it was, and nothing moves while a machine on which it may run
 -- is silent, unless that has lasted for `off_after` seconds or an operator says that it is off there.
+-- `persistent`: whether instances stay on the nodes that hold their data. By default, the container file of a deployed release decides.
 function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon
@@ -206,7 +214,15 @@ function Plan:spread(role, daemon, count, settings, options)
     self.room:take(name, nil)
     local spread = self:chooser(role, hosts, options)
     local placed, serving, missing
-    if options.once then
+    local pin = self:pin(role, daemon, before, options)
+    if pin then
+        placed, missing = self:spread_pinned(role, daemon, count, pin, spread)
+        if options.once then
+            local wanted = placed
+            placed = self:spread_once(role, daemon, count, function() return wanted, 0 end, options.off_after)
+        end
+        serving = placed
+    elseif options.once then
         placed, missing = self:spread_once(role, daemon, count, spread, options.off_after)
         serving = placed
         -- What must not run twice has left a machine only when it may run elsewhere.
@@ -229,6 +245,61 @@ function Plan:spread(role, daemon, count, settings, options)
         self.problems[name] = why
     end
     return serving, missing
+end
+
+-- Returns the pin of a daemon that has a persistent volume, otherwise nil. See toolbox/pins.
+function Plan:pin(role, daemon, before, options)
+    local name, is_persistent = role .. "/" .. daemon, options.persistent
+    if is_persistent == nil then
+        is_persistent = pins.detect(self.state, daemon, (self.parents[1] or {})[role], self.roles[role])
+    end
+    local stored = self.pinned[name]
+    self.pinned[name] = nil
+    if is_persistent == false or not (is_persistent or stored) then return nil end
+    local pin = { at = func.copy(stored and (stored.at or {}) or before), idle = func.copy(stored and stored.idle or {}) }
+    -- Removing a usable node from `hosts` is an explicit move. An unreachable or drained node may be missing because `hosts` is computed.
+    for host in pairs(options.hosts and func.merge_tables(pin.at, pin.idle) or {}) do
+        if self.nodes[host] and not self.left[host] and not func.contains(options.hosts, host) then pin.at[host], pin.idle[host] = nil, nil end
+    end
+    for id, action in pairs(self.state.actions or {}) do
+        local button = type(action) == "table" and action.button
+        if type(button) == "table" and button.action == "move" and button.role == role and button.daemon == daemon then
+            self:meet()
+            local change, problem = pins.move(pin, button, function(host) return self.machines[host] end)
+            self:change(role, change or "cannot move: " .. problem)
+        end
+    end
+    return pin
+end
+
+local function move_command(name, host)
+    local role, daemon = name:match "^(.-)/(.*)$"
+    return ("verwalter action %s move daemon=%s from=%s to=NODE"):format(role, daemon, host)
+end
+
+-- Places a pinned daemon. Only additional instances go to new nodes. Returns where it runs, and how many instances have no place.
+function Plan:spread_pinned(role, daemon, count, pin, spread)
+    local name = role .. "/" .. daemon
+    pins.scale(pin, count, function(host) return not self.nodes[host] and 2 or self.left[host] and 1 or 0 end)
+    local usable = func.filter_pairs(function(host, number)
+        if self.nodes[host] and not self.left[host] then return host, number end
+    end, pin.at)
+    local missing = count - func.sum(pin.at)
+    for host, number in pairs(missing > 0 and spread(func.sum(usable) + missing, usable) or {}) do
+        local added = math.min(number - (usable[host] or 0), missing)
+        if added > 0 then pin.at[host], missing = (pin.at[host] or 0) + added, missing - added end
+    end
+    local placed = {}
+    for host, number in pairs(pin.at) do
+        if self.nodes[host] then
+            placed[host] = number
+        else
+            self.problems[name] = ("its persistent volume is on %s, which is unreachable; bring %s back, or restore a backup on another node and run: %s")
+                :format(host, host, move_command(name, host))
+        end
+    end
+    self.pinned[name] = func.dict_or_nil { at = func.dict_or_nil(pin.at), idle = func.dict_or_nil(pin.idle) }
+    return placed, missing
 end
 
 -- What limits the instances of a daemon, which could use `hosts`.
@@ -300,6 +371,8 @@ end
 
 -- An upgrade goes on when all instances of the new version have been ready for so long, seconds.
 local HEALTHY = 5
+-- A crash loop that starts within this many seconds after the last node still causes a rollback.
+local WATCH_PERIOD = 180
 
 -- How the machines are that can be used, { host = { errors = number, applied = boolean, instances = those of the role } }, and which do not answer,
 -- { host = true }. Most roles are not being upgraded, and ask for none of it.
@@ -308,7 +381,8 @@ function Plan:conditions(role)
     local function condition(_, host)
         local machine = self.nodes[host] and not self.left[host] and self.machines[host]
         if not machine then return nil end
-        return { errors = machine.errors or 0, applied = machine.applied ~= false, instances = (machine.instances or {})[role] }
+        local errors = health.errors(machine, role, self.parents[1] or {})
+        return { errors = errors, applied = machine.applied == nil or health.is_applied(machine, role), instances = (machine.instances or {})[role] }
     end
     return setmetatable({}, { __index = condition }), self.silent
 end
@@ -375,11 +449,11 @@ end
 -- stays.
 --
 -- Options: `version`, instead of the newest; `pause`, how many seconds a machine has the new version at least before the next one gets it; `healthy`,
--- how many seconds its instances have to be ready before that.
+-- how many seconds its instances have to be ready before that; `watch`, for how many seconds after the last node a crash loop causes a rollback.
 function Plan:upgrade(role, versions, options)
     options, versions = options or {}, versions or {}
     local wanted, misnamed = options.version, nil
-    if not wanted then wanted, misnamed = version.newest(versions) end
+    if not wanted then wanted, misnamed = version.newest(releases.candidates(self.state, versions)) end
     if misnamed then self.problems[role] = misnamed .. " is no name of a version, so it is not used: call it v" .. misnamed:gsub("^V", "") end
     local before, is_foreign = upgrade_before(self.state, role)
     -- The file of a new version may have taken the place of the one before it.
@@ -388,7 +462,8 @@ function Plan:upgrade(role, versions, options)
     -- The version to go back to was removed, or the one that was on its way.
     if before and not versions[before.from] then before = nil end
     if before and not versions[before.to] then before = { from = before.from, to = before.from } end
-    local lacking = before and is_foreign and not options.version and version.compare(wanted, before.to) and self.state.current_host or nil
+    local is_behind = before and version.compare(wanted, before.to) and not releases.is_superseded(self.state, before.to, versions[before.to])
+    local lacking = is_behind and is_foreign and not options.version and self.state.current_host or nil
     if lacking then wanted = before.to end
     self.versions[role] = function() end
     if not wanted then return self:tell_no_version(role, versions) end
@@ -402,6 +477,7 @@ function Plan:upgrade(role, versions, options)
         role = role, hosts = function() return self:hosts_of(role) end, retry = is_asked_for(self.state, role, wanted),
         lacks = function(host, name) return lacking_image(self.state.images or {}, host, versions[name]) end,
     })
+    now, change = self:watch_release(role, versions, options.watch or WATCH_PERIOD, before, now, change)
     if lacking and before.lacking ~= lacking then
         self:change(role, before.to .. " stays, although " .. lacking .. ", which leads now, has no file of it")
     end
@@ -413,8 +489,26 @@ function Plan:upgrade(role, versions, options)
     self.versions[role] = function(host)
         local name = upgrade.version(now, host)
         if not versions[name] then name = now.from end
-        return func.merge_tables(versions[name] or {}, { version = name })
+        return func.merge_tables(releases.variables(self.state, name, versions[name] or {}, self.roles[role]), { version = name })
     end
+end
+
+-- Watches a finished rollout. Takes the rollout state before and after this run and the message for the log of changes.
+-- Returns the state and the message, which are replaced in case of a rollback.
+function Plan:watch_release(role, versions, period, before, rollout, change)
+    if not before or rollout.from ~= rollout.to then return rollout, change end
+    if before.from ~= before.to then
+        self.watched[role] = period > 0 and rollout.to == before.to and watch.start(before, self.state.now) or nil
+        return rollout, change
+    end
+    local entry = ((self.state.parents[1] or {}).watched or {})[role]
+    if not entry or entry.version ~= rollout.to or not versions[entry.previous] then return rollout, change end
+    local host
+    self.watched[role], host = watch.step(entry, self:conditions(role), self.state.now, period)
+    if not host then return rollout, change end
+    local why = "its instances crash on " .. host
+    return { from = entry.previous, to = entry.previous, failed = entry.version, why = why },
+        ("%s is rolled back to %s: %s"):format(entry.version, entry.previous, why)
 end
 
 -- A role without versions is nowhere. That is no mistake, unless there are files that were meant to be some.
@@ -452,7 +546,10 @@ function Plan:drains()
             for daemon in pairs(there.daemons or {}) do
                 local name = role .. "/" .. daemon
                 local move = self.moving[name]
-                if move and not move.waits then
+                if self.pinned[name] then
+                    left[name] = "it stays with its persistent volume; after copying the data to another node, run: " .. move_command(name, host)
+                    self.problems[name] = self.problems[name] or "its persistent volume is on " .. host .. ", which is drained"
+                elseif move and not move.waits then
                     left[name] = "it goes"
                 elseif move then
                     left[name] = "it goes when " .. (move.ready and move.waits .. " has applied the schedule" or "it is ready on " .. move.waits)
@@ -486,6 +583,7 @@ function Plan:schedule()
     return {
         roles = json.object(self.roles), nodes = json.object(self.nodes),
         upgrades = self.upgrades, once = self.once, drained = drained, moving = func.dict_or_nil(self.moving), away = func.dict_or_nil(self.away),
+        pinned = func.dict_or_nil(self.pinned), watched = func.dict_or_nil(self.watched),
         needs = func.dict_or_nil(self.room.wanted), changes = self.changes[1] and self.changes, problems = func.dict_or_nil(self.problems),
     }
 end

@@ -5,6 +5,7 @@
 -- { ["ROLE/DAEMON"] = { at = { host = number }, from = { host = number }, ready, waits = host } }, what is on its way; and `away`,
 -- { ["ROLE/DAEMON"] = { host = number } }, what waits for machines that have just fallen silent.
 local func = require "toolbox/func"
+local health = require "toolbox/health"
 local moves = {}
 
 -- Calls f with each button of the actions: what operators ask for.
@@ -72,7 +73,8 @@ function moves.step(state, role, before, told, at)
         for host, number in pairs(at) do
             -- A machine with an older release, or without lithos, does not know whether they are ready.
             local there = (machines[host].instances or {})[role]
-            local is_there = number <= (old[host] or 0) and machines[host].applied ~= false and not (there and there.ready < there.total)
+            local is_applied = machines[host].applied == nil or health.is_applied(machines[host], role)
+            local is_there = number <= (old[host] or 0) and is_applied and not (there and there.ready < there.total)
             if number > (from[host] or 0) and not is_there then waits = waits or host end
         end
     end

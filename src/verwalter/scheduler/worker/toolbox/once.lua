@@ -4,6 +4,7 @@
 -- they are to run, and why they do not. One starts only after more than half of the machines have a schedule that
 -- announces it there: the next leader knows where it may run, whatever is lost with the present one.
 local func = require "toolbox/func"
+local health = require "toolbox/health"
 local once = {}
 
 -- Whether each later leader has been told of the newest schedule.
@@ -42,7 +43,7 @@ local function said_to_be_off(state, role)
 end
 
 -- How many instances may run on each machine, at most.
-local function possible(state, name, told, alive)
+local function possible(state, role, name, told, alive)
     local result = {}
     local function add(counts, but)
         for host, count in pairs(counts or {}) do
@@ -58,7 +59,7 @@ local function possible(state, name, told, alive)
     end
     -- A machine that has put the only schedule in force runs what that says.
     for host, machine in pairs(alive) do
-        if #state.parents == 1 and machine.applied then result[host] = told[1][host] end
+        if #state.parents == 1 and health.is_applied(machine, role) then result[host] = told[1][host] end
     end
     return result
 end
@@ -87,7 +88,7 @@ end
 function once.place(state, role, daemon, count, options)
     local name, told = role .. "/" .. daemon, options.told
     local alive, silent = machines(state)
-    local may, off = possible(state, name, told, alive), said_to_be_off(state, role)
+    local may, off = possible(state, role, name, told, alive), said_to_be_off(state, role)
     local away, here = {}, count
     for host, number in pairs(func.copy(may)) do
         local machine = silent[host]

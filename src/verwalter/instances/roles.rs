@@ -1,0 +1,102 @@
+//! The health of each role on a node, so that a failing role does not delay or roll back another.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::{troubles, Services};
+
+/// Progress of a node in applying its roles. Part of the report at `/v1/instances`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoleProgress {
+    /// Roles whose last rendering or removal failed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed: BTreeSet<String>,
+    /// Present while the node has applied only a part of its schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial: Option<PartialSchedule>,
+}
+
+/// A schedule of which a node has applied every role except `unapplied`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartialSchedule {
+    /// Hash of the schedule.
+    pub hash: String,
+    /// Roles that are waiting, being rendered, being removed or failing.
+    pub unapplied: BTreeSet<String>,
+}
+
+/// The per-role fields of a node in the scheduler's input. Both are absent for a 0.10 node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct RoleHealth {
+    /// Number of errors by role: a failed rendering, and each daemon with unhealthy instances.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role_errors: Option<BTreeMap<String, u32>>,
+    /// If present, the node has applied every other role of the newest schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unapplied_roles: Option<BTreeMap<String, bool>>,
+}
+
+impl RoleHealth {
+    /// `newest_schedule` is the hash of the schedule that the scheduler continues from. Progress
+    /// with any other schedule proves nothing about it.
+    pub fn new(progress: &RoleProgress, services: &Services, newest_schedule: Option<&str>) -> RoleHealth {
+        let mut role_errors = BTreeMap::new();
+        let unhealthy = troubles("", services).map(|problem| problem.role);
+        for role in progress.failed.iter().cloned().chain(unhealthy) {
+            *role_errors.entry(role).or_default() += 1;
+        }
+        let current = progress
+            .partial
+            .as_ref()
+            .filter(|partial| newest_schedule == Some(&partial.hash));
+        RoleHealth {
+            role_errors: Some(role_errors),
+            unapplied_roles: current.map(|partial| {
+                partial
+                    .unapplied
+                    .iter()
+                    .map(|role| (role.clone(), true))
+                    .collect()
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::instances::Instance;
+    use serde_json::json;
+
+    #[test]
+    fn errors_are_counted_per_role_and_progress_counts_only_for_the_newest_schedule() {
+        let crashing = vec![Instance {
+            crashes: true,
+            ..Instance::default()
+        }];
+        let services = Services::from([
+            ("staging".into(), BTreeMap::from([("web".into(), crashing)])),
+            (
+                "shop".into(),
+                BTreeMap::from([("web".into(), vec![Instance::default()])]),
+            ),
+        ]);
+        let progress = RoleProgress {
+            failed: ["staging".into()].into(),
+            partial: Some(PartialSchedule {
+                hash: "new".into(),
+                unapplied: ["staging".into()].into(),
+            }),
+        };
+        assert_eq!(
+            json!(RoleHealth::new(&progress, &services, Some("new"))),
+            json!({"role_errors": {"staging": 2}, "unapplied_roles": {"staging": true}})
+        );
+        assert_eq!(
+            json!(RoleHealth::new(&progress, &services, Some("newer"))),
+            json!({"role_errors": {"staging": 2}})
+        );
+    }
+}

@@ -1,0 +1,230 @@
+-- Tests of the toolbox's guarantees about data, rollouts and releases. `cargo test` runs them.
+local cluster = require "toolbox/cluster"
+local func = require "toolbox/func"
+local json = require "toolbox/json"
+local tests = {}
+
+local function same(actual, expected)
+    actual, expected = json.encode(actual), json.encode(expected)
+    if actual ~= expected then error("expected " .. expected .. ", found " .. actual, 2) end
+end
+
+-- Returns a function that runs the scheduler `fill` for the nodes a, b and c, five seconds after its previous run. Its argument has
+-- `down`, the name of an unreachable node; `nodes`, reports by node; `button`, an action; and `state`, more fields of the state.
+local function new_cluster(fill, base_state)
+    local parents, now = {}, 0
+    return function(event)
+        event, now = event or {}, now + 5000
+        local leader, peers = event.down == "a" and "b" or "a", {}
+        for _, host in ipairs { "a", "b", "c" } do
+            peers[host] = func.merge_tables(
+                { hostname = host, alive = host ~= event.down, since = 0, applied = true, errors = 0, role_errors = {}, schedule = { hash = "h" } },
+                (event.nodes or {})[host] or {})
+        end
+        local state = func.merge_tables(peers[leader], base_state or {}, event.state or {}, {
+            current_host = leader, current_id = "leader", peers = peers, parents = parents, now = now,
+            parent_stamps = { { hash = "h", origin = event.origin or "leader" } }, actions = { [now] = event.button and { button = event.button } },
+        })
+        peers[leader] = nil
+        local plan = cluster.plan(state)
+        fill(plan, state)
+        parents = { json.decode(json.encode(plan:schedule())) }
+        return parents[1]
+    end
+end
+
+local function repeated(run, times, event)
+    for _ = 2, times do run(event) end
+    return run(event)
+end
+
+local function placed(schedule, role, daemon)
+    return cluster.placement({ parents = { schedule } }, role, daemon)
+end
+
+-- Persistent volumes -------------------------------------------------------------------------------------------------
+
+local VOLUMES = { persistent = { ["db.0a"] = { "/config/run-server.yaml" }, ["db.0b"] = {} } }
+
+-- The count is `state.count`, 1 by default.
+local function database(options, settings)
+    local run = new_cluster(function(plan, state)
+        plan:spread("db", "server", state.count or 1, settings or { config = "/config/run-server.yaml" }, state.options or options)
+        plan:upgrade("db", { v1 = { image = state.image or "db.0a" } })
+    end, VOLUMES)
+    same(placed(repeated(run, 3), "db", "server"), { a = 1 })
+    return run
+end
+
+function tests.a_drain_leaves_a_daemon_with_its_volume()
+    for _, run in ipairs { database { once = true }, database {}, database({}, {}) } do
+        run { button = { action = "drain", host = "a" } }
+        local schedule = repeated(run, 5)
+        same(placed(schedule, "db", "server"), { a = 1 })
+        assert(schedule.drained.a.left["db/server"]:find("verwalter action db move daemon=server from=a", 1, true))
+        assert(schedule.problems["db/server"]:find "drained")
+    end
+end
+
+function tests.a_daemon_without_a_volume_still_moves()
+    for _, case in ipairs { { {}, { image = "db.0b" } }, { { persistent = false } } } do
+        local run = database(case[1])
+        repeated(run, 2, { state = case[2] })
+        same(placed(run { down = "a", state = case[2] }, "db", "server"), { b = 1 })
+    end
+end
+
+function tests.a_node_failure_does_not_move_a_volume_even_if_the_node_is_declared_off()
+    for _, run in ipairs { database { once = true, off_after = 1 }, database {} } do
+        run { down = "a", button = { role = "db", action = "off", host = "a" } }
+        -- The pin must hold when the leader no longer knows the image.
+        local schedule = repeated(run, 5, { down = "a", state = { persistent = {} } })
+        same(placed(schedule, "db", "server"), {})
+        assert(schedule.problems["db/server"]:find "on a, which is unreachable")
+        same(placed(repeated(run, 3), "db", "server"), { a = 1 })
+    end
+end
+
+function tests.balancing_does_not_move_a_volume()
+    local run = new_cluster(function(plan) plan:spread("db", "server", 2, {}, { persistent = true }) end)
+    same(placed(run { down = "a", nodes = { c = { alive = false } } }, "db", "server"), { b = 2 })
+    run { button = { action = "balance" } }
+    same(placed(repeated(run, 5), "db", "server"), { b = 2 })
+end
+
+function tests.the_operator_can_move_a_volume()
+    local run = database { once = true }
+    local function move(from, to) return { button = { role = "db", action = "move", daemon = "server", from = from, to = to } } end
+    run(move("b", "c"))
+    run(move("a", "unknown"))
+    same(placed(repeated(run, 3), "db", "server"), { a = 1 })
+    run(move("a", "c"))
+    same(placed(repeated(run, 4), "db", "server"), { c = 1 })
+end
+
+function tests.hosts_moves_a_volume_only_away_from_a_usable_node()
+    local run, only_b = database {}, { options = { hosts = { "b" } } }
+    same(placed(run { down = "a", state = only_b }, "db", "server"), {})
+    same(placed(run { state = only_b }, "db", "server"), { b = 1 })
+end
+
+function tests.a_daemon_that_was_scaled_to_zero_returns_to_its_volume()
+    local run = database {}
+    same(placed(repeated(run, 2, { state = { count = 0 } }), "db", "server"), {})
+    same(placed(run { down = "a" }, "db", "server"), {})
+    same(placed(run(), "db", "server"), { a = 1 })
+end
+
+function tests.a_volume_left_by_scaling_down_does_not_replace_the_active_one()
+    local run = database {}
+    same(placed(run { state = { count = 2 } }, "db", "server"), { a = 1, b = 1 })
+    same(placed(run(), "db", "server"), { a = 1 })
+    same(placed(repeated(run, 2, { down = "a" }), "db", "server"), {})
+end
+
+function tests.a_daemon_on_every_node_keeps_running_on_the_remaining_nodes()
+    local run = new_cluster(function(plan) plan:spread("log", "agent", #plan.hosts, {}, { at_most = 1, persistent = true }) end)
+    run()
+    local schedule = run { down = "a" }
+    same({ placed(schedule, "log", "agent"), schedule.problems }, { { b = 1, c = 1 } })
+    same(placed(run(), "log", "agent"), { a = 1, b = 1, c = 1 })
+end
+
+-- Rollouts -----------------------------------------------------------------------------------------------------------
+
+local V1 = { v1 = { image = "shop.01" } }
+local V2 = { v1 = V1.v1, v2 = { image = "shop.02" } }
+local READY = { shop = { total = 1, ready = 1, crashing = 0 } }
+local SHOP_CRASHES = { errors = 1, role_errors = { shop = 1 }, instances = { shop = { total = 1, ready = 0, crashing = 1 } } }
+local STAGING_FAILS = { applied = false, errors = 2, role_errors = { staging = 2 }, unapplied_roles = { staging = true }, instances = READY }
+
+local function shop(role_variables)
+    return new_cluster(function(plan, state)
+        plan:role("shop", role_variables)
+        plan:spread("staging", "web", 3)
+        plan:spread("shop", "web", 3, {}, { at_most = 1 })
+        plan:upgrade("shop", state.versions or V2)
+    end)
+end
+
+function tests.a_failing_role_does_not_delay_or_roll_back_another()
+    local run = shop()
+    run { state = { versions = V1 } }
+    run()
+    local schedule = repeated(run, 7, { nodes = { a = STAGING_FAILS, b = STAGING_FAILS, c = STAGING_FAILS } })
+    same(schedule.upgrades.shop, { from = "v2", to = "v2" })
+end
+
+function tests.errors_of_the_role_or_of_its_differently_named_sandbox_cause_a_rollback()
+    local other_name = { errors = 1, role_errors = { store = 1 }, instances = { store = SHOP_CRASHES.instances.shop } }
+    for _, report in ipairs { SHOP_CRASHES, other_name } do
+        local run = shop()
+        run { state = { versions = V1 } }
+        run()
+        same(repeated(run, 3, { nodes = { a = report } }).upgrades.shop.failed, "v2")
+    end
+end
+
+function tests.a_failing_role_does_not_block_the_moves_of_a_drain()
+    local run = new_cluster(function(plan)
+        plan:spread("shop", "mailer", 1, {}, { once = true })
+        plan:spread("shop", "web", 1, {}, { hosts = { "a", "c" } })
+    end)
+    same(placed(repeated(run, 3), "shop", "mailer"), { a = 1 })
+    local failing = { a = STAGING_FAILS, b = STAGING_FAILS, c = STAGING_FAILS }
+    run { nodes = failing, button = { action = "drain", host = "a" } }
+    local schedule = repeated(run, 5, { nodes = failing })
+    same({ placed(schedule, "shop", "mailer"), placed(schedule, "shop", "web") }, { { b = 1 }, { c = 1 } })
+end
+
+local function finished_rollout()
+    local run = shop()
+    run { state = { versions = V1 } }
+    same(repeated(run, 4).upgrades.shop, { from = "v2", to = "v2" })
+    return run
+end
+
+function tests.a_crash_loop_after_the_last_node_causes_a_rollback()
+    local run = finished_rollout()
+    repeated(run, 10)
+    -- A short crash loop is forgiven.
+    repeated(run, 2, { nodes = { c = SHOP_CRASHES } })
+    same(run().upgrades.shop.to, "v2")
+    local schedule = repeated(run, 3, { nodes = { c = SHOP_CRASHES } })
+    same(schedule.upgrades.shop, { from = "v1", to = "v1", failed = "v2", why = "its instances crash on c" })
+    same(repeated(run, 5, { nodes = { c = SHOP_CRASHES } }).nodes.a.roles.shop.version, "v1")
+end
+
+function tests.a_crash_loop_after_the_watch_period_causes_no_rollback()
+    local run = finished_rollout()
+    repeated(run, 36)
+    same(repeated(run, 5, { nodes = { c = SHOP_CRASHES } }).upgrades.shop, { from = "v2", to = "v2" })
+end
+
+-- Releases -----------------------------------------------------------------------------------------------------------
+
+function tests.the_release_deployed_last_wins_and_version_files_keep_their_order()
+    local run, versions = shop(), { v2026 = { image = "shop.01" } }
+    run { state = { versions = versions } }
+    versions["v1.4.0"] = { image = "shop.02" }
+    local state = { versions = versions, releases = { shop = {
+        v2026 = { image = "shop.01", superseded = true }, ["v1.4.0"] = { image = "shop.02", superseded = false },
+    } } }
+    -- A new leader must not mistake the lesser name for a missing version file.
+    same(repeated(run, 4, { state = state, origin = "other" }).upgrades.shop, { from = "v1.4.0", to = "v1.4.0" })
+    versions["v1.3"], versions["v1.5"] = { image = "by-hand" }, { image = "by-hand" }
+    same(run { state = state }.upgrades.shop.to, "v1.5")
+end
+
+function tests.a_deploy_key_does_not_override_variables_of_the_role()
+    for by_owner, expected in pairs { [true] = "bank", [false] = "shop" } do
+        local schedule = shop { sandbox = "shop", image = "default" } { state = {
+            versions = { v1 = { image = "shop.01", sandbox = "bank", commit = "c" } },
+            releases = { shop = { v1 = { image = "shop.01", by_owner = by_owner } } },
+        } }
+        local variables = func.merge_tables(schedule.roles.shop, schedule.nodes.a.roles.shop)
+        same({ variables.sandbox, variables.image, variables.commit }, { expected, "shop.01", "c" })
+    end
+end
+
+return tests
