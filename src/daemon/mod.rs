@@ -25,3 +25,7 @@ pub mod signals;
 pub mod syslog;
 #[cfg(feature = "cluster")]
 pub mod usage;
+
+/// The environment variable in which verwalter passes a role's `once` daemons to `lithos_switch`,
+/// separated by commas.
+pub const ONCE_VARIABLE: &str = "LITHOS_ONCE";

@@ -22,6 +22,7 @@ pub mod log;
 pub mod mkdev;
 pub mod multicall;
 pub mod network;
+pub mod once;
 pub mod options;
 pub mod policy;
 pub mod ps;

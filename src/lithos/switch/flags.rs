@@ -55,6 +55,14 @@ pub const TOOL: Tool<Opt> = Tool {
              Persistent volumes are not touched.",
         ],
         lists: &[
+            (
+                "ENVIRONMENT",
+                &[(
+                    crate::daemon::ONCE_VARIABLE,
+                    "Comma-separated entries that do not start after a boot until the sandbox is switched again. \
+                     verwalter sets it to the role's `once` daemons. If it is unset, the previous list is kept.",
+                )],
+            ),
             ("FILES", &[(DEFAULT_PATH, "The master file.")]),
             (
                 "EXIT STATUS",

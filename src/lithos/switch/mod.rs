@@ -20,12 +20,13 @@ use self::flags::{Opt, TOOL};
 use super::config::master::DEFAULT_PATH;
 use super::config::{self, Master, Processes, Sandbox};
 use super::instance::origin::Origin;
+use super::once::OnceFiles;
 use super::running::TREE;
 use super::tree;
 use super::tree::configuration::report::{self, Report};
 use crate::cli::output::complain;
 use crate::cli::Parsed;
-use crate::daemon::program;
+use crate::daemon::{program, ONCE_VARIABLE};
 use crate::sys::fs::{lock, replace, Lock};
 use crate::sys::monotonic;
 use crate::sys::pidfd;
@@ -72,6 +73,11 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
         let processes = replace_checked(name, &master_path, &target, &bytes, mode)?;
         (target, processes)
     };
+    let once = std::env::var(ONCE_VARIABLE).ok();
+    let once_files = OnceFiles::new(name, &target, &master.runtime_dir);
+    if let Err(error) = once_files.record_switch(once.as_deref(), &processes) {
+        return Ok(not_taken(&format!("the tree was not reloaded: {error}")));
+    }
     let arrival = Arrival::of(name, &processes, &master.runtime_dir, &master_path, patience);
     let arrival = Some(arrival).filter(|_| parsed.has(Opt::Wait));
     if parsed.has(Opt::Verbose) {

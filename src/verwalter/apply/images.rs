@@ -44,7 +44,8 @@ impl Images {
                 continue;
             };
             self.waits.insert(role.clone(), image.clone());
-            if let Ok(former) = memory.variables(role) {
+            if let Ok(mut former) = memory.variables(role) {
+                super::once::remove_departed(&mut former, variables);
                 possible.insert(role.clone(), former);
             }
         }

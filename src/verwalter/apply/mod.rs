@@ -49,6 +49,7 @@ mod drift;
 mod fingerprint;
 mod images;
 mod journal;
+mod once;
 mod queue;
 mod records;
 mod settings;
@@ -178,10 +179,11 @@ impl Apply {
     pub fn adopt_roles(
         &mut self,
         schedule: Rc<Schedule>,
-        roles: BTreeMap<String, Variables>,
+        mut roles: BTreeMap<String, Variables>,
         printed: Option<String>,
         now: u64,
     ) {
+        once::mark(&mut roles, schedule.data());
         self.is_news = true;
         self.order = Some(Order {
             schedule,

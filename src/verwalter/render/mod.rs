@@ -35,6 +35,8 @@ use crate::sys::fs::{lock_file, Lock, Scratch};
 
 /// As in the variable `verwalter_version`.
 pub const VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
+/// The variable that lists the role's `once` daemons on this node.
+pub const ONCE_DAEMONS: &str = "once_daemons";
 /// How long another rendering of the same role may take before we give up.
 const QUEUE: Duration = Duration::from_secs(60);
 
@@ -119,6 +121,7 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
         output: String::new(),
         written: Vec::new(),
         before: BTreeMap::new(),
+        is_in_condition: false,
     };
     session.write(&jobs)?;
     session.run(&jobs)?;

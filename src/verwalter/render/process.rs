@@ -38,7 +38,12 @@ impl Runner {
     /// Runs a program until it ends; what it leaves in the background goes on. Its output goes to `log`.
     ///
     /// Errors: why it did not do its work, one line.
-    pub fn run(&self, words: &[String], log: &File) -> Result<(), String> {
+    pub fn run(
+        &self,
+        words: &[String],
+        extra_environment: &[(&str, &str)],
+        log: &File,
+    ) -> Result<(), String> {
         let name = words.first().ok_or("there is no program")?;
         let program = find(name)?;
         if Instant::now() >= self.end {
@@ -52,7 +57,7 @@ impl Runner {
         let started =
             process::fork(Namespaces::empty()).map_err(|e| format!("{name}: cannot be started: {e}"))?;
         let Fork::Parent(child) = started else {
-            let error = become_program(&program, &words, &null, log);
+            let error = become_program(&program, &words, extra_environment, &null, log);
             crate::tell!("{}: {error}", program.display());
             process::exit_now(127);
         };
@@ -118,8 +123,18 @@ fn reap(pid: i32) -> Result<Option<Status>, String> {
 }
 
 /// In the child. Returns only if it fails.
-fn become_program(program: &Path, words: &[OsString], null: &File, log: &File) -> io::Error {
-    let environment: Vec<(OsString, OsString)> = env::vars_os().collect();
+fn become_program(
+    program: &Path,
+    words: &[OsString],
+    extra_environment: &[(&str, &str)],
+    null: &File,
+    log: &File,
+) -> io::Error {
+    let mut environment: Vec<(OsString, OsString)> = env::vars_os().collect();
+    for (name, value) in extra_environment {
+        environment.retain(|(inherited, _)| inherited != name);
+        environment.push((name.into(), value.into()));
+    }
     let prepared = process::set_process_group(0, 0)
         .and_then(|()| process::reset_signals())
         .and_then(|()| process::set_parent_death_signal(libc::SIGKILL))

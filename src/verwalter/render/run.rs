@@ -11,7 +11,8 @@ use super::input::Input;
 use super::prepare::Job;
 use super::process::Runner;
 use super::report::Written;
-use super::{exit, refuse, Refusal};
+use super::{exit, refuse, Refusal, ONCE_DAEMONS};
+use crate::daemon::ONCE_VARIABLE;
 use crate::verwalter::logs::external::Folders;
 use crate::verwalter::logs::marker::{Marker, Pointer};
 use crate::verwalter::logs::{Logs, Stream, Text};
@@ -34,6 +35,8 @@ pub struct Session<'a> {
     pub written: Vec<Written>,
     /// What folders of conditions were before the first command of the render file.
     pub before: BTreeMap<String, Option<String>>,
+    /// Whether the current command is inside a `!Condition`.
+    pub is_in_condition: bool,
 }
 
 impl Session<'_> {
@@ -174,7 +177,10 @@ impl Session<'_> {
         match why {
             Some(why) => {
                 self.note(&why);
-                steps.iter().try_for_each(|step| self.step(step))
+                let was_in_condition = std::mem::replace(&mut self.is_in_condition, true);
+                let result = steps.iter().try_for_each(|step| self.step(step));
+                self.is_in_condition = was_in_condition;
+                result
             }
             None => {
                 self.note("Nothing has changed");
@@ -185,11 +191,29 @@ impl Session<'_> {
 
     fn program(&mut self, words: &[String]) -> Result<(), String> {
         let start = self.text.size();
-        let done = self.runner.run(words, self.text.file());
+        let environment = [(ONCE_VARIABLE, &*self.once_daemons())];
+        let done = self.runner.run(words, &environment, self.text.file());
         if done.is_err() {
             self.output = self.text.tail(start);
         }
         done
+    }
+
+    /// Returns the daemons that lithos should hold after a boot, separated by commas. A conditional
+    /// `lithos_switch` gets none, because it may not run after the boot to release them.
+    fn once_daemons(&self) -> String {
+        let daemons = self
+            .input
+            .variables
+            .get(ONCE_DAEMONS)
+            .filter(|_| !self.is_in_condition);
+        let daemons = daemons.and_then(|daemons| daemons.as_array());
+        let names: Vec<&str> = daemons
+            .into_iter()
+            .flatten()
+            .filter_map(|name| name.as_str())
+            .collect();
+        names.join(",")
     }
 
     /// Notes how long a log of others is. That it cannot be is no failure of the role.

@@ -19,6 +19,7 @@ use crate::lithos::image::trust::Look;
 use crate::lithos::instance::origin::Origin;
 use crate::lithos::instance::{self, InstanceName};
 use crate::lithos::log::rotation::{Rule, Rules};
+use crate::lithos::once::OnceFiles;
 use crate::lithos::policy::OutputLogs;
 use crate::lithos::tree::lifecycle::{split_name, Entries, Entry, Instance, Reading, Readings};
 use crate::lithos::{history, image, policy};
@@ -191,10 +192,21 @@ impl Reader<'_> {
             Err(problems) => return Reading::Broken(self.problem(format!("sandbox {name}: {problems}"))),
             Ok(processes) => processes,
         };
+        let held = match OnceFiles::new(name, &file, &self.master.runtime_dir).held_entries() {
+            Err(error) => return Reading::Broken(self.problem(format!("sandbox {name}: {error}"))),
+            Ok(held) => held,
+        };
         let daemons = processes
             .iter()
             .filter(|(_, entry)| entry.kind == ProcessKind::Daemon);
         let entries = daemons.map(|(process, entry)| {
+            if held.contains(process) {
+                self.remarks.push(format!(
+                    "{name}/{process} is not started: it must run only once in the cluster, \
+                     and waits for verwalter to confirm this node after the boot"
+                ));
+                return (process.clone(), Reading::Good(Entry::default()));
+            }
             (
                 process.clone(),
                 self.entry(name, (&sandbox, mark), process, entry),

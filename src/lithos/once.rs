@@ -1,0 +1,122 @@
+//! Entries that do not start after a boot until `lithos_switch` has run for their sandbox.
+//!
+//! A cluster may start a daemon that must run only once on another node while this node is off. The
+//! processes file that is left from before the boot therefore does not prove that it may run here.
+//!
+//! Two files hold the state. `.SANDBOX.once`, beside the processes file, lists the entries, one per
+//! line. `RUNTIME/switched/SANDBOX` contains the id of the boot in which the sandbox was last switched.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use super::config::Processes;
+use crate::sys::fs::replace;
+use crate::sys::proc::boot_id;
+
+/// The two files of one sandbox.
+#[derive(Debug)]
+pub struct OnceFiles {
+    list: PathBuf,
+    confirmation: PathBuf,
+}
+
+impl OnceFiles {
+    /// Locates the files without reading them.
+    pub fn new(sandbox: &str, processes_file: &Path, runtime_dir: &Path) -> OnceFiles {
+        OnceFiles {
+            list: processes_file.with_file_name(format!(".{sandbox}.once")),
+            confirmation: runtime_dir.join("switched").join(sandbox),
+        }
+    }
+
+    /// Records a switch. `names` is the comma-separated list of entries to hold after the next boot.
+    /// `None` keeps the previous list, so that a manual switch does not remove the protection.
+    pub fn record_switch(&self, names: Option<&str>, processes: &Processes) -> Result<(), String> {
+        let entries: BTreeSet<String> = match names {
+            Some(names) => {
+                let known = names.split(',').filter(|name| processes.contains_key(*name));
+                known.map(String::from).collect()
+            }
+            None => self.listed()?,
+        };
+        if entries.is_empty() {
+            return match fs::remove_file(&self.list) {
+                Err(e) if e.kind() != io::ErrorKind::NotFound => Err(error("remove", &self.list, &e)),
+                _ => Ok(()),
+            };
+        }
+        // The confirmation comes first: a list without one would stop the entries at the next reload.
+        self.confirm()
+            .map_err(|e| error("write", &self.confirmation, &e))?;
+        let text: String = entries.iter().map(|name| format!("{name}\n")).collect();
+        replace(&self.list, text.as_bytes(), 0o644).map_err(|e| error("write", &self.list, &e))
+    }
+
+    /// Returns the entries that must not start yet.
+    pub fn held_entries(&self) -> Result<BTreeSet<String>, String> {
+        let mut entries = self.listed()?;
+        if !entries.is_empty() && read(&self.confirmation)? == Some(boot_id()) {
+            entries.clear();
+        }
+        Ok(entries)
+    }
+
+    fn listed(&self) -> Result<BTreeSet<String>, String> {
+        let text = read(&self.list)?.unwrap_or_default();
+        Ok(text.lines().map(String::from).collect())
+    }
+
+    fn confirm(&self) -> io::Result<()> {
+        if let Some(directory) = self.confirmation.parent() {
+            fs::DirBuilder::new()
+                .recursive(true)
+                .mode(0o755)
+                .create(directory)?;
+        }
+        replace(&self.confirmation, boot_id().as_bytes(), 0o644)
+    }
+}
+
+fn read(path: &Path) -> Result<Option<String>, String> {
+    match fs::read_to_string(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).map_err(|e| error("read", path, &e)),
+    }
+}
+
+fn error(verb: &str, path: &Path, error: &io::Error) -> String {
+    format!("cannot {verb} {}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lithos::config::parse;
+    use crate::sys::fs::tests::Temp;
+
+    #[test]
+    fn listed_entries_are_held_from_a_boot_until_the_next_switch() {
+        let temp = Temp::new();
+        let files = OnceFiles::new("shop", &temp.0.join("shop.yaml"), &temp.0.join("run"));
+        let text = "{web: {image: a, config: /c}, mailer: {image: a, config: /c}}";
+        let processes: Processes = parse("p", text.as_bytes()).unwrap();
+        let held = || Vec::from_iter(files.held_entries().unwrap());
+
+        files.record_switch(Some("mailer,unknown"), &processes).unwrap();
+        assert!(held().is_empty());
+        fs::remove_dir_all(temp.0.join("run")).unwrap();
+        assert_eq!(held(), ["mailer"]);
+
+        files.record_switch(None, &processes).unwrap();
+        assert!(held().is_empty());
+        // A runtime directory on disk survives the boot.
+        fs::write(&files.confirmation, "another boot").unwrap();
+        assert_eq!(held(), ["mailer"]);
+
+        files.record_switch(Some(""), &processes).unwrap();
+        assert!(held().is_empty() && !files.list.exists());
+    }
+}

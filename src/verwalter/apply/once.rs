@@ -1,0 +1,75 @@
+//! Adds the names of a role's `once` daemons to its variables.
+//!
+//! The renderer passes the names to `lithos_switch`, and lithos then does not start these daemons after
+//! a boot until the role has been rendered again. They may have moved while the node was off.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+
+use super::Variables;
+use crate::verwalter::render::ONCE_DAEMONS;
+
+/// Sets the variable in each role that runs a `once` daemon on this node, and removes it from all others.
+pub fn mark(roles: &mut BTreeMap<String, Variables>, schedule: &Map<String, Value>) {
+    for variables in roles.values_mut() {
+        variables.remove(ONCE_DAEMONS);
+    }
+    let once = schedule.get("once").and_then(Value::as_object);
+    let names = once.into_iter().flat_map(Map::keys);
+    for (role, daemon) in names.filter_map(|name| name.split_once('/')) {
+        let Some(variables) = roles.get_mut(role).filter(|variables| runs(variables, daemon)) else {
+            continue;
+        };
+        if let Value::Array(list) = variables.entry(ONCE_DAEMONS).or_insert(Value::Array(Vec::new())) {
+            list.push(daemon.into());
+        }
+    }
+}
+
+/// Removes the `once` daemons that have left this node from a role's previous variables. A role is
+/// rendered from those while it waits for an image, which must not start such a daemon a second time.
+pub fn remove_departed(previous: &mut Variables, wanted: &Variables) {
+    let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
+    let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {
+        return;
+    };
+    daemons.retain(|daemon, _| !once.iter().any(|name| name == daemon) || runs(wanted, daemon));
+}
+
+fn runs(variables: &Variables, daemon: &str) -> bool {
+    variables
+        .get("daemons")
+        .is_some_and(|daemons| daemons.get(daemon).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn object(value: Value) -> Map<String, Value> {
+        value.as_object().cloned().unwrap()
+    }
+
+    #[test]
+    fn only_once_daemons_of_this_node_are_marked_and_they_do_not_return_with_previous_variables() {
+        let mut roles = BTreeMap::from([
+            (
+                "shop".to_string(),
+                object(json!({"daemons": {"web": {}, "mailer": {}}})),
+            ),
+            ("blog".to_string(), object(json!({"once_daemons": ["web"]}))),
+        ]);
+        let schedule = object(json!({"once": {"shop/mailer": {}, "shop/cron": {}, "blog/db": {}}}));
+        mark(&mut roles, &schedule);
+        assert_eq!(roles["shop"][ONCE_DAEMONS], json!(["mailer"]));
+        assert!(roles["blog"].is_empty());
+
+        let mut previous = roles["shop"].clone();
+        remove_departed(&mut previous, &roles["shop"]);
+        assert_eq!(previous, roles["shop"]);
+        remove_departed(&mut previous, &Map::new());
+        assert_eq!(previous["daemons"], json!({"web": {}}));
+    }
+}
