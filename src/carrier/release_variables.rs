@@ -10,11 +10,12 @@ use super::record::{application_of, is_image_name, Record};
 /// Variables that the scheduler toolbox, the daemon or the renderer define or interpret.
 ///
 /// `timestamp` is not reserved: `version.auto` reads it from the release, and the daemon replaces it before rendering.
-const RESERVED: [&str; 9] = [
+const RESERVED: [&str; 10] = [
     "deployment_id",
     "files",
     "full_schedule",
     "node",
+    "once_daemons",
     "removed",
     "role",
     "template",

@@ -81,7 +81,8 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
         action @ ("drain" | "off") if !button["host"].is_string() => {
             Some(format!("action {action:?} needs host=NODE"))
         }
-        "balance" | "drain" | "move" | "off" => None,
+        "balance" | "drain" | "off" => None,
+        "move" => check_move(role, button, state).err(),
         "retry" => Some(format!(
             "action \"retry\" needs the version that was rolled back; use `verwalter_ctl retry {role}`"
         )),
@@ -89,6 +90,35 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
             "unknown action {action:?}; this scheduler handles balance, drain, move, off and retry"
         )),
     }
+}
+
+/// Checks the arguments of `action ROLE move` against the daemons that the previous schedule has pinned.
+fn check_move(role: &str, button: &Value, state: &Value) -> Result<(), String> {
+    let daemon = button["daemon"].as_str().unwrap_or_default();
+    let pin = &state["parents"][0]["pinned"][format!("{role}/{daemon}")];
+    let counts = [&pin["at"], &pin["idle"]]
+        .into_iter()
+        .filter_map(Value::as_object);
+    let hosts: Vec<&str> = counts.flat_map(Map::keys).map(String::as_str).collect();
+    if hosts.is_empty() {
+        return Err(format!(
+            "daemon=NAME must name a daemon of {role} that has a persistent volume"
+        ));
+    }
+    if !hosts.iter().any(|host| button["from"] == *host) {
+        return Err(format!(
+            "from=NODE must name a node that holds the data of {daemon}: {}",
+            hosts.join(", ")
+        ));
+    }
+    let target = &button["to"];
+    let mut peers = state["peers"].as_object().into_iter().flat_map(Map::values);
+    if target.is_null() || state["current_host"] == *target || peers.any(|peer| peer["hostname"] == *target) {
+        return Ok(());
+    }
+    Err(format!(
+        "unknown node {target}; `verwalter nodes` lists the nodes"
+    ))
 }
 
 fn words(text: &[u8]) -> impl Iterator<Item = String> + '_ {
@@ -105,7 +135,7 @@ mod tests {
         "for _, action in pairs(state.actions) do if action.button.role == 'all-roles' then end end";
 
     fn schedule() -> Value {
-        json!({"roles": {"shop": {}}, "upgrades": {"shop": {"failed": "v2"}}})
+        json!({"roles": {"shop": {}}, "upgrades": {"shop": {"failed": "v2"}}, "pinned": {"shop/db": {"at": {"a": 1}}}})
     }
 
     /// The error for `button`, or an empty string, after a run that turned [`schedule`] into `result`.
@@ -131,6 +161,18 @@ mod tests {
             ),
             (json!({"role": "shop", "action": "off"}), "needs host=NODE"),
             (
+                json!({"role": "shop", "action": "move", "daemon": "web"}),
+                "has a persistent volume",
+            ),
+            (
+                json!({"role": "shop", "action": "move", "daemon": "db", "from": "b"}),
+                "data of db: a",
+            ),
+            (
+                json!({"role": "shop", "action": "move", "daemon": "db", "from": "a", "to": "x"}),
+                "unknown node",
+            ),
+            (
                 json!({"role": "shop", "action": "retry"}),
                 "verwalter_ctl retry shop",
             ),
@@ -146,7 +188,7 @@ mod tests {
             json!({"action": "balance"}),
             json!({"action": "drain", "host": "a"}),
             json!({"role": "shop", "action": "off", "host": "a"}),
-            json!({"role": "shop", "action": "move"}),
+            json!({"role": "shop", "action": "move", "daemon": "db", "from": "a"}),
             json!({"role": "shop", "action": "retry", "version": "v2"}),
         ] {
             assert_eq!(error(TOOLBOX_ONLY, &button, &schedule()), "", "{button}");

@@ -261,12 +261,12 @@ function Plan:pin(role, daemon, before, options)
     for host in pairs(options.hosts and func.merge_tables(pin.at, pin.idle) or {}) do
         if self.nodes[host] and not self.left[host] and not func.contains(options.hosts, host) then pin.at[host], pin.idle[host] = nil, nil end
     end
-    for id, action in pairs(self.state.actions or {}) do
+    for _, action in pairs(self.state.actions or {}) do
         local button = type(action) == "table" and action.button
         if type(button) == "table" and button.action == "move" and button.role == role and button.daemon == daemon then
             self:meet()
-            local change, problem = pins.move(pin, button, function(host) return self.machines[host] end)
-            self:change(role, change or "cannot move: " .. problem)
+            local change = pins.move(pin, button, function(host) return self.machines[host] end)
+            if change then self:change(role, change) end
         end
     end
     return pin

@@ -47,15 +47,11 @@ local function best_host(counts, score)
 end
 
 -- Applies `verwalter action ROLE move daemon=NAME from=HOST [to=HOST]` to a pin. Returns a message for the log of changes,
--- or nil and an error. Without `to`, the scheduler chooses a node.
+-- or nil if the action is invalid, which the daemon reports to the operator. Without `to`, the scheduler chooses a node.
 function pins.move(pin, button, is_known_node)
     local counts = pin.at[button.from or false] and pin.at or pin.idle
     local count = counts[button.from or false]
-    if not count then
-        local hosts = table.concat(func.keys(func.merge_tables(pin.at, pin.idle)), ", ")
-        return nil, ("from=NODE must name a node that holds the data of %s: %s"):format(button.daemon, hosts)
-    end
-    if button.to and not is_known_node(button.to) then return nil, ("to=%s is not a node of the cluster"):format(button.to) end
+    if not count or button.to and not is_known_node(button.to) then return nil end
     counts[button.from] = nil
     if button.to then counts[button.to] = (counts[button.to] or 0) + count end
     return ("the operator moved %s from %s%s; its data is not copied"):format(button.daemon, button.from, button.to and " to " .. button.to or "")
