@@ -192,7 +192,7 @@ mod tests {
             let mut lifecycle = worker();
             let ready = (format!("ready, exit code {code}"), 0);
             for now in (2000..20_000).step_by(2000) {
-                lifecycle.handle("app/web.0", Event::Ended(end), now - 500);
+                lifecycle.handle("app/web.0", Event::Ended(end), now - 1500);
                 assert_eq!(text(&lifecycle), ready);
                 start_again(&mut lifecycle, now);
                 assert_eq!(text(&lifecycle), ready);
@@ -213,10 +213,10 @@ mod tests {
         lifecycle.handle("app/web.0", Event::Ended(exit(0, false, 10)), 10);
         assert_eq!(text(&lifecycle).0, "restarting, exit code 0, 1 restart");
         start_again(&mut lifecycle, 1000);
-        lifecycle.handle("app/web.0", Event::Ended(exit(0, true, 2000)), 3000);
+        lifecycle.handle("app/web.0", Event::Ended(exit(0, true, 500)), 1500);
         assert_eq!(
             text(&lifecycle).0,
-            "restarting, exit code 0, 2 restarts, every 3 s"
+            "restarting, exit code 0, 2 restarts, every 2 s"
         );
     }
 }
