@@ -115,7 +115,10 @@ impl Verification {
             };
         }
         let Some((_, leader)) = current().find(|(_, report)| report.is_leader) else {
-            if !reports.is_empty() && waited < LEADER_TIMEOUT_MS && !is_late {
+            let has_old_node = reports.len() < course.machines.len();
+            let is_leader_old =
+                has_old_node && course.lacks_leader.is_none() && current().count() == reports.len();
+            if !is_leader_old && waited < LEADER_TIMEOUT_MS && !is_late {
                 return None;
             }
             let old_leader =
@@ -254,8 +257,10 @@ mod tests {
         mixed.machines.insert("gamma".into(), Machine::default());
         assert_verdict(&mixed, 0, "gamma runs release 0.10.0", 0);
         mixed.machines.insert("alpha".into(), Machine::default());
+        assert_verdict(&mixed, 0, "not verified: this needs release 0.11.0", 0);
+        mixed.lacks_leader = Some("no quorum".into());
         assert_eq!(verdict(&mixed, 0), None);
-        assert_verdict(&mixed, LEADER_TIMEOUT_MS, "not verified", 0);
+        assert_verdict(&mixed, LEADER_TIMEOUT_MS, "not verified: no quorum", 0);
         mixed.silent.insert("delta".into());
         assert_verdict(&mixed, 0, "delta is unreachable and may still accept", UNFINISHED);
     }
