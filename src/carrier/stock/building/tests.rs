@@ -2,7 +2,7 @@ use super::*;
 use crate::carrier::reader::Reader;
 use crate::image::scan::{describe, describe_file};
 use crate::sys::fs::tests::Temp;
-use std::os::unix::fs::{symlink, PermissionsExt};
+use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
 /// An image with several blocks, and the directory where others will be.
 fn sample() -> (Temp, PathBuf, PathBuf) {
