@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 use quire::Pos;
 
+use super::compose_hints;
 use super::duration;
 use super::forms::{has_tag, id_range, is_network, length, name_fault, path_fault};
 use super::hints::{as_list, kind_name, some_keys, without_mark};
@@ -410,6 +411,8 @@ impl<'a> Checker<'a> {
         if let Some(key) = known {
             let other = key.name.replace('_', "-");
             text.push_str(&format!(" (this is the same key as {other:?})"));
+        } else if let Some(hint) = compose_hints::for_key(name, structure) {
+            text.push_str(&format!("; {hint}"));
         } else if let Some(close) = closest(name, keys.iter().map(String::as_str)) {
             let doc = structure.find(close).map_or("", |k| k.doc);
             text.push_str(&format!(" (did you mean {close:?}?) {close}: {doc}"));
@@ -430,7 +433,9 @@ impl<'a> Checker<'a> {
         };
         let Some(variant) = variants.iter().find(|v| v.tag == tag) else {
             let mut text = format!("The tag {tag} is not expected");
-            if let Some(close) = closest(tag, variants.iter().map(|v| v.tag)) {
+            if let Some(hint) = compose_hints::for_tag(tag, variants) {
+                text.push_str(&format!("; {hint}"));
+            } else if let Some(close) = closest(tag, variants.iter().map(|v| v.tag)) {
                 let doc = variants.iter().find(|v| v.tag == close).map_or("", |v| v.doc);
                 text.push_str(&format!(" (did you mean !{close}?) !{close}: {doc}"));
             }

@@ -9,6 +9,7 @@
 //! Nothing in this room knows a tool: tables of keys belong to the tools.
 
 pub mod check;
+mod compose_hints;
 pub mod document;
 pub mod duration;
 mod forms;

@@ -1,8 +1,8 @@
 //! Arguments of the project's own commands, and their help.
 
-use super::globals;
 use super::parser::{Grammar, Outcome};
 use super::table::{Flag, EXCLUDE, ONLY, SUPERVISE};
+use super::{compose_hints, globals};
 use crate::vagga::config::{MainCommand, Run};
 use crate::vagga::docopt::{Document, Reading};
 use crate::vagga::failure::{exit, Failure};
@@ -38,7 +38,13 @@ pub fn read(name: &str, command: &MainCommand, args: &[String]) -> Result<Reques
     match command {
         MainCommand::Command(c) => words(&c.run, c.accepts_arguments),
         MainCommand::CapsuleCommand(c) => words(&c.run, c.accepts_arguments),
-        MainCommand::Supervise(_) => with_flags(name, command, SUPERVISE, args),
+        MainCommand::Supervise(_) => with_flags(name, command, SUPERVISE, args).map_err(|failure| match args
+            .iter()
+            .any(|arg| arg == "-d" || arg == "--detach")
+        {
+            true => failure.with_hint(compose_hints::DETACH),
+            false => failure,
+        }),
     }
 }
 

@@ -4,6 +4,7 @@ pub mod arguments;
 pub mod builtin;
 pub mod commands;
 pub mod completion;
+mod compose_hints;
 pub mod dispatch;
 pub mod globals;
 mod import;

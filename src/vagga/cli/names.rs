@@ -1,6 +1,6 @@
 //! Names of commands: what the user types, aliases, suggestions for mistyped ones.
 
-use super::commands;
+use super::{commands, compose_hints};
 use crate::config::suggest;
 use crate::vagga::config::{Config, MainCommand};
 use crate::vagga::failure::Failure;
@@ -32,6 +32,9 @@ pub fn find<'a>(config: &'a Config, typed: &str) -> Result<(&'a str, &'a MainCom
 
 /// Adds the nearest command, alias or built-in as a hint.
 pub fn with_suggestion(failure: Failure, typed: &str, config: &Config) -> Failure {
+    if let Some(hint) = compose_hints::for_command(typed, config) {
+        return failure.with_hint(hint);
+    }
     let aliases = config.commands.values().flat_map(|c| &c.common().aliases);
     let commands = config.commands.keys().chain(aliases).map(String::as_str);
     let known = commands.chain(commands::ALL.iter().map(|b| b.name));

@@ -1,0 +1,68 @@
+//! Hints for keys and tags of Docker Compose and Dockerfiles that users write in `vagga.yaml`.
+
+use super::schema::{Structure, Variant};
+
+/// The unknown key, a key that identifies the mapping it appears in, and the hint. The first match wins.
+#[rustfmt::skip]
+const KEYS: &[(&str, &str, &str)] = &[
+    ("services", "containers", "vagga.yaml has `containers` and `commands`; `vagga _import` converts a Compose file"),
+    ("services", "children", "list the services of a group under `children`"),
+    ("image", "setup", "to use a registry image, write `setup: [!FromImage postgres:16]`"),
+    ("image", "pid1mode", "define a container with `setup: [!FromImage postgres:16]`, and name it in `container`"),
+    ("build", "setup", "to build a Dockerfile, write `setup: [!Dockerfile { path: Dockerfile }]`"),
+    ("build", "pid1mode", "define a container with `setup: [!Dockerfile { path: Dockerfile }]`, and name it in `container`"),
+    ("command", "setup", "define a `!Command` under `commands`, and put the command line in its `run` key"),
+    ("command", "pid1mode", "put the command line in `run`"),
+    ("environment", "setup", "set environment variables with `environ`"),
+    ("environment", "accepts_arguments", "set environment variables with `environ`"),
+    ("environment", "children", "set environment variables with `environ` on each child or on its container"),
+    ("env_file", "setup", "load environment variables with `environ-file`"),
+    ("env_file", "pid1mode", "set `environ-file` on the container"),
+    ("depends_on", "after", "to wait for other services of the group, write `after: [db]`"),
+    ("depends_on", "prerequisites", "`prerequisites: [db]` runs other commands first; children of a !Supervise group use `after: [db]`"),
+    ("depends_on", "setup", "order commands with `prerequisites`, and the children of a !Supervise group with `after`"),
+    ("healthcheck", "after", "define a readiness check with `ready: { tcp: 5432 }`"),
+    ("ports", "network", "services use the host's network by default; to map ports, write `network: { ip: 172.23.0.2, ports: { 8080: 80 } }`"),
+    ("ports", "prerequisites", HOST_NETWORK),
+    ("ports", "setup", HOST_NETWORK),
+];
+
+const HOST_NETWORK: &str = "commands use the host's network, so their ports need no mapping; \
+                            a child of a !Supervise group can map ports with `network`";
+
+/// The unknown tag, a tag that is valid in its place, and the hint.
+const TAGS: &[(&str, &str, &str)] = &[
+    (
+        "Run",
+        "Sh",
+        "to run a shell command during the build, write `!Sh \"make install\"`",
+    ),
+    (
+        "Run",
+        "Supervise",
+        "write `!Command`, and put the command line in its `run` key",
+    ),
+    (
+        "Run",
+        "BridgeCommand",
+        "write `!Command`, and put the command line in its `run` key",
+    ),
+];
+
+/// The hint for an unknown key of `structure`.
+pub fn for_key(name: &str, structure: &Structure) -> Option<&'static str> {
+    let name = name.replace('-', "_");
+    let found = KEYS
+        .iter()
+        .find(|(key, sibling, _)| *key == name && structure.find(sibling).is_some());
+    found.map(|(_, _, hint)| *hint)
+}
+
+/// The hint for a tag that is not among `variants`.
+pub fn for_tag(name: &str, variants: &[Variant]) -> Option<&'static str> {
+    let is_valid = |tag: &str| variants.iter().any(|variant| variant.tag == tag);
+    let found = TAGS
+        .iter()
+        .find(|(tag, sibling, _)| tag.eq_ignore_ascii_case(name) && is_valid(sibling));
+    found.map(|(_, _, hint)| *hint)
+}

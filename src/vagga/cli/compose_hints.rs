@@ -1,0 +1,33 @@
+//! Hints for users who type Docker Compose commands.
+
+use crate::vagga::config::{Config, MainCommand};
+
+/// The hint for `-d` after the name of a service group.
+pub const DETACH: &str =
+    "vagga has no detached mode; append `> vagga.log 2>&1 &` to run the group in the background, \
+                          then use `vagga _ps`, `vagga _logs` and `vagga _stop`";
+
+/// Names the counterpart of a Compose command that the project does not define.
+pub fn for_command(typed: &str, config: &Config) -> Option<String> {
+    let hint = match typed {
+        "up" | "start" => return Some(for_up(config)),
+        "down" | "stop" => "to stop the running services, run `vagga _stop`",
+        "logs" => "to show the output of the running services, run `vagga _logs`",
+        "exec" => "to run a program in a running service, run `vagga _exec SERVICE PROGRAM`",
+        "ps" => "to list the running services, run `vagga _ps`",
+        _ => return None,
+    };
+    Some(hint.to_string())
+}
+
+fn for_up(config: &Config) -> String {
+    let groups = config
+        .commands
+        .iter()
+        .filter(|(_, command)| matches!(command, MainCommand::Supervise(_)));
+    let commands: Vec<String> = groups.map(|(name, _)| format!("`vagga {name}`")).collect();
+    match commands.is_empty() {
+        true => "to start services together, define a !Supervise command in vagga.yaml; `vagga` lists the commands".into(),
+        false => format!("to start a service group, run it by name: {}", commands.join(", ")),
+    }
+}
