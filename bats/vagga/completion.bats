@@ -84,7 +84,7 @@ bash_offers() {
 @test "descriptions for zsh and fish" {
     complete_project
     run vagga _compgen --describe _build -- --
-    [ "${lines[0]}" = $'--force\tBuild even if it is up to date' ]
+    [ "${lines[0]}" = $'--force\tRebuild even if the container is up to date' ]
     run vagga _compgen --describe -- _buil
     contains "$output" $'_build\tBuild a container'
 }
@@ -148,7 +148,7 @@ ZSH
     contains "$output" no
     contains "$output" yes
     run fish -c 'source vagga.fish; complete -C "vagga _build --f"'
-    contains "$output" $'--force\tBuild even if it is up to date'
+    contains "$output" $'--force\tRebuild even if the container is up to date'
     run fish -c 'source vagga.fish; complete -C "vagga _run u"'
     contains "$output" $'ubuntu\tcontainer'
 }

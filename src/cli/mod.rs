@@ -17,4 +17,4 @@ mod tool;
 
 pub use parser::{Grammar, Outcome, Parsed};
 pub use table::{Arity, Flag, Offer, Positional, Value};
-pub use tool::{Command, Manual, Tool};
+pub use tool::{help_section, Command, Manual, Tool};

@@ -213,7 +213,7 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
         if let Some(near) = near.filter(|_| typed.len() > "--x".len()) {
             error.push_str(&format!("hint: Did you mean {near}?\n"));
         } else if self.keeps_dashes && !typed.is_empty() {
-            error.push_str("hint: Options of a command come after it\n");
+            error.push_str("hint: Put a command's options after the command name\n");
         }
         error
     }

@@ -85,13 +85,13 @@ const COMMAND: &[Positional] = &[
     Positional {
         name: "command",
         arity: Arity::Required,
-        help: "What to do; each command has --help",
+        help: "The command to run",
         offer: Offer::Nothing,
     },
     Positional {
         name: "args",
         arity: Arity::Rest,
-        help: "Options of the command",
+        help: "Options and arguments for the command",
         offer: Offer::Nothing,
     },
 ];
@@ -123,7 +123,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     /// went wrong. The exit code is the work's, or 1 after an error.
     pub fn run<E: Display>(&self, work: impl FnOnce(Parsed<K>) -> Result<i32, E>) -> i32 {
         if let Err(e) = start::begin() {
-            return self.fatal(&format!("Can't open /dev/null: {e}"));
+            return self.fatal(&format!("cannot open /dev/null: {e}"));
         }
         match self.start().map(work) {
             Ok(Ok(exit)) | Err(exit) => exit,
@@ -152,7 +152,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     /// The same for a command line that came another way, without the name of the program.
     pub fn read(&self, args: Vec<OsString>) -> Result<Parsed<K>, i32> {
         let args: Result<Vec<String>, OsString> = args.into_iter().map(OsString::into_string).collect();
-        let args = args.map_err(|arg| self.wrong(&format!("Argument {arg:?} is not UTF-8")))?;
+        let args = args.map_err(|arg| self.wrong(&format!("Argument {arg:?} is not valid UTF-8")))?;
         if let Some(text) = self.installed_text(&args) {
             return Err(self.show(&text));
         }
@@ -164,6 +164,13 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         let grammar = self.grammar(&flags);
         let outcome = match grammar.parse(&args) {
             Outcome::Help(_) if !self.commands.is_empty() => Outcome::Help(self.overview_help()),
+            Outcome::Help(_) => Outcome::Help(
+                Grammar {
+                    about: &self.summary(),
+                    ..grammar
+                }
+                .help(),
+            ),
             outcome => outcome,
         };
         match self.settle(outcome)? {
@@ -250,6 +257,11 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         help + &self.exit_help()
     }
 
+    /// The first sentence of the help: `lithos ps shows the containers that lithos runs.`
+    fn summary(&self) -> String {
+        format!("{} {}.", self.typed_name(), self.about)
+    }
+
     /// The help of a tool that has commands. The commands come before the options.
     fn overview_help(&self) -> String {
         let name = self.typed_name();
@@ -257,10 +269,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         if !self.flags.is_empty() {
             text += &format!("  {name} [OPTIONS]\n");
         }
-        text += &format!(
-            "\n{}",
-            wrapped(String::new(), 0, &format!("{name} {}.", self.about))
-        );
+        text += &format!("\n{}", wrapped(String::new(), 0, &self.summary()));
         let help = Flag::new(Opt::Version, &["-h", "--help"], HELP_HELP);
         let flags = [vec![help], self.all_flags()].concat();
         let terms = flags.iter().map(|flag| match flag.value {
@@ -274,18 +283,18 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
             .iter()
             .zip(&flags)
             .map(|(term, flag)| (term.as_str(), flag.help));
-        text + &self.commands_help() + &section("Options without a command", options)
+        text + &self.commands_help() + &help_section("Options without a command", options)
     }
 
     /// A line for each command, as the end of a help.
-    pub fn commands_help(&self) -> String {
+    fn commands_help(&self) -> String {
         let commands = self.commands.iter().map(|c| (c.name, c.about));
-        section("Commands (each has --help)", commands)
+        help_section("Commands (run COMMAND --help for details)", commands)
     }
 
     /// The exit codes of the manual page, as the end of a help.
     pub fn exit_help(&self) -> String {
-        section("Exit codes", self.exit_codes().iter().copied())
+        help_section("Exit codes", self.exit_codes().iter().copied())
     }
 
     /// Exit codes and their meanings, of the manual page.
@@ -318,7 +327,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         match print(text) {
             Ok(()) => 0,
             Err(e) => {
-                complain(&format!("{}: Can't write to stdout: {e}\n", self.name));
+                complain(&format!("{}: cannot write to stdout: {e}\n", self.name));
                 1
             }
         }
@@ -326,7 +335,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
 }
 
 /// Terms and their meanings under a title, in the layout of the options; nothing without any.
-fn section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub fn help_section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let mut text = String::new();
     for (term, meaning) in rows {
         if text.is_empty() {

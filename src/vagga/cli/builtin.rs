@@ -31,13 +31,15 @@ pub struct BuiltIn {
     pub about: &'static str,
     /// What it does.
     pub work: Work,
+    /// Complete command lines for the end of the help.
+    pub examples: &'static [&'static str],
     /// Options besides `--help`.
     pub flags: &'static [Flag],
     /// Positional arguments in order.
     pub positionals: &'static [Positional],
     /// Everything after the first positional argument is literal.
     pub stops: bool,
-    /// Surplus arguments, options included, are ignored.
+    /// All arguments are ignored, except for a leading `--help`.
     pub lenient: bool,
     /// Completion offers it as soon as an underscore is typed; the others once a letter follows.
     pub offered: bool,
@@ -52,6 +54,7 @@ impl BuiltIn {
             name,
             about,
             work,
+            examples: &[],
             flags: &[],
             positionals: &[],
             stops: false,
@@ -64,6 +67,11 @@ impl BuiltIn {
     /// Its name was free in earlier releases.
     pub const fn yields(self) -> BuiltIn {
         BuiltIn { yields: true, ..self }
+    }
+
+    /// Sets the command lines that the help shows as examples.
+    pub const fn examples(self, examples: &'static [&'static str]) -> BuiltIn {
+        BuiltIn { examples, ..self }
     }
 
     /// With these options.
@@ -130,15 +138,22 @@ impl BuiltIn {
 
     /// Reads its arguments.
     pub fn parse(&self, args: &[String]) -> Outcome {
-        match self.lenient {
-            true => Outcome::Right(Parsed::default()),
-            false => self.with_grammar(|grammar| grammar.parse(args)),
+        if commands::asks_for_help(args) {
+            return Outcome::Help(self.help());
+        }
+        if self.lenient {
+            return Outcome::Right(Parsed::default());
+        }
+        match self.with_grammar(|grammar| grammar.parse(args)) {
+            Outcome::Help(_) => Outcome::Help(self.help()),
+            outcome => outcome,
         }
     }
 
     /// The text of `--help`.
     pub fn help(&self) -> String {
-        self.with_grammar(|grammar| grammar.help())
+        let examples: String = self.examples.iter().map(|line| format!("  {line}\n")).collect();
+        self.with_grammar(|grammar| grammar.help()) + "\nExamples:\n" + &examples
     }
 
     /// A usage error that only the built-in can find.

@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use super::builtin::BuiltIn;
+use super::commands;
 use super::globals;
 use super::import;
 use super::invocation;
@@ -89,11 +90,24 @@ fn by_options(args: Vec<OsString>) -> Result<u8, Failure> {
         Err(failure) => return project().and(Err(failure)),
     };
     match outcome {
-        Outcome::Help(text) => output::out(&(text + &TOOL.commands_help() + &TOOL.exit_help())),
+        Outcome::Help(_) => output::out(&help()),
         Outcome::Wrong(text) => project().and(Err(super::arguments::usage_error(text))),
         Outcome::Right(parsed) if parsed.has(VERSION.key) => output::out(&version()),
         Outcome::Right(parsed) => parsed_line(&parsed),
     }
+}
+
+/// The text of `--help`. The built-in commands come before the options, which fewer readers look for.
+fn help() -> String {
+    let text = Grammar::GLOBAL.help();
+    let (introduction, options) = text.split_at(text.find("\nPositional arguments:").unwrap_or(text.len()));
+    [
+        introduction,
+        &commands::help_sections(),
+        options,
+        &TOOL.exit_help(),
+    ]
+    .concat()
 }
 
 /// The text of `--version`.

@@ -1,5 +1,6 @@
 //! The manual page, made of the table: `vagga _man | man -l -`.
 
+use super::commands;
 use super::table::{SUPERVISE, TOOL};
 use crate::cli::manual::{self, flag};
 use crate::cli::Manual;
@@ -8,12 +9,9 @@ use crate::cli::Manual;
 pub const MANUAL: Manual = Manual {
     section: 1,
     description: &[
-        "A project is a directory with a file vagga.yaml that declares containers (how to build a root file system) and \
-         commands (what to run in which container).",
-        "vagga alone lists the commands of the project on standard error and exits with 127. vagga COMMAND builds the \
-         containers that the command needs, if their versions are not there yet, and runs it.",
-        "Options end at COMMAND; everything behind it belongs to the command. Commands that begin with an underscore \
-         are built in.",
+        "A project is a directory with a vagga.yaml file. The file declares containers, which describe how to build a root file system, and commands, which run in those containers.",
+        "vagga COMMAND builds any missing or outdated containers that the command needs, and then runs the command. Without a command, vagga lists the project's commands on standard error and exits with code 127.",
+        "Options for vagga go before COMMAND. All arguments after COMMAND are passed to the command. The names of built-in commands start with an underscore.",
     ],
     lists: &[("EXIT STATUS", EXIT), ("ENVIRONMENT", ENVIRONMENT)],
     see_also: &[],
@@ -22,45 +20,48 @@ pub const MANUAL: Manual = Manual {
 const EXIT: &[(&str, &str)] = &[
     (
         "N",
-        "The command's own exit code; 128 + N when it was killed by signal N.",
+        "The exit code of the command, or 128 + N if signal N killed it.",
     ),
     (
         "29",
-        "The version of a container is known only after building, or --no-build forbids to build it.",
+        "A build is required, either to compute the version hash or because --no-build was given.",
     ),
     (
         "121",
-        "Unknown command or container, failed build, too few subordinate ids, wrong options of a command.",
+        "Unknown command or container, failed build, too few subordinate IDs, or invalid options for a project command.",
     ),
     (
         "122",
-        "The command line could not be read, or root was about to work in another user's project.",
+        "Invalid command line, or root ran vagga in another user's project.",
     ),
     (
         "124",
-        "The container could not be set up: mounts, volumes, working directory, program not found.",
+        "The container could not start: a mount, volume, working directory or program is missing or invalid.",
     ),
-    ("126", "No configuration, or problems in it."),
+    ("126", "The configuration is missing or invalid."),
     (
         "127",
-        "The list of commands was shown, or no process of a group was selected.",
+        "vagga printed the list of commands, or no service of a group was selected.",
     ),
 ];
 
 const ENVIRONMENT: &[(&str, &str)] = &[
-    ("VAGGA_SETTINGS", "Text of settings, as YAML or JSON."),
-    ("VAGGAENV_NAME", "Sets the variable NAME for commands."),
+    ("VAGGA_SETTINGS", "Additional settings, as YAML or JSON."),
+    (
+        "VAGGAENV_NAME",
+        "Sets the environment variable NAME for commands.",
+    ),
     (
         "VAGGA_DEBUG_CMDENV",
-        "When not empty, messages about failed commands of a build show their environment.",
+        "If not empty, errors from failed build commands include their environment variables.",
     ),
     (
         "RUST_LOG",
-        "What is logged: error, warn (the default), info, debug; also TARGET=LEVEL.",
+        "Log level: error, warn (the default), info or debug. TARGET=LEVEL sets the level of one module.",
     ),
     (
         "RUST_LOG_STYLE",
-        "Colour of the log: auto (the default), always, never.",
+        "Colored log output: auto (the default), always or never.",
     ),
 ];
 
@@ -69,7 +70,12 @@ pub fn page() -> String {
     let mut text = manual::page(&TOOL);
     text.push_str(".SH OPTIONS OF SUPERVISED GROUPS\n");
     SUPERVISE.iter().for_each(|f| flag(&mut text, f));
-    text
+    text.push_str(".SH EXAMPLES\n.nf\n");
+    let builtins = commands::BY_TASK.iter().flat_map(|(_, builtins)| *builtins);
+    for example in builtins.flat_map(|builtin| builtin.examples) {
+        text += &(manual::escape(example) + "\n");
+    }
+    text + ".fi\n"
 }
 
 /// Rows of the reference page for these built-in commands, or for the options that stand before a command.
@@ -87,7 +93,6 @@ pub fn reference(names: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::commands;
     use super::super::table::GLOBAL;
     use super::*;
     use crate::cli::manual::escape;

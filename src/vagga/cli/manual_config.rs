@@ -12,9 +12,9 @@ use crate::vagga::config::{Container, MainCommand, Step, Volume};
 const FRONT: &str = r#".SH NAME
 vagga.yaml \- containers and commands of a project
 .SH DESCRIPTION
-YAML with tags like \fI!Command\fR. Keys may be written with dashes or underscores; those that begin with an underscore are
-ignored. Numbers may have a base prefix (\fI0o755\fR), underscores and a unit (\fI64 Mi\fR); durations have units
-(\fI250ms\fR, \fI2m 30s\fR) or are seconds.
+vagga.yaml is a YAML file that uses tags such as \fI!Command\fR. Keys may be written with dashes or underscores. Keys that start
+with an underscore are ignored. Numbers may have a base prefix (\fI0o755\fR), underscores and a unit (\fI64 Mi\fR). Durations
+take units (\fI250ms\fR, \fI2m 30s\fR); a plain number means seconds.
 "#;
 
 /// The page in roff.

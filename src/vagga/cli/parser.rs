@@ -13,8 +13,7 @@ impl Grammar<'static> {
     /// The command line of `vagga` itself.
     pub const GLOBAL: Grammar<'static> = Grammar {
         program: "vagga",
-        about: "Runs the commands of a project in containers, which are built when needed. \
-                Without a command: lists the commands of the project.",
+        about: "Runs a project's commands in rootless containers, which it builds on demand. Without a command, vagga lists the commands in vagga.yaml. For options and examples of a built-in command, run `vagga COMMAND --help`.",
         flags: GLOBAL,
         positionals: GLOBAL_POSITIONALS,
         stops: true,
@@ -128,7 +127,7 @@ mod tests {
         }
         assert_eq!(text, Grammar::GLOBAL.help());
         assert!(
-            text.contains("\nPositional arguments:\n  command               A command of"),
+            text.contains("\nPositional arguments:\n  command               A project command or"),
             "{text}"
         );
         assert!(

@@ -30,24 +30,24 @@ pub const fn flag(names: &'static [&'static str], help: &'static str) -> Flag {
 /// `--no-image-download`
 pub const NO_IMAGE_DOWNLOAD: Flag = flag(
     &["--no-image-download"],
-    "Never download ready images, build them here",
+    "Build images locally instead of downloading them from image-cache-url",
 );
 /// `--no-build`
 pub const NO_BUILD: Flag = flag(
     &["--no-build"],
-    "Never build; fail with exit code 29 when a container is outdated or missing",
+    "Do not build; exit with code 29 if a container is outdated or missing",
 );
 /// `--no-version-check`
 pub const NO_VERSION_CHECK: Flag = flag(
     &["--no-version-check"],
-    "Use the last built version of a container, whatever the configuration says now; implies --no-build",
+    "Use the latest build of each container even if it is outdated; implies --no-build",
 );
 /// `--only` of supervised groups.
 pub const ONLY: Flag =
-    flag(&["--only"], "Only run the processes with these names or tags").takes_many("PROCESS_NAME");
+    flag(&["--only"], "Run only the services with these names or tags").takes_many("PROCESS_NAME");
 /// `--exclude` of supervised groups.
 pub const EXCLUDE: Flag =
-    flag(&["--exclude"], "Don't run the processes with these names or tags").takes_many("PROCESS_NAME");
+    flag(&["--exclude"], "Skip the services with these names or tags").takes_many("PROCESS_NAME");
 
 /// Options of a supervised group without `options` text.
 pub const SUPERVISE: &[Flag] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
@@ -57,24 +57,24 @@ pub const VERSION: Flag = flag(&["-V", "--version"], "Show the version and exit"
 /// `--env`
 pub const ENV: Flag = flag(
     &["-E", "--env", "--environ"],
-    "Set a variable for the command; without a value: drop the variable that -e or VAGGAENV_NAME would set",
+    "Set an environment variable for the command; NAME without a value cancels -e NAME and VAGGAENV_NAME",
 )
 .takes("NAME=VALUE");
 /// `--use-env`
 pub const USE_ENV: Flag = flag(
     &["-e", "--use-env"],
-    "Pass a variable of the caller's environment to the command",
+    "Pass an environment variable from your shell to the command",
 )
 .takes("VAR");
 /// `--ignore-owner-check`
 pub const IGNORE_OWNER_CHECK: Flag = flag(
     &["--ignore-owner-check"],
-    "Don't check that the project directory belongs to the caller",
+    "Allow a project directory that belongs to another user",
 );
 /// `--no-net`
 pub const ISOLATE_NETWORK: Flag = flag(
     &["--no-net", "--no-network", "--isolate-network"],
-    "Run the command with nothing but a loopback network interface",
+    "Run the command without network access, except for loopback",
 );
 /// `--no-prerequisites`
 pub const NO_PREREQUISITES: Flag = flag(
@@ -85,19 +85,19 @@ pub const NO_PREREQUISITES: Flag = flag(
 /// `--containers-only`
 pub const CONTAINERS_ONLY: Flag = flag(
     &["--containers-only"],
-    "Build the containers that the commands need, run nothing",
+    "Build the containers that the commands need, without running the commands",
 )
 .offered(0);
 /// `--verbose`
 pub const VERBOSE: Flag = flag(
     &["-v", "--verbose"],
-    "Show all that the steps of a build say, not only when one fails",
+    "Show the full output of build steps, even if they succeed",
 )
 .offered(0);
 /// `--run-multi`
 pub const RUN_MULTI: Flag = flag(
     &["-m", "--run-multi"],
-    "Run several commands one after the other, each without arguments",
+    "Run several commands in sequence, without arguments",
 )
 .takes_many("CMD")
 .offered(0);
@@ -123,13 +123,13 @@ pub const GLOBAL_POSITIONALS: &[Positional] = &[
     Positional {
         name: "command",
         arity: Arity::Optional,
-        help: "A command of the project or a built-in command; none lists the commands",
+        help: "A project command or a built-in command (default: list the project's commands)",
         offer: COMMANDS,
     },
     Positional {
         name: "args",
         arity: Arity::Rest,
-        help: "Arguments of the command",
+        help: "Arguments for the command",
         offer: Offer::Nothing,
     },
 ];
@@ -143,7 +143,7 @@ pub const TOOL: Tool<Key> = Tool {
     manual: MANUAL,
     ..Tool::new(
         "vagga",
-        "runs the commands of a project in containers, which are built when needed",
+        "runs a project's commands in rootless containers, which it builds on demand",
     )
 };
 

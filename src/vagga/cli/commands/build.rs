@@ -4,13 +4,14 @@ use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Stora
 use crate::cli::{Arity, Positional};
 use crate::vagga::build;
 
-const FORCE: Flag = flag(&["--force"], "Build even if it is up to date");
+const FORCE: Flag = flag(&["--force"], "Rebuild even if the container is up to date");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_build",
-    "Build a container if its version is not built yet",
+    "Build a container unless it is up to date",
     Work::Project(run),
 )
+.examples(&["vagga _build app", "vagga _build --force app"])
 .flags(&[FORCE])
 // Optional for the parser: a missing name is reported like an unknown one.
 .positionals(&[Positional {

@@ -5,7 +5,8 @@ use crate::vagga::run::decide::build_shell;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_build_shell",
-    "Open a shell (busybox) that sees the project and vagga's directories",
+    "Open a BusyBox shell with access to the project and vagga's storage",
     Work::Project(|project, globals, _| build_shell::run(project, globals)),
 )
+.examples(&["vagga _build_shell"])
 .lenient();

@@ -18,20 +18,21 @@ use crate::vagga::options::BuildMode;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_capsule",
-    "Build, run and download from within a capsule",
+    "Build, run or download from inside a !CapsuleCommand",
     Work::Words(command),
 )
+.examples(&["vagga _capsule build app", "vagga _capsule run app make test"])
 .positionals(&[
     Positional {
         name: "subcommand",
         arity: Arity::Required,
-        help: "build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL",
+        help: "One of: build [--force] [--print-version] CONTAINER; run CONTAINER COMMAND; download URL; script URL",
         offer: Offer::Words(&["build", "run", "download", "script"]),
     },
     Positional {
         name: "args",
         arity: Arity::Rest,
-        help: "Its arguments; download and script know --sha256 HASH and --refresh",
+        help: "Arguments of the subcommand; download and script accept --sha256 HASH and --refresh",
         offer: Offer::Nothing,
     },
 ])

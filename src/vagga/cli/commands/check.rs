@@ -9,18 +9,19 @@ use crate::vagga::check::{self, Report};
 use crate::vagga::cli::dispatch;
 use crate::vagga::failure::exit;
 
-const STRICT: Flag = flag(&["--strict"], "Exit with 126 for warnings too");
+const STRICT: Flag = flag(&["--strict"], "Treat warnings as errors");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_check",
-    "Print all problems of the configuration; exit code 126 when there are errors",
+    "Validate the configuration; exits with code 126 on errors",
     Work::Anywhere(run),
 )
+.examples(&["vagga _check", "vagga _check --strict vagga.yaml"])
 .flags(&[STRICT])
 .positionals(&[Positional {
     name: "file",
     arity: Arity::Optional,
-    help: "Only this configuration file, with its mixins; by default all files of the project",
+    help: "Check only this file and its mixins (default: all files of the project)",
     offer: Offer::Nothing,
 }])
 .rare();

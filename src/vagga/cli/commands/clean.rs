@@ -8,54 +8,56 @@ use crate::vagga::cli::parser::Outcome;
 
 const TMP: Flag = flag(
     &["--tmp", "--tmp-folders"],
-    "Remove what failed and aborted builds left",
+    "Remove temporary files left by failed or interrupted builds",
 );
 const OLD: Flag = flag(
     &["--old", "--old-containers"],
-    "Remove versions that are not the last built one of their container",
+    "Remove all images except the latest build of each container",
 );
 const UNUSED: Flag = flag(
     &["--unused"],
-    "Remove versions that do not match the current configuration",
+    "Remove images that do not match the current configuration",
 );
 const AT_LEAST: Flag = flag(
     &["--at-least"],
-    "With --unused: remove instead what was not used for this long, e.g. 10days or \"2h 30m\"; with --cache: \
-     the age, by default 30days",
+    "Minimum time since the last use, such as 10days or \"2h 30m\". With --unused, select images by this age instead of by the configuration. Also applies to --layers and --cache (default for --cache: 30days)",
 )
 .takes("DURATION")
 .once();
-const TRANSIENT: Flag = flag(&["--transient"], "Remove writable copies whose process is gone");
-const VOLUMES: Flag = flag(&["--volumes"], "Remove all persistent volumes");
+const TRANSIENT: Flag = flag(
+    &["--transient"],
+    "Remove writable container copies whose process has exited",
+);
+const VOLUMES: Flag = flag(&["--volumes"], "Remove all persistent volumes and their data");
 const UNUSED_VOLUMES: Flag = flag(
     &["--unused-volumes"],
-    "Remove persistent volumes that nothing in the configuration mentions",
+    "Remove persistent volumes that the configuration no longer uses",
 );
 const LAYERS: Flag = flag(
     &["--layers"],
-    "Remove layers of builds that no image is made of; with --at-least or --max-size: those beyond it",
+    "Remove cached build layers that no image uses; with --at-least or --max-size, remove the layers that exceed that limit",
 );
 const MAX_SIZE: Flag = flag(
     &["--max-size"],
-    "With --layers: remove the least recently used ones until the others have this size, e.g. 10G",
+    "With --layers, remove the least recently used layers until the rest fit in this size, such as 10G",
 )
 .takes("SIZE")
 .once();
 const CACHE: Flag = flag(
     &["--cache"],
-    "Remove packages and downloads that were not used for long from the cache",
+    "Remove cached packages and downloads that have not been used recently",
 );
 const EVERYTHING: Flag = flag(
     &["--everything"],
-    "Remove the project's storage and the directory .vagga",
+    "Remove all of the project's images and volumes, and the .vagga directory",
 );
 const GLOBAL: Flag = flag(
     &["--global"],
-    "Apply to all projects of the storage directory (--everything, or --unused with --at-least)",
+    "Clean all projects in storage-dir; requires --everything, or --unused with --at-least",
 );
 const DRY_RUN: Flag = flag(
     &["-n", "--dry-run"],
-    "Print what would be removed, remove nothing",
+    "List the files to remove without removing them",
 );
 
 /// The options that remove something.
@@ -73,9 +75,14 @@ const ACTIONS: &[(Flag, Action)] = &[
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_clean",
-    "Remove images, volumes and leftovers; several actions may be combined",
+    "Free disk space by removing images, volumes, caches or temporary files",
     Work::Words(run),
 )
+.examples(&[
+    "vagga _clean --unused --tmp",
+    "vagga _clean --layers --max-size 10G",
+    "vagga _clean --everything --dry-run",
+])
 .flags(&[
     TMP,
     OLD,

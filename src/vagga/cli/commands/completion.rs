@@ -6,9 +6,10 @@ use crate::vagga::cli::completion;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_completion",
-    "Print a completion script for a shell",
+    "Print a shell completion script",
     Work::Anywhere(run),
 )
+.examples(&["vagga _completion bash > ~/.local/share/bash-completion/completions/vagga"])
 .positionals(&[Positional {
     name: "shell",
     arity: Arity::Required,

@@ -3,14 +3,11 @@
 use super::{flag, BuiltIn, Flag, Parsed, Work};
 use crate::vagga::network::gateway::{self, Options};
 
-const DRY_RUN: Flag = flag(&["-n", "--dry-run"], "Print what would be done, do nothing");
-const NO_IPTABLES: Flag = flag(
-    &["--no-iptables"],
-    "Leave the packet filters of this machine alone",
-);
+const DRY_RUN: Flag = flag(&["-n", "--dry-run"], "Print the commands without running them");
+const NO_IPTABLES: Flag = flag(&["--no-iptables"], "Do not change the host's firewall rules");
 const HOST_PART: Flag = flag(
     &["--host-part"],
-    "What sudo is called with: only what needs root, for a process and a directory of a user",
+    "Internal: run only the privileged steps, for this process and directory",
 )
 .takes("PID:DIR")
 .once()
@@ -21,9 +18,10 @@ pub const FLAGS: &[Flag] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_create_netns",
-    "Set up the network namespaces of networked commands",
+    "Create the gateway network namespace (uses sudo)",
     Work::Anywhere(|parsed| gateway::create(&options(parsed))),
 )
+.examples(&["vagga _create_netns --dry-run"])
 .flags(FLAGS);
 
 /// What the options say.

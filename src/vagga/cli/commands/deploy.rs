@@ -18,45 +18,49 @@ use crate::vagga::sandbox;
 use crate::vagga::storage::lock::lock_path;
 use crate::vagga::to_lithos::{self, Exported};
 
-const TO: Flag = flag(&["--to"], "Any machine of the cluster; repeated: the next one if that does not answer. By default the setting deploy-to").takes("ADDRESS");
+const TO: Flag = flag(
+    &["--to"],
+    "Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting)",
+)
+.takes("ADDRESS");
 const KEY: Flag = flag(
     &["--key"],
-    "Private ed25519 key that the machines know; by default the setting deploy-key",
+    "Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting)",
 )
 .takes("FILE")
 .once();
 const APPLICATION: Flag = flag(
     &["--application"],
-    "Name of its sandbox; by default that of the container",
+    "Name of the application's sandbox (default: the container name)",
 )
 .takes("NAME")
 .once();
 const VERSION: Flag = flag(
     &["--version"],
-    "Name of the version, v and a digit first; by default v and the time",
+    "Version name, starting with v and a digit (default: v followed by a timestamp)",
 )
 .takes("NAME")
 .once();
 const SET: Flag = flag(
     &["--set"],
-    "One more variable for the scheduler, besides image, daemons and commit",
+    "Pass a variable to the scheduler, in addition to image, daemons and commit",
 )
 .takes("NAME=VALUE");
 const SIGN_KEY: Flag = flag(
     &["--sign-key"],
-    "Another key for the image, where the sandbox has image-keys",
+    "Sign the image with this key, for sandboxes that set image-keys",
 )
 .takes("FILE")
 .once();
 const WAIT: Flag = flag(
     &["--wait"],
-    "How long to follow it, by default 15m; 0: until a second machine has it",
+    "How long to wait for the rollout (default: 15m); 0 waits only until a second node has the image",
 )
 .takes("DURATION")
 .once();
 const RATE: Flag = flag(
     &["--rate"],
-    "Send no more than so many bytes a second, such as 2M",
+    "Limit the upload to this many bytes per second, such as 2M",
 )
 .takes("SIZE")
 .once();
@@ -67,9 +71,13 @@ const WRONG: u8 = 2;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_deploy",
-    "Bring a container to a cluster, and wait until it runs there or has gone back",
+    "Deploy a container to a cluster and wait for the rollout or rollback",
     Work::Project(run),
 )
+.examples(&[
+    "vagga _deploy app --to alpha --key ~/.ssh/deploy",
+    "vagga _deploy app run-web --version v1.4.0",
+])
 .flags(FLAGS)
 .positionals(&[CONTAINER, PROCESSES])
 .rare();

@@ -6,7 +6,8 @@ use crate::vagga::network::gateway;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_destroy_netns",
-    "Remove the network namespaces of networked commands",
+    "Remove the gateway network namespace (uses sudo)",
     Work::Anywhere(|parsed| gateway::destroy(&options(parsed))),
 )
+.examples(&["vagga _destroy_netns --dry-run"])
 .flags(FLAGS);

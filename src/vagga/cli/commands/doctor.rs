@@ -6,7 +6,7 @@ use crate::vagga::doctor;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_doctor",
-    "Check what this machine lacks for vagga and print the remedies",
+    "Check that this host can run vagga, and suggest fixes",
     Work::Anywhere(|_| {
         let storage = match dispatch::project() {
             Ok(p) => p.settings.storage_dir.unwrap_or_else(|| p.root.join(".vagga")),
@@ -15,4 +15,5 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
         Ok(doctor::run(&storage))
     }),
 )
+.examples(&["vagga _doctor"])
 .rare();

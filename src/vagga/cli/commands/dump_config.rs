@@ -6,9 +6,10 @@ const PRETTY: Flag = flag(&["--pretty"], "Indent the output");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_dump_config",
-    "Print the merged configuration as JSON",
+    "Print the configuration, including mixins, as JSON",
     Work::Project(run),
 )
+.examples(&["vagga _dump_config --pretty"])
 .flags(&[PRETTY])
 .rare();
 

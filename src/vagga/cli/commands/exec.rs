@@ -8,14 +8,15 @@ use crate::vagga::run::watch::neighbour;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_exec",
-    "Run a program beside a running command or child: in its container, as its user",
+    "Run a program inside a running service or command, as its user",
     Work::Project(run),
 )
+.examples(&["vagga _exec web sh", "vagga _exec run/db psql"])
 .positionals(&[
     Positional {
         name: "child",
         arity: Arity::Required,
-        help: "The command or child, as COMMAND, CHILD or GROUP/CHILD",
+        help: "The running command or service: COMMAND, CHILD or GROUP/CHILD",
         offer: RUNNING,
     },
     Positional {
@@ -27,7 +28,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
     Positional {
         name: "args",
         arity: Arity::Rest,
-        help: "Arguments of the program, passed on as they are",
+        help: "Arguments for the program, passed unchanged",
         offer: Offer::Nothing,
     },
 ])

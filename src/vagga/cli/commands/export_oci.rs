@@ -10,20 +10,21 @@ use crate::vagga::storage::metadata;
 
 const OUTPUT: Flag = flag(
     &["-o", "--output"],
-    "Directory to make, or an archive if the name ends in .tar; by default CONTAINER.oci",
+    "Directory to create, or an archive if the name ends in .tar (default: CONTAINER.oci)",
 )
 .takes("PATH")
 .once();
-const TAG: Flag = flag(&["--tag"], "Tag of the image, by default its version")
+const TAG: Flag = flag(&["--tag"], "Image tag (default: the version hash)")
     .takes("TAG")
     .once();
-const ZSTD: Flag = flag(&["--zstd"], "Compress layers by zstd instead of gzip");
+const ZSTD: Flag = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_export_oci",
-    "Write the image of a container as OCI layout, for podman, skopeo and the like",
+    "Export a container's image in OCI format, for Podman, skopeo or Docker",
     Work::Project(run),
 )
+.examples(&["vagga _export_oci app --output app.tar --tag v1"])
 .flags(&[OUTPUT, TAG, ZSTD])
 .positionals(&[CONTAINER])
 .rare();

@@ -3,14 +3,15 @@
 use super::{flag, BuiltIn, Flag, Storage, Work};
 use crate::vagga::image::share;
 
-const GLOBAL: Flag = flag(&["--global"], "Among all projects of the storage directory");
+const GLOBAL: Flag = flag(&["--global"], "Include all projects in storage-dir");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_hardlink",
-    "Replace identical files of containers by hard links",
+    "Save disk space by hard-linking identical files across images",
     Work::Project(|project, _, parsed| {
         share::hardlink(project, &Storage::open(project)?, parsed.has(GLOBAL.key))
     }),
 )
+.examples(&["vagga _hardlink", "vagga _hardlink --global"])
 .flags(&[GLOBAL])
 .rare();

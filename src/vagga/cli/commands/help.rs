@@ -7,14 +7,19 @@ use crate::vagga::cli::parser::Outcome;
 use crate::vagga::cli::table::COMMANDS;
 use crate::vagga::cli::{arguments, dispatch};
 
-pub const COMMAND: BuiltIn = BuiltIn::new("_help", "Show the help of a command", Work::Words(run))
-    .positionals(&[Positional {
-        name: "name",
-        arity: Arity::Optional,
-        help: "Command or built-in command; none lists the commands",
-        offer: COMMANDS,
-    }])
-    .rare();
+pub const COMMAND: BuiltIn = BuiltIn::new(
+    "_help",
+    "Show the help of a project command or built-in command",
+    Work::Words(run),
+)
+.examples(&["vagga _help test", "vagga _help _run"])
+.positionals(&[Positional {
+    name: "name",
+    arity: Arity::Optional,
+    help: "Name of the command (default: list the project's commands)",
+    offer: COMMANDS,
+}])
+.rare();
 
 /// `-h` and `--help` beside a name are ignored, since completion of zsh adds them.
 fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {

@@ -8,14 +8,15 @@ use crate::vagga::import;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_import",
-    "Write a vagga.yaml from a compose file or a Procfile",
+    "Create vagga.yaml from a Docker Compose file or a Procfile",
     Work::Anywhere(run),
 )
+.examples(&["vagga _import", "vagga _import --stdout compose.yaml compose.dev.yaml"])
 .flags(&[STDOUT])
 .positionals(&[Positional {
     name: "file",
     arity: Arity::Rest,
-    help: "Compose files, the later ones laid over the first, or a Procfile; by default what is there",
+    help: "Compose files, where later files override earlier ones, or a Procfile (default: search the current directory)",
     offer: Offer::Files,
 }])
 .rare()

@@ -7,9 +7,10 @@ use crate::vagga::import;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_init",
-    "Write a first vagga.yaml for the language of the project",
+    "Create a starter vagga.yaml for the project's language",
     Work::Anywhere(run),
 )
+.examples(&["vagga _init", "vagga _init --stdout"])
 .flags(&[STDOUT])
 .rare()
 .yields();

@@ -8,17 +8,18 @@ use super::{
 use crate::cli::{Arity, Positional};
 use crate::vagga::layers;
 
-const JSON: Flag = flag(&["--json"], "Print them as JSON");
+const JSON: Flag = flag(&["--json"], "Print JSON");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_layers",
-    "List the layers that builds keep: why, how large, when used",
+    "List cached build layers with their size and last use",
     Work::Project(run),
 )
+.examples(&["vagga _layers", "vagga _layers --json app"])
 .flags(&[JSON])
 .positionals(&[Positional {
     arity: Arity::Optional,
-    help: "Only layers made for this container, or that its images are made of",
+    help: "List only layers that were built for this container or that its images use",
     ..CONTAINER
 }])
 .rare();

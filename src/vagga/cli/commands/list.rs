@@ -6,15 +6,20 @@ use crate::vagga::cli::listing::{self, Options};
 const CONTAINERS: Flag = flag(&["--containers"], "List containers instead of commands");
 const ALL: Flag = flag(
     &["-A", "--all", "--hidden"],
-    "Include names that begin with an underscore, and built-in commands",
+    "Include built-in commands and hidden commands, whose names start with an underscore",
 );
 const BUILT_INS: Flag = flag(&["--builtin"], "List built-in commands only");
-const ZSH: Flag = flag(&["--zsh"], "Print NAME:DESCRIPTION, for completion in zsh");
-const NO_ALIASES: Flag = flag(&["--no-aliases"], "Leave aliases out");
-const VERBOSE: Flag = flag(&["-v", "--verbose"], "Show the file that each command comes from");
+const ZSH: Flag = flag(&["--zsh"], "Print NAME:DESCRIPTION lines for zsh completion");
+const NO_ALIASES: Flag = flag(&["--no-aliases"], "Omit aliases");
+const VERBOSE: Flag = flag(&["-v", "--verbose"], "Show the file that defines each command");
 
-pub const COMMAND: BuiltIn = BuiltIn::new("_list", "List commands", Work::Project(run))
-    .flags(&[CONTAINERS, ALL, BUILT_INS, ZSH, NO_ALIASES, VERBOSE]);
+pub const COMMAND: BuiltIn = BuiltIn::new(
+    "_list",
+    "List the project's commands or containers",
+    Work::Project(run),
+)
+.examples(&["vagga _list", "vagga _list --containers"])
+.flags(&[CONTAINERS, ALL, BUILT_INS, ZSH, NO_ALIASES, VERBOSE]);
 
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     if parsed.has(CONTAINERS.key) {

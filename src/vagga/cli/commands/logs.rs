@@ -15,28 +15,25 @@ use crate::vagga::run::watch::control::{self, Request};
 use crate::vagga::run::watch::log::{Line, Wanted};
 use crate::vagga::run::watch::names::Names;
 
-const FOLLOW: Flag = flag(&["-f", "--follow"], "Go on until the groups end");
-const TAIL: Flag = flag(
-    &["-n", "--tail"],
-    "Begin with so many lines, the last ones of each group",
-)
-.takes("NUMBER")
-.once();
+const FOLLOW: Flag = flag(
+    &["-f", "--follow"],
+    "Keep printing new output until the groups exit",
+);
+const TAIL: Flag = flag(&["-n", "--tail"], "Show only the last NUMBER lines of each group")
+    .takes("NUMBER")
+    .once();
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
-    "_logs",
-    "Show what children of running groups have printed, each line with its name",
-    Work::Project(run),
-)
-.flags(&[FOLLOW, TAIL])
-.positionals(&[Positional {
-    name: "name",
-    arity: Arity::Rest,
-    help: "Groups, or children of them; by default all",
-    offer: RUNNING,
-}])
-.rare()
-.yields();
+pub const COMMAND: BuiltIn = BuiltIn::new("_logs", "Show the output of running services", Work::Project(run))
+    .examples(&["vagga _logs", "vagga _logs --follow --tail 20 web"])
+    .flags(&[FOLLOW, TAIL])
+    .positionals(&[Positional {
+        name: "name",
+        arity: Arity::Rest,
+        help: "Service groups or services (default: all)",
+        offer: RUNNING,
+    }])
+    .rare()
+    .yields();
 
 /// A group whose lines are shown.
 struct Source<'a> {

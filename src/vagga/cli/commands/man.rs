@@ -4,18 +4,15 @@ use super::{output, BuiltIn, Failure, Parsed, Work};
 use crate::cli::{Arity, Offer, Positional};
 use crate::vagga::cli::{manual, manual_config};
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
-    "_man",
-    "Print a manual page (read it with: vagga _man | man -l -)",
-    Work::Anywhere(run),
-)
-.positionals(&[Positional {
-    name: "page",
-    arity: Arity::Optional,
-    help: "vagga (the default), or vagga.yaml",
-    offer: Offer::Words(&["vagga", "vagga.yaml"]),
-}])
-.rare();
+pub const COMMAND: BuiltIn = BuiltIn::new("_man", "Print a manual page in roff format", Work::Anywhere(run))
+    .examples(&["vagga _man | man -l -", "vagga _man vagga.yaml | man -l -"])
+    .positionals(&[Positional {
+        name: "page",
+        arity: Arity::Optional,
+        help: "vagga (the default) or vagga.yaml",
+        offer: Offer::Words(&["vagga", "vagga.yaml"]),
+    }])
+    .rare();
 
 fn run(parsed: &Parsed) -> Result<u8, Failure> {
     match parsed.word(0) {

@@ -1,10 +1,10 @@
 //! The built-in commands of vagga: a file each, with its options, its help and its work.
 //!
-//! To add one, write its file, and name it twice here: as a module and in [`ALL`]. Parser, help, completion,
+//! To add one, write its file, and name it here: as a module, in [`ALL`] and in [`BY_TASK`]. Parser, help, completion,
 //! manual page and listings are made of that table.
 
 use super::table::CONTAINERS;
-use crate::cli::{Arity, Positional};
+use crate::cli::{help_section, Arity, Positional};
 
 // What the file of a command needs.
 use super::builtin::{BuiltIn, Work};
@@ -99,6 +99,90 @@ pub const ALL: &[BuiltIn] = &[
     man::COMMAND,
 ];
 
+/// The sections of `vagga --help`, with the most common tasks first.
+pub const BY_TASK: &[(&str, &[BuiltIn])] = &[
+    (
+        "Commands for everyday use",
+        &[
+            init::COMMAND,
+            import::COMMAND,
+            run::COMMAND,
+            build::COMMAND,
+            list::COMMAND,
+            clean::COMMAND,
+            check::COMMAND,
+            doctor::COMMAND,
+            help::COMMAND,
+        ],
+    ),
+    (
+        "Commands for running services",
+        &[
+            ps::COMMAND,
+            logs::COMMAND,
+            exec::COMMAND,
+            restart::COMMAND,
+            stop::COMMAND,
+        ],
+    ),
+    (
+        "Commands for deploying and exporting",
+        &[
+            deploy::COMMAND,
+            to_lithos::COMMAND,
+            export_oci::COMMAND,
+            pack_image::COMMAND,
+            push_image::COMMAND,
+        ],
+    ),
+    (
+        "Commands for images and storage",
+        &[
+            layers::COMMAND,
+            version_hash::COMMAND,
+            verify::COMMAND,
+            hardlink::COMMAND,
+            init_storage_dir::COMMAND,
+            build_shell::COMMAND,
+            check_overlayfs_support::COMMAND,
+        ],
+    ),
+    (
+        "Commands for network testing",
+        &[
+            network::COMMAND,
+            create_netns::COMMAND,
+            destroy_netns::COMMAND,
+            run_in_netns::COMMAND,
+        ],
+    ),
+    (
+        "Commands for shells, editors and scripts",
+        &[
+            completion::COMMAND,
+            man::COMMAND,
+            schema::COMMAND,
+            dump_config::COMMAND,
+            base_dir::COMMAND,
+            relative_work_dir::COMMAND,
+            update_symlinks::COMMAND,
+            capsule::COMMAND,
+            compgen::COMMAND,
+        ],
+    ),
+];
+
+/// The built-in commands as they appear in `vagga --help`.
+pub fn help_sections() -> String {
+    let sections = BY_TASK.iter().map(|(title, builtins)| {
+        help_section(
+            title,
+            builtins.iter().map(|builtin| (builtin.name, builtin.about)),
+        )
+    });
+    sections.collect()
+}
+
 /// The name of a container, which many take.
 const CONTAINER: Positional = Positional {
     name: "container",
@@ -108,27 +192,48 @@ const CONTAINER: Positional = Positional {
 };
 
 /// The first word asks for help. For commands that read their arguments themselves.
-fn asks_for_help(args: &[String]) -> bool {
+pub fn asks_for_help(args: &[String]) -> bool {
     args.first().is_some_and(|a| a == "-h" || a == "--help")
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::parser::Outcome;
-    use super::super::table::TOOL;
     use super::*;
 
     #[test]
     fn every_builtin_has_help_and_a_line_in_the_help_of_vagga() {
-        let all = TOOL.commands_help();
+        let all = help_sections();
         for b in ALL {
-            assert!(all.contains(b.name));
-            if !b.lenient {
-                let help = b.parse(&["--help".to_string()]);
-                assert!(matches!(help, Outcome::Help(_)), "{}", b.name);
+            let rows = all
+                .lines()
+                .filter(|line| line.split_whitespace().next() == Some(b.name));
+            assert_eq!(rows.count(), 1, "{}", b.name);
+            let help = b.parse(&["--help".to_string()]);
+            assert!(
+                matches!(help, Outcome::Help(text) if text.contains("\nExamples:\n  vagga ")),
+                "{}",
+                b.name
+            );
+        }
+        assert!(all.starts_with("\nCommands for everyday use:\n  _init "));
+        assert!(all.contains("\n  _pack_image           Write a container's image as a tar archive\n"));
+        assert!(all.lines().all(|l| l.len() <= 79), "{all}");
+    }
+
+    #[test]
+    fn examples_are_valid_command_lines() {
+        // `_compgen` takes the words of another command line, and has no grammar of its own.
+        for builtin in ALL.iter().filter(|builtin| builtin.name != compgen::COMMAND.name) {
+            for example in builtin.examples {
+                let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));
+                let words: Vec<String> = words.map(String::from).collect();
+                assert_eq!(words[..2], ["vagga", builtin.name]);
+                assert!(
+                    matches!(builtin.parse(&words[2..]), Outcome::Right(_)),
+                    "{example}"
+                );
             }
         }
-        assert!(all.contains("\n  _pack_image           Pack the image of a container into an archive\n"));
-        assert!(all.lines().all(|l| l.len() <= 79), "{all}");
     }
 }

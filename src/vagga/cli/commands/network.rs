@@ -6,20 +6,21 @@ use crate::vagga::network::partition;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_network",
-    "Break and mend connections between networked processes",
+    "Simulate network partitions between the services of a group",
     Work::Words(run),
 )
+.examples(&["vagga _network isolate db", "vagga _network fullmesh"])
 .positionals(&[
     Positional {
         name: "kind",
         arity: Arity::Required,
-        help: "fullmesh, isolate, disjoint, split: who sees whom; run: a program in the network of a node",
+        help: "fullmesh, isolate, disjoint or split sets which services can reach each other; run executes a program in the network of a service",
         offer: Offer::Words(&["fullmesh", "isolate", "disjoint", "split", "run"]),
     },
     Positional {
         name: "nodes",
         arity: Arity::Rest,
-        help: "Names of children; `--` between the groups of disjoint and split; NODE CMD ARG... for run",
+        help: "Service names, with `--` between the sets of disjoint and split; for run: NODE CMD ARG...",
         offer: Offer::Nothing,
     },
 ])

@@ -18,10 +18,10 @@ use crate::vagga::storage::Image;
 const FILE: Flag = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
     .takes("FILE")
     .once();
-const GZIP: Flag = flag(&["-z", "--gzip"], "Compress as gzip does");
-const BZIP2: Flag = flag(&["-j", "--bzip2"], "Compress as bzip2 does");
-const XZ: Flag = flag(&["-J", "--xz"], "Compress as xz does");
-const ZSTD: Flag = flag(&["--zstd"], "Compress as zstd does");
+const GZIP: Flag = flag(&["-z", "--gzip"], "Compress with gzip");
+const BZIP2: Flag = flag(&["-j", "--bzip2"], "Compress with bzip2");
+const XZ: Flag = flag(&["-J", "--xz"], "Compress with xz");
+const ZSTD: Flag = flag(&["--zstd"], "Compress with zstd");
 
 const COMPRESSIONS: &[(Flag, Compression)] = &[
     (GZIP, Compression::Gzip),
@@ -32,9 +32,10 @@ const COMPRESSIONS: &[(Flag, Compression)] = &[
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_pack_image",
-    "Pack the image of a container into an archive",
+    "Write a container's image as a tar archive",
     Work::Project(run),
 )
+.examples(&["vagga _pack_image --zstd --file app.tar.zst app"])
 .flags(&[
     FILE,
     GZIP,

@@ -12,9 +12,10 @@ use crate::vagga::run::watch::control::Child;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_ps",
-    "Show what runs, in whatever terminal: commands, groups, and how their children are",
+    "List running commands and services with their state and ports",
     Work::Project(run),
 )
+.examples(&["vagga _ps"])
 .rare()
 .yields();
 

@@ -12,9 +12,10 @@ use crate::vagga::version;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_push_image",
-    "Upload the image of a container with the setting push-image-script",
+    "Upload a container's image using the push-image-script setting",
     Work::Project(run),
 )
+.examples(&["vagga _push_image app"])
 .flags(&[NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
 .positionals(&[CONTAINER]);
 

@@ -4,7 +4,8 @@ use super::{output, BuiltIn, Work};
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_relative_work_dir",
-    "Print the current directory relative to the project directory",
+    "Print the current directory relative to the project's root",
     Work::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
 )
+.examples(&["vagga _relative_work_dir"])
 .lenient();

@@ -6,19 +6,16 @@ use crate::vagga::cli::table::RUNNING;
 use crate::vagga::run::running_groups::Groups;
 use crate::vagga::run::watch::control::Request;
 
-pub const COMMAND: BuiltIn = BuiltIn::new(
-    "_restart",
-    "Start children of a running group again, in their terminal",
-    Work::Project(run),
-)
-.positionals(&[Positional {
-    name: "name",
-    arity: Arity::Rest,
-    help: "Children, or groups for all of theirs; by default all that run",
-    offer: RUNNING,
-}])
-.rare()
-.yields();
+pub const COMMAND: BuiltIn = BuiltIn::new("_restart", "Restart running services", Work::Project(run))
+    .examples(&["vagga _restart web"])
+    .positionals(&[Positional {
+        name: "name",
+        arity: Arity::Rest,
+        help: "Services or service groups (default: all running services)",
+        offer: RUNNING,
+    }])
+    .rare()
+    .yields();
 
 /// Returns when they are ready.
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {

@@ -7,11 +7,15 @@ use crate::vagga::cli::{globals, run};
 
 const WRITABLE: Flag = flag(
     &["-W", "--writable", "--writeable"],
-    "Run on a writable copy of the container, which is discarded at the end",
+    "Use a writable copy of the container, which is discarded on exit",
 )
 .offered(2);
 
 pub const COMMAND: BuiltIn = BuiltIn::new("_run", "Run a program in a container", Work::Project(run))
+    .examples(&[
+        "vagga _run app sh",
+        "vagga _run --writable app apt-get install strace",
+    ])
     .flags(&[WRITABLE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
     .positionals(POSITIONALS)
     .stops();
@@ -31,7 +35,7 @@ pub const POSITIONALS: &[Positional] = &[
     Positional {
         name: "args",
         arity: Arity::Rest,
-        help: "Arguments of the program, passed on as they are",
+        help: "Arguments for the program, passed unchanged",
         offer: Offer::Nothing,
     },
 ];

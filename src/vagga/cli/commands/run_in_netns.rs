@@ -26,9 +26,10 @@ const PID: Flag = flag(
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_run_in_netns",
-    "Run a program in a container and the gateway network namespace",
+    "Run a program in a container, inside the gateway network namespace",
     Work::Project(run),
 )
+.examples(&["vagga _run_in_netns app ping 172.23.0.2"])
 .flags(&[PID, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
 .positionals(POSITIONALS)
 .stops();

@@ -5,14 +5,19 @@ use crate::cli::{Arity, Offer, Positional};
 use crate::config::json_schema::json_schema;
 use crate::vagga::config::schema::{CONFIG, USER_SETTINGS};
 
-pub const COMMAND: BuiltIn = BuiltIn::new("_schema", "Print a JSON schema for editors", Work::Anywhere(run))
-    .positionals(&[Positional {
-        name: "of",
-        arity: Arity::Optional,
-        help: "vagga.yaml (the default), or settings",
-        offer: Offer::Words(&["vagga.yaml", "settings"]),
-    }])
-    .rare();
+pub const COMMAND: BuiltIn = BuiltIn::new(
+    "_schema",
+    "Print a JSON Schema for editor validation and completion",
+    Work::Anywhere(run),
+)
+.examples(&["vagga _schema > vagga.schema.json"])
+.positionals(&[Positional {
+    name: "of",
+    arity: Arity::Optional,
+    help: "vagga.yaml (the default) or settings",
+    offer: Offer::Words(&["vagga.yaml", "settings"]),
+}])
+.rare();
 
 /// The schema is on one line: a program reads it.
 fn run(parsed: &Parsed) -> Result<u8, Failure> {

@@ -8,13 +8,14 @@ use crate::vagga::run::watch::control::Request;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_stop",
-    "End what runs in other terminals: groups, single children of them, commands",
+    "Stop running service groups, services or commands",
     Work::Project(run),
 )
+.examples(&["vagga _stop", "vagga _stop web"])
 .positionals(&[Positional {
     name: "name",
     arity: Arity::Rest,
-    help: "Groups, children of them, or commands; by default all groups",
+    help: "Service groups, services or commands (default: all groups)",
     offer: RUNNING,
 }])
 .rare()

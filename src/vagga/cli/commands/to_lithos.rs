@@ -8,7 +8,7 @@ use crate::vagga::to_lithos;
 
 const OUTPUT: Flag = flag(
     &["-o", "--output"],
-    "Directory to make; by default lithos-CONTAINER",
+    "Directory to create (default: lithos-CONTAINER)",
 )
 .takes("DIR")
 .once();
@@ -16,15 +16,19 @@ const OUTPUT: Flag = flag(
 pub(super) const PROCESSES: Positional = Positional {
     name: "process",
     arity: Arity::Rest,
-    help: "Commands, and children as GROUP-CHILD; none for all that run in the container",
+    help: "Commands to export, with services named GROUP-CHILD (default: all that use the container)",
     offer: Offer::Nothing,
 };
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_to_lithos",
-    "Write an image directory and the configuration to run it in production by lithos",
+    "Export a container's image and configuration for lithos",
     Work::Project(run),
 )
+.examples(&[
+    "vagga _to_lithos app",
+    "vagga _to_lithos --output release app run-web run-worker",
+])
 .flags(&[OUTPUT])
 .positionals(&[CONTAINER, PROCESSES])
 .rare();

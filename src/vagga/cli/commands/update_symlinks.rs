@@ -4,14 +4,18 @@ use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
 use crate::vagga::cli::dispatch;
 use crate::vagga::symlinks::{self, Places};
 
-const LOCAL_ONLY: Flag = flag(&["--local-only"], "Only in .vagga/.cmd of the project");
-const USER_ONLY: Flag = flag(&["--user-only"], "Only in ~/.vagga/cmd");
+const LOCAL_ONLY: Flag = flag(
+    &["--local-only"],
+    "Create links only in the project's .vagga/.cmd",
+);
+const USER_ONLY: Flag = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_update_symlinks",
-    "Make symlinks for commands with symlink-name in .vagga/.cmd and ~/.vagga/cmd",
+    "Create symlinks for commands that set symlink-name",
     Work::Project(run),
 )
+.examples(&["vagga _update_symlinks", "vagga _update_symlinks --local-only"])
 .flags(&[LOCAL_ONLY, USER_ONLY]);
 
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {

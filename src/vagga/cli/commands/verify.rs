@@ -7,19 +7,20 @@ use crate::vagga::image::verify::verify;
 
 const AGAINST: Flag = flag(
     &["--against"],
-    "Compare with the index of another build, perhaps of another machine",
+    "Compare with the index of another build, for example from another host",
 )
 .takes("FILE")
 .once();
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_verify",
-    "Compare the files of a container with its index",
+    "Check a container's files against its index",
     Work::Project(|project, _, parsed| {
         let against = parsed.last(AGAINST.key).map(Path::new);
         verify(&Storage::open(project)?, parsed.word(0), against)
     }),
 )
+.examples(&["vagga _verify app", "vagga _verify --against index.ds1 app"])
 .flags(&[AGAINST])
 .positionals(&[CONTAINER])
 .rare();

@@ -4,11 +4,11 @@ use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Stora
 use crate::vagga::ids;
 use crate::vagga::version::{self, PrintOptions};
 
-const SHORT: Flag = flag(&["-s", "--short"], "Print only the 8 digits that name the image");
-const DEBUG: Flag = flag(
-    &["--debug-versioning"],
-    "Print what goes into the hash, before it",
+const SHORT: Flag = flag(
+    &["-s", "--short"],
+    "Print only the 8 digits used in the image name",
 );
+const DEBUG: Flag = flag(&["--debug-versioning"], "Also print the inputs of the hash");
 const DUMP: Flag = flag(
     &["--dump-version-data"],
     "Print the hashed bytes instead of the hash (may be binary)",
@@ -16,9 +16,10 @@ const DUMP: Flag = flag(
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_version_hash",
-    "Print the version of a container; exit code 29 when it is known only after building",
+    "Print a container's version hash; exits with code 29 if that requires a build",
     Work::Project(run),
 )
+.examples(&["vagga _version_hash --short app"])
 .flags(&[SHORT, DEBUG, DUMP])
 .positionals(&[CONTAINER]);
 
