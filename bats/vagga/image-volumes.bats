@@ -10,9 +10,9 @@ from oci import Layout, directory, entry, layer
 program = b'#!/bin/sh\necho "${VAGGA_SUBCOMMAND:-row}" >> /data/rows && echo $(cat /data/rows)\n'
 base = layer([
     entry("bin/append", program, mode=0o755), entry("etc/passwd", b"db:x:1000:1001::/:/bin/sh\n"),
-    directory("data", uid=1000, gid=1001), entry("data/rows", b"seed\n", uid=1000, gid=1001),
+    directory("empty", uid=1000, gid=1001), directory("data", uid=1000, gid=1001), entry("data/rows", b"seed\n", uid=1000, gid=1001),
 ], base="busybox.tar")
-volumes = {"/data": {}, "/missing/in/image": {}, "/sys/fs/cgroup": {}, "/etc/passwd": {}}
+volumes = {"/data": {}, "/empty": {}, "/missing/in/image": {}, "/sys/fs/cgroup": {}, "/etc/passwd": {}}
 Layout("img").image([base], env=["PATH=/usr/bin:/bin"], tag="one", run={"Cmd": ["append"], "User": "db", "Volumes": volumes})
 PY
 }
@@ -137,4 +137,28 @@ YAML
     prints 'seed row' append
     prints 'seed row row' append
     lacks "$stderr" '--force'
+}
+
+@test "the export to lithos translates each VOLUME or reports it" {
+    write_project <<'YAML'
+containers:
+  db: { setup: [ !FromImage ./img ] }
+commands:
+  up: !Supervise
+    children:
+      one: !Command { container: db, run: !Image {} }
+      two: !Command { container: db, run: !Image {}, volumes: { /data: !Persistent named } }
+YAML
+    make_image
+    run -0 --separate-stderr vagga _to_lithos -o out db
+    contains "$stderr" 'up-one: volume /data: not exported'
+    contains "$stderr" 'up-two: volume /data: starts empty'
+    one=$(tr -s ' \n' ' ' < out/images/db.*/config/up-one.yaml)
+    two=$(tr -s ' \n' ' ' < out/images/db.*/config/up-two.yaml)
+    rm -rf out 2>/dev/null || unshare --map-auto --map-root-user rm -rf out
+    echo "$one" "$two"
+    [[ $one =~ /up\.one\.empty\.[^!]*user:\ 1000 ]]
+    [[ $two =~ /named[^!]*user:\ 1000 ]]
+    contains "$two" /up.two.empty.
+    lacks "$one" /data
 }

@@ -14,6 +14,7 @@
 //! Nothing that exists is overwritten; an export that fails leaves nothing.
 
 mod filling;
+mod image_volumes;
 mod processes;
 #[cfg(test)]
 mod schema_tests;
@@ -98,7 +99,9 @@ pub fn export(
     let root = Root::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
     let environ = base_environ(&image, &root, container)?;
     let said = found.iter().map(|one| {
-        let (info, _) = of_image::said(one.info, &image, &ids, &[]).map_err(|e| e.about(&one.name))?;
+        let (mut info, _) = of_image::said(one.info, &image, &ids, &[]).map_err(|e| e.about(&one.name))?;
+        let warnings = image_volumes::add_volumes(one, &mut info, container, &image, &ids)?;
+        notes.extend(warnings.iter().map(|text| format!("{}: {text}", one.name)));
         Ok(info)
     });
     let said: Vec<CommandInfo> = said.collect::<Result<_, Failure>>()?;

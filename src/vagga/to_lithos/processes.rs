@@ -8,6 +8,7 @@ use super::translate::Kind;
 use crate::vagga::config::command::{CommandInfo, Restart, SuperviseInfo, SuperviseMode, WriteMode};
 use crate::vagga::config::{ChildCommand, Config, MainCommand, Run};
 use crate::vagga::failure::Failure;
+use crate::vagga::storage::VolumeOwner;
 
 /// Most bytes of a process's name, as lithos has it.
 const LONGEST_NAME: usize = 100;
@@ -73,6 +74,17 @@ pub fn find<'a>(
         notes.extend(in_other_containers(&all, container));
     }
     Ok((all, notes))
+}
+
+impl Found<'_> {
+    /// The identity that names this process's anonymous volumes.
+    pub fn volume_owner(&self) -> VolumeOwner<'_> {
+        // A service is named `GROUP-SERVICE`; a command has no suffix.
+        match self.name.get(self.command.len() + 1..) {
+            Some(service) => VolumeOwner::service(self.command, service),
+            None => VolumeOwner::command(self.command),
+        }
+    }
 }
 
 /// The names of the group members that run to completion.
