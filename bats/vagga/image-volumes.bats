@@ -91,7 +91,7 @@ YAML
     run vagga _clean --volumes
     vagga _stop
     [[ $twin_result == 121*'has the volume "up.db.'* ]]
-    [ -e .vagga/.volumes/up.db.data.????????/rows ]
+    [ "$(cat .vagga/.volumes/up.db.data.*/rows)" = seed ]
 }
 
 @test "a Dockerfile inherits and adds VOLUMEs, and Compose's anonymous volumes are kept" {
