@@ -391,7 +391,7 @@ YAML
     contains "$output" 'in the volume above it, /mnt,'
 }
 
-# bats test_tags=single
+# bats test_tags=young
 @test "an external volume can be the host's /dev" {
     commands <<'YAML'
 look: !Command { container: bb, volumes: { /data: !BindRO /volumes/devices }, run: "test -c /data/null && ! test -e /data/bin" }
