@@ -1,0 +1,243 @@
+//! Checks that every name that a release exposes still exists, so that renaming a Rust item cannot
+//! break a client, a stored file or an older node.
+//!
+//! Each `VERSION.txt` in this directory lists the names of one release, as `KIND LABEL: NAME...`. The
+//! label is only a hint for the reader: types and files may be renamed and moved, and names may be added.
+//!
+//! If a test fails after a rename, keep the old name with `#[serde(rename = "old")]` or restore the
+//! string. Edit a list only for a name that never left its process, or for a type that was split or
+//! merged without changing its serialized form. The commit message must say which applies.
+//!
+//! `RECORD_RELEASE=1.2.0 cargo test --test released_names` records a new release. These tests read the
+//! source as text, so they also run without building the package:
+//!
+//! ```text
+//! CARGO_MANIFEST_DIR=$PWD rustc --edition 2021 --test tests/released_names/main.rs -o target/names && target/names
+//! ```
+
+mod extract;
+mod serde_types;
+#[path = "../sources/mod.rs"]
+mod sources;
+mod tokens;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::{fmt, fs};
+
+/// The kind of a line that pins a single string literal. Its label is the tool.
+const LITERAL: &str = "literal";
+
+/// Phrases that another program or an older node parses. Format arguments are written as `{}`, and a
+/// final `*` matches any rest.
+const PARSED_PHRASES: [(&str, &str); 12] = [
+    // verwalter finds the output of a crashed instance by these markers in lithos' logs.
+    ("lithos", "{}: ----- {} -----\\n"),
+    ("lithos", "Starting {}: *"),
+    ("lithos", "Process {} {}{}{}, uptime {}s"),
+    ("lithos", "Cannot start {}*"),
+    // A 0.10 follower recognizes an unreachable node by this text.
+    ("verwalter", "does not answer"),
+    // cantal treats any other state of the schedule as a failure.
+    ("shared", "still at work"),
+    // The instance states in lithos' metric files.
+    ("shared", "not ready"),
+    ("shared", "exit code {}"),
+    ("shared", "cannot start"),
+    ("shared", ", 1 restart"),
+    ("shared", ", {} restarts"),
+    ("shared", ", every {} s"),
+];
+
+static CURRENT: LazyLock<extract::Names> = LazyLock::new(extract::current);
+
+/// Names that belong together, such as the fields of a struct or the spellings of a flag.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NameSet {
+    kind: String,
+    label: String,
+    names: BTreeSet<String>,
+}
+
+impl NameSet {
+    fn new(kind: &str, label: &str, names: impl IntoIterator<Item = String>) -> NameSet {
+        NameSet {
+            kind: kind.into(),
+            label: label.into(),
+            names: names.into_iter().collect(),
+        }
+    }
+
+    fn parse(line: &str) -> NameSet {
+        let (head, names) = line.split_once(": ").expect(line);
+        let (kind, label) = head.split_once(' ').expect(line);
+        NameSet::new(kind, label, names.split(' ').map(String::from))
+    }
+
+    fn covers(&self, released: &NameSet) -> bool {
+        // A `json!` object may be replaced by a struct.
+        let has_kind = self.kind == released.kind || (self.kind == "struct" && released.kind == "json");
+        has_kind && self.names.is_superset(&released.names)
+    }
+
+    /// Whether each released set of this kind needs a current set of its own. Otherwise a renamed field
+    /// would go unnoticed whenever another type has the same fields. Repeated `json!` objects and flags
+    /// may be merged.
+    fn is_type(&self) -> bool {
+        ["struct", "enum", "config"].contains(&self.kind.as_str())
+    }
+}
+
+impl fmt::Display for NameSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = Vec::from_iter(self.names.iter().map(String::as_str));
+        write!(f, "{} {}: {}", self.kind, self.label, names.join(" "))
+    }
+}
+
+fn directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released_names")
+}
+
+/// Whether `tool` still has a matching literal. Code may move between a tool and the shared modules.
+fn has_literal(tool: &str, matches: impl Fn(&str) -> bool) -> bool {
+    let mut literals = CURRENT.literals.iter();
+    literals.any(|(owner, text)| matches(text) && (*owner == tool || *owner == "shared" || tool == "shared"))
+}
+
+/// Assigns distinct current sets to released sets, by maximum bipartite matching.
+struct Matching<'a> {
+    current: &'a [NameSet],
+    owners: Vec<Option<&'a NameSet>>,
+}
+
+impl<'a> Matching<'a> {
+    fn assign(&mut self, released: &'a NameSet, visited: &mut BTreeSet<usize>) -> bool {
+        for index in 0..self.current.len() {
+            if self.current[index].covers(released)
+                && visited.insert(index)
+                && self.owners[index].is_none_or(|owner| self.assign(owner, visited))
+            {
+                self.owners[index] = Some(released);
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Describes each released set that `current` does not provide.
+fn missing_sets(released: &[NameSet], current: &[NameSet]) -> Vec<String> {
+    let mut matching = Matching {
+        current,
+        owners: vec![None; current.len()],
+    };
+    // Unchanged types are matched first, so that the report names the type that changed.
+    let mut ordered = Vec::from_iter(released);
+    ordered.sort_by_cached_key(|set| !current.contains(set));
+    let mut missing = Vec::new();
+    for set in ordered {
+        let is_present = if set.is_type() {
+            matching.assign(set, &mut BTreeSet::new())
+        } else {
+            current.iter().any(|candidate| candidate.covers(set))
+        };
+        if is_present {
+            continue;
+        }
+        let candidates = current
+            .iter()
+            .filter(|candidate| candidate.kind == set.kind && !candidate.covers(set));
+        let closest = candidates.max_by_key(|candidate| {
+            (
+                candidate.names.intersection(&set.names).count(),
+                candidate.label == set.label,
+            )
+        });
+        let lost = set
+            .names
+            .iter()
+            .filter(|name| closest.is_none_or(|closest| !closest.names.contains(*name)));
+        missing.push(format!(
+            "{} {} has lost {:?}",
+            set.kind,
+            set.label,
+            Vec::from_iter(lost)
+        ));
+    }
+    missing
+}
+
+fn record(version: &str) {
+    let mut sets = CURRENT.sets.clone();
+    sets.sort();
+    let mut seen = BTreeSet::new();
+    sets.retain(|set| set.is_type() || seen.insert((set.kind.clone(), set.names.clone())));
+    let literals = CURRENT.identifiers.iter();
+    sets.extend(literals.map(|(tool, text)| NameSet::new(LITERAL, tool, [text.clone()])));
+    let text: String = sets.iter().map(|set| format!("{set}\n")).collect();
+    fs::write(directory().join(format!("{version}.txt")), text).unwrap();
+}
+
+#[test]
+fn every_released_name_still_exists() {
+    if let Ok(version) = std::env::var("RECORD_RELEASE") {
+        record(&version);
+    }
+    let files = fs::read_dir(directory())
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let lists: Vec<PathBuf> = files
+        .filter(|path| path.extension().is_some_and(|end| end == "txt"))
+        .collect();
+    assert!(!lists.is_empty(), "no release is recorded");
+    for list in lists {
+        let text = fs::read_to_string(&list).unwrap();
+        let (literals, sets): (Vec<_>, Vec<_>) = text
+            .lines()
+            .map(NameSet::parse)
+            .partition(|set| set.kind == LITERAL);
+        let mut missing = missing_sets(&sets, &CURRENT.sets);
+        let lost = literals.iter().filter(|set| {
+            let name = set.names.first().unwrap();
+            !has_literal(&set.label, |text| text == name)
+        });
+        missing.extend(lost.map(|set| format!("{set} is gone")));
+        assert!(
+            missing.is_empty(),
+            "names in {} are missing from the source; see main.rs in that directory:\n{}",
+            list.display(),
+            missing.join("\n")
+        );
+    }
+}
+
+#[test]
+fn phrases_that_other_programs_parse_are_unchanged() {
+    for (tool, phrase) in PARSED_PHRASES {
+        let matches = |text: &str| match phrase.strip_suffix('*') {
+            Some(prefix) => text.starts_with(prefix),
+            None => text == phrase,
+        };
+        assert!(
+            has_literal(tool, matches),
+            "{tool} no longer has the phrase {phrase:?}"
+        );
+    }
+}
+
+#[test]
+fn only_the_loss_of_a_name_is_reported() {
+    let released = ["struct A: id", "struct B: id name"].map(NameSet::parse);
+    let check = |current: [&str; 2]| missing_sets(&released, &current.map(NameSet::parse));
+    assert_eq!(check(["struct Y: id name zone", "struct X: id"]), [""; 0]);
+    assert_eq!(
+        check(["struct A: id", "struct B: id title"]),
+        ["struct B has lost [\"name\"]"]
+    );
+    assert_eq!(
+        check(["struct A: key", "struct B: id name"]),
+        ["struct A has lost [\"id\"]"]
+    );
+}
