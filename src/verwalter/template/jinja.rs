@@ -283,7 +283,7 @@ mod tests {
             ("{{ name.nope() }}", "no method nope"),
             (
                 "{% for i in range(9999) %}{% for j in range(9999) %}{% endfor %}{% endfor %}",
-                "fuel",
+                "/t/x.j2:1: rendering exceeds the limit of 10 million steps",
             ),
         ] {
             let error = render(text).unwrap_err();

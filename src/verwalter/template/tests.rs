@@ -298,15 +298,3 @@ fn hostile_templates_are_refused_in_time() {
     );
     assert!(render(&loops).unwrap_err().contains("too long"));
 }
-
-#[test]
-fn a_jinja_template_with_too_many_steps_names_the_limit() {
-    let mut jinja = super::jinja::Jinja::new(std::path::Path::new("t"), &serde_json::Map::new());
-    let loops = "{% for a in range(9000) %}{% for b in range(9000) %}{% endfor %}{% endfor %}";
-    jinja.add("big.j2", loops).unwrap();
-    let error = jinja.render("big.j2").unwrap().unwrap_err();
-    assert!(
-        error.starts_with("t/big.j2:1: rendering exceeds the limit of 10 million steps"),
-        "{error}"
-    );
-}
