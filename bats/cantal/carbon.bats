@@ -13,6 +13,7 @@ teardown() {
 
 # Debian's carbon-cache at $NET.9, with files of 2 s steps in storage/.
 server() {
+    command -v carbon-cache > /dev/null || skip 'carbon-cache is not installed'
     mkdir -p conf storage/log
     cat > conf/carbon.conf <<C
 [cache]
@@ -50,6 +51,7 @@ while values and values[-1] is None: values.pop()
 sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
 }
 
+# bats test_tags=system
 @test "a carbon server gets the machine, its groups and programs, and later what it missed" {
     HOST=$(uname -n | tr . _)
     mkdir config
@@ -67,6 +69,7 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     eventually stored machine.cpu.user 8
 }
 
+# bats test_tags=system
 @test "a carbon server gets pickles, also one that is configured while the agent runs" {
     HOST=$(uname -n | tr . _)
     mkdir config
@@ -85,7 +88,7 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     eventually stored machine.memory.MemTotal 6
 }
 
-# bats test_tags=root
+# bats test_tags=root,system
 @test "every address of a name is tried, and only the chosen names are sent" {
     HOST=$(uname -n | tr . _)
     mkdir config

@@ -1,8 +1,8 @@
 # What a real Prometheus sees of a machine: the same as with its own node_exporter.
-# bats file_tags=root
+# bats file_tags=root,system
 
 compare() {
-    command -v prometheus prometheus-node-exporter > /dev/null || skip 'no Prometheus here'
+    for program in prometheus prometheus-node-exporter; do command -v $program > /dev/null || skip "$program is not installed"; done
     "$VAGGA_SOURCE/benches/prometheus" "$1"
 }
 

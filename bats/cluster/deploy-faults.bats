@@ -19,6 +19,7 @@ running() {
 # begun NAME KILOBYTES: so much of an image has arrived there.
 begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ]; }
 
+# bats test_tags=seeded
 @test "a role keeps its version while its image is on its way, whatever dies meanwhile" {
     carriers_new "${NAMES[@]}"
     running "${NAMES[@]}"
@@ -28,6 +29,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     waits() { on alpha verwalter_ctl roles | grep -q 'waits for image shop'; }
     took 60 waits
     runs "v1 $first" beta
+    RANDOM=$SEED
     for _ in $(seq 20); do
         on beta pkill -KILL -f ^verwalter-carrier || true
         [ $((RANDOM % 7)) != 0 ] || on gamma pkill -KILL -x verwalter || true

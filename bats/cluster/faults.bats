@@ -16,7 +16,7 @@ teardown() {
 
 # histories MACHINES SECONDS
 histories() {
-    local seed=${SEED:-$((RANDOM * 32768 + RANDOM))} names network
+    local seed=$SEED names network
     echo "SEED=$seed repeats these faults"
     mapfile -t names < <(printf 'm%d\n' $(seq "$1"))
     faults_begin "$BATS_TEST_TMPDIR/image" "${names[@]}"
@@ -28,6 +28,7 @@ histories() {
     [ "$(readlink /proc/[0-9]*/ns/net | grep -cxF "$network")" = 1 ]
 }
 
+# bats test_tags=seeded
 @test "whatever fails, only entitled leaders decide, and no role is lost" {
     histories 10 15
 }

@@ -1,5 +1,5 @@
 # docs/cluster.md is done from its first line to its last, on machines made of namespaces.
-# bats file_tags=root,young
+# bats file_tags=root,young,system
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash

@@ -144,7 +144,7 @@ cluster_split() {
 cluster_heal() { cluster_split "$(sed 's/.* //' "$CLUSTER/hosts" | while read -r name; do [ ! -e "$CLUSTER/$name/first" ] || echo "$name"; done)"; }
 
 took() {
-    local limit=$(($1 * 1000)) begun=${EPOCHREALTIME/[.,]/} now; shift
+    local limit=$(($1 * ${TEST_TIMEOUT_SCALE:-1} * 1000)) begun=${EPOCHREALTIME/[.,]/} now; shift
     while :; do
         if "$@" > /dev/null 2>&1; then
             now=${EPOCHREALTIME/[.,]/}

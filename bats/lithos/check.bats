@@ -333,8 +333,9 @@ volumes: {/tmp: !Statedir {path: /}}'
     [[ "$stderr" == *'WARN '*'sandbox app: max-io /proc: is not on a disk'*'sandbox app: max-io /no/such: '* ]] || [[ "$stderr" == *'max-io /no/such: '*'max-io /proc: is not on a disk'* ]]
 }
 
+# bats test_tags=root
 @test "the name of the host may be known to a source that lithos has no library for" {
-    [ "$(id -u)" = 0 ] && command -v cc >/dev/null && command -v getent >/dev/null || skip "needs root, a C compiler and getent"
+    command -v cc >/dev/null && command -v getent >/dev/null || skip "needs a C compiler and getent"
     container 'user-id: 1
 hosts-file: {public-hostname: true}'
     cc -shared -fPIC -o libnss_fix.so.2 "$VAGGA_BATS/fixtures/name-source.c"

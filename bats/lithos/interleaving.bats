@@ -10,9 +10,9 @@ setup() {
 # Nothing is left to this one but what the driver could not end.
 teardown() { TREE=; stop_tree; }
 
-# bats test_tags=root
+# bats test_tags=root,seeded
 @test "random interleavings for half a minute: what should run runs, exactly once, nothing else" {
-    run python3 "$VAGGA_BATS/fixtures/interleaving.py" "$L" 1000 30
+    run python3 "$VAGGA_BATS/fixtures/interleaving.py" "$L" 1000 30 "$SEED"
     echo "$output"
     [ "$status" -eq 0 ]
     # How many steps that were.
@@ -21,7 +21,7 @@ teardown() { TREE=; stop_tree; }
 
 # bats test_tags=root,long
 @test "1,000 random interleavings" {
-    run python3 "$VAGGA_BATS/fixtures/interleaving.py" "$L" 1000 3600
+    run python3 "$VAGGA_BATS/fixtures/interleaving.py" "$L" 1000 3600 "$SEED"
     echo "$output"
     [ "$status" -eq 0 ]
     echo "# $output" >&3

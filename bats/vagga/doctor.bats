@@ -52,9 +52,10 @@ old_filter_works() {
     return 1
 }
 
+# A seccomp filter sets no_new_privs, which disables newuidmap.
+# bats test_tags=not:ranges
 @test "a kernel without packet filters: the doctor says which modules" {
     [ -x "$(command -v refuse-syscalls)" ] || skip "no refuse-syscalls"
-    [ "$VAGGA_MODE" != ranges ] || skip "a filter takes new privileges away, and with them newuidmap"
     run refuse-syscalls --no-netfilter vagga _doctor
     [ "$status" -eq 0 ]
     # Address translation is left to ip_tables, where this machine has that.

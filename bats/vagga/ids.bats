@@ -13,8 +13,15 @@ containers:
 YAML
 }
 
+# subuids OFFSET…: prints the user's subordinate IDs at these offsets, on one line.
+subuids() {
+    local first offset
+    first=$(grep -m 1 -E "^($(id -un)|$(id -u)):" /etc/subuid | cut -d : -f 2)
+    for offset; do echo $((first + offset)); done | xargs
+}
+
+# bats test_tags=only:ranges
 @test "more ids than allowed" {
-    [ "$VAGGA_MODE" = ranges ] || return 0
     bb
     run --separate-stderr vagga _build huge
     [ "$status" -eq 121 ]
@@ -24,32 +31,32 @@ YAML
     contains "$stderr" 'Number of allowed subgids is too small'
 }
 
+# bats test_tags=only:ranges
 @test "subordinate ids are mapped in order" {
-    [ "$VAGGA_MODE" = ranges ] || return 0
     bb
     owners='for id; do touch of.$id && chown $id of.$id || echo none: $id; done'
     vagga _run bb sh -c "$owners" - 0 1 65535
-    [ "$(stat -c %u of.0 of.1 of.65535 | xargs)" = "$(id -u) 200000 265534" ]
+    [ "$(stat -c %u of.0 of.1 of.65535 | xargs)" = "$(id -u) $(subuids 0 65534)" ]
     run --separate-stderr vagga _run few sh -c "$owners" - 0 1 10 11 100 101 200 300 301
     [ "$(grep none <<<"$output" | xargs)" = 'none: 11 none: 101 none: 301' ]
-    [ "$(stat -c %u of.0 of.1 of.10 of.100 of.200 of.300 | xargs)" = "$(id -u) 200000 200009 200010 200011 200111" ]
+    [ "$(stat -c %u of.0 of.1 of.10 of.100 of.200 of.300 | xargs)" = "$(id -u) $(subuids 0 9 10 11 111)" ]
 }
 
+# bats test_tags=only:ranges
 @test "files of other ids belong to subordinate ids outside and can be cleaned" {
-    [ "$VAGGA_MODE" = ranges ] || return 0
     write_project <<'YAML'
 containers:
   bb: { setup: [ !Tar { url: ./busybox.tar } , !Sh "mkdir -m 700 /mine && touch /mine/x && chown -R 5:5 /mine" ] }
 YAML
     vagga _build bb 2>/dev/null
-    [ "$(stat -Lc %u .vagga/bb/mine)" = 200004 ]
+    [ "$(stat -Lc %u .vagga/bb/mine)" = "$(subuids 4)" ]
     run vagga _clean --everything
     [ "$status" -eq 0 ]
     [ ! -e .vagga ]
 }
 
+# bats test_tags=only:single
 @test "a single id: a warning, and simple containers run" {
-    [ "$VAGGA_MODE" = single ] || return 0
     bb
     run --separate-stderr vagga _run bb sh -c 'cat /proc/self/uid_map; id -u; touch /work/made'
     [ "$status" -eq 0 ]
@@ -60,8 +67,8 @@ YAML
     [ ! -e .vagga ]
 }
 
+# bats test_tags=only:single
 @test "a single id: chown in a build has no effect and does no harm" {
-    [ "$VAGGA_MODE" = single ] || return 0
     write_project <<'YAML'
 containers:
   bb: { setup: [ !Tar { url: ./busybox.tar } , !Sh "touch /x && chown 5:5 /x && stat -c 'owner %u' /x" ] }
@@ -75,7 +82,7 @@ YAML
 # libraries. Its further group is $member, if that is set.
 with_subuid() {
     local text=$1; shift
-    [ "$VAGGA_MODE" = root ] || return 0
+    [ -e /etc/subuid ] || skip 'this host has no /etc/subuid'
     bb
     [ "$(stat -c %u "$PROJECT")" = 34567 ] || chown -R 34567:34567 "$PROJECT"
     chmod 755 "$BATS_RUN_TMPDIR" "$BATS_RUN_TMPDIR"/* "$BATS_TEST_TMPDIR"
@@ -95,9 +102,8 @@ with_subuid() {
     [ "$status" -ne 99 ]
 }
 
+# bats test_tags=only:root
 @test "a directory that only a group may enter: its members can build and write there" {
-    [ "$VAGGA_MODE" = root ] || return 0
-    [ -e /etc/subuid ] || return 0
     with_subuid $'idtest:400000:65536\n' vagga _build bb
     [ "$status" -eq 0 ]
     mkdir team
@@ -113,9 +119,8 @@ with_subuid() {
     [ -e team/built ]
 }
 
+# bats test_tags=only:root
 @test "a project of a group: processes of other ids get to images and volumes, other users do not" {
-    [ "$VAGGA_MODE" = root ] || return 0
-    [ -e /etc/subuid ] || return 0
     bb
     cat > vagga.local.yaml <<'YAML'
 commands:
@@ -140,9 +145,8 @@ YAML
     done
 }
 
+# bats test_tags=only:root
 @test "malformed lines and ranges with the user's own id" {
-    [ "$VAGGA_MODE" = root ] || return 0
-    [ -e /etc/subuid ] || return 0
     with_subuid $'# fine\nidtest:abc:65536\n' vagga _build bb
     [ "$status" -eq 121 ]
     contains "$stderr" '/etc/subuid:2: Bad syntax'
@@ -155,9 +159,8 @@ YAML
     [ "$output" = 0 ]
 }
 
+# bats test_tags=only:root
 @test "subordinate ids of a source that nsswitch.conf names" {
-    [ "$VAGGA_MODE" = root ] || return 0
-    [ -e /etc/subuid ] || return 0
     command -v cc >/dev/null && command -v getsubids >/dev/null || skip "there is no C compiler, or no getsubids"
     mkdir "$BATS_TEST_TMPDIR/lib"
     cc -shared -fPIC -o "$BATS_TEST_TMPDIR/lib/libsubid_fix.so" -x c - <<'C'
@@ -184,8 +187,8 @@ C
     [ "$(stat -c %u of.1)" = 400000 ]
 }
 
+# bats test_tags=only:root
 @test "root on somebody else's project" {
-    [ "$VAGGA_MODE" = root ] || return 0
     bb
     chown 34567:34567 "$PROJECT"
     run --separate-stderr vagga _build bb
@@ -196,8 +199,8 @@ C
     chown 0:0 "$PROJECT"
 }
 
+# bats test_tags=only:root
 @test "root and a configuration that somebody else has put into a directory of root" {
-    [ "$VAGGA_MODE" = root ] || return 0
     bb
     printf 'containers:\n  more: { setup: [ !Tar { url: ./busybox.tar } ] }\n' > more.yaml
     for file in vagga.yaml more.yaml; do
@@ -214,8 +217,8 @@ C
     [ "$status" -eq 0 ]
 }
 
+# bats test_tags=not:single
 @test "vagga inside of a vagga container" {
-    [ "$VAGGA_MODE" = single ] && return 0
     write_project <<'YAML'
 containers:
   bb: { setup: [ !Tar { url: ./busybox.tar } ], volumes: { /home: !VaggaBin } }

@@ -182,11 +182,10 @@ SH
     contains "$stderr" 'BridgeCommand'
 }
 
-# It cannot be had in the mode ranges.
-# bats test_tags=single
+# A seccomp filter sets no_new_privs, which disables newuidmap.
+# bats test_tags=single,not:ranges
 @test "a kernel without packet filters: children talk, and a partition says what is missing" {
     [ -x "$(command -v refuse-syscalls)" ] || skip "no refuse-syscalls"
-    [ "$VAGGA_MODE" != ranges ] || skip "a filter takes newuidmap its privileges away"
     under="refuse-syscalls --no-netfilter"
     cluster <<'SH'
 try a b

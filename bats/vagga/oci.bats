@@ -411,10 +411,10 @@ YAML
     [ -z "$(ls -d .tmp.* 2>/dev/null)" ]
 }
 
-# bats test_tags=root
+# bats test_tags=root,system
 @test "skopeo and podman read what we write; we read what they write; a real registry" {
     exported_project
-    command -v skopeo podman docker-registry >/dev/null || skip "skopeo, podman or docker-registry is not installed"
+    for program in skopeo podman docker-registry; do command -v $program >/dev/null || skip "$program is not installed"; done
     echo '{"default":[{"type":"insecureAcceptAnything"}]}' > policy.json
     vagga _export_oci --tag one a 2>/dev/null
     vagga _export_oci --tag one -o a.tar a

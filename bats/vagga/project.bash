@@ -23,10 +23,10 @@ write_project() {
     cd "$PROJECT" || return 1
 }
 
-# Leaves a test out where the fixture alpine-repository cannot be made.
+# Skips the test if the fixture alpine-repository cannot be created.
 needs_alpine() {
     command -v openssl >/dev/null || skip "openssl is not installed"
-    [ -e "$VAGGA_FIXTURES/apk-tools.tar" ] || skip "there is no apk: run bats/run once without --offline"
+    [ -e "$VAGGA_FIXTURES/apk-tools.tar" ] || skip "apk is not downloaded yet; run bats/run once with network access"
 }
 
 # A project with the container bb and the commands of standard input; bb is built.

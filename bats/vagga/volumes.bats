@@ -111,9 +111,10 @@ YAML
     contains "$stderr" 'No space left'
 }
 
+# A seccomp filter sets no_new_privs, which disables newuidmap.
+# bats test_tags=not:ranges
 @test "where a tmpfs cannot carry an overlay, a snapshot is a copy" {
     [ -x "$(command -v refuse-syscalls)" ] || skip "no refuse-syscalls"
-    [ "$VAGGA_MODE" != ranges ] || skip "a filter takes newuidmap its privileges away"
     write_project <<'YAML'
 containers:
   bb:
@@ -162,18 +163,20 @@ SH
     [ "$output" = $'0 mine\n65534 file\ntheirs\n794c7630\nunread\nunwritten\nkept\ntheirs\nmine\nmore\nmine\nsecret\ntheirs' ]
     [ "$(cat .vagga/wide/s/mine .vagga/wide/s/file)" = $'mine\ntheirs' ]
 
-    [ -x "$(command -v refuse-syscalls)" ] && [ "$VAGGA_MODE" != ranges ] || return 0
-    # A copy is all of the caller's, and what the caller may not read cannot be copied.
-    local old=(refuse-syscalls --only "fsetxattr,setxattr" --errno 95)
-    run --separate-stderr "${old[@]}" vagga _run bb true
-    [ "$status" -eq 124 ]
-    contains "$stderr" 'copy "secret": Permission denied'
-    contains "$stderr" 'a user that this container does not have, see its `uids`'
-    sed -i 's/chmod 600/chmod 644/' vagga.yaml
-    vagga _build wide
-    run --separate-stderr "${old[@]}" vagga _run bb sh /work/look.sh copy
-    echo "$output" "$stderr"
-    [ "$output" = $'0 mine\n0 file\ntheirs\nsecret\nmine\nmore\nmine\nsecret\ntheirs' ]
+    # A seccomp filter sets no_new_privs, which disables newuidmap.
+    if [ "$VAGGA_MODE" != ranges ]; then
+        # A copy is all of the caller's, and what the caller may not read cannot be copied.
+        local old=(refuse-syscalls --only "fsetxattr,setxattr" --errno 95)
+        run --separate-stderr "${old[@]}" vagga _run bb true
+        [ "$status" -eq 124 ]
+        contains "$stderr" 'copy "secret": Permission denied'
+        contains "$stderr" 'a user that this container does not have, see its `uids`'
+        sed -i 's/chmod 600/chmod 644/' vagga.yaml
+        vagga _build wide
+        run --separate-stderr "${old[@]}" vagga _run bb sh /work/look.sh copy
+        echo "$output" "$stderr"
+        [ "$output" = $'0 mine\n0 file\ntheirs\nsecret\nmine\nmore\nmine\nsecret\ntheirs' ]
+    fi
 }
 
 @test "a copied snapshot larger than its size is explained" {

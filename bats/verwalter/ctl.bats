@@ -199,8 +199,8 @@ PY
     [[ "$(older "$(at 2)" /add_host.json "{\"addr\": \"$(at 3)\"}")" == *ok* ]]
 }
 
+# bats test_tags=root
 @test "with a key other users of the machine see what runs where, and no variable, log or request" {
-    setpriv --reuid 65534 --regid 65534 --clear-groups true || skip "only root can be another user"
     (umask 077; echo 'the first secret of all' > key)
     daemon --cluster-key key
     ctl action a write text=sesame --cluster-key key

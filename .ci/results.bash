@@ -1,0 +1,90 @@
+# Collects the results of a test run and prints its summary. Sourced by .ci/run, .ci/test, bats/run and vm/all.
+#
+# Results are lines in the file $TEST_RESULTS, with the tab-separated fields STATUS, SUITE, TEST and REASON. Runners nest: the
+# outermost one creates the file and prints the summary, and the others only append to the file.
+
+EXPECTED_SKIPS=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)/expected-skips
+
+results_begin() {
+    owns_results=
+    if [ -z "${TEST_RESULTS:-}" ]; then
+        TEST_LOGS=$(mktemp -d "${TMPDIR:-/tmp}/orchestration-test-logs.XXXXXX") || exit 1
+        TEST_RESULTS=$TEST_LOGS/results owns_results=1
+        : >"$TEST_RESULTS"
+        chmod 755 "$TEST_LOGS"
+    fi
+    export TEST_LOGS TEST_RESULTS SEED=${SEED:-1} TEST_TIMEOUT_SCALE=${TEST_TIMEOUT_SCALE:-1}
+    [[ $SEED =~ ^[0-9]+$ ]] || results_abort "SEED must be a whole number, not \"$SEED\""
+    [[ $TEST_TIMEOUT_SCALE =~ ^[1-9][0-9]*$ ]] ||
+        results_abort "TEST_TIMEOUT_SCALE must be a whole number of at least 1, not \"$TEST_TIMEOUT_SCALE\""
+}
+
+# results_abort MESSAGE [EXIT_CODE]: exits without a summary. The logs are kept if a test has already failed.
+results_abort() {
+    echo "$1" >&2
+    if [ -n "$owns_results" ] && ! grep -q '^failed' "$TEST_RESULTS"; then rm -rf "$TEST_LOGS"; fi
+    exit "${2:-1}"
+}
+
+# record passed|failed|skipped SUITE TEST [REASON]
+record() { printf '%s\t%s\t%s\t%s\n' "$1" "$2" "$3" "${4:-}" >>"$TEST_RESULTS"; }
+
+# record_tap SUITE [SUFFIX]: records the TAP lines on standard input, and appends SUFFIX to each test name.
+record_tap() {
+    awk -v suite="$1" -v suffix="${2:-}" '
+        /^(not )?ok [0-9]+ / {
+            status = /^ok/ ? "passed" : "failed"
+            reason = ""
+            sub(/^(not )?ok [0-9]+ (- )?/, "")
+            if (status == "passed" && match($0, / # skip( |$)/)) {
+                status = "skipped"
+                reason = substr($0, RSTART + RLENGTH)
+                $0 = substr($0, 1, RSTART - 1)
+            }
+            sub(/ in [0-9]+ms$/, "")
+            printf "%s\t%s\t%s%s\t%s\n", status, suite, $0, suffix, reason
+            # Parallel jobs append to the same file, so each line must be a single write.
+            fflush()
+        }' >>"$TEST_RESULTS"
+}
+
+# Prints the skips grouped by suite and reason, then the failures, then the totals. Under CI, an undeclared skip is a failure.
+print_summary() {
+    local strict=1
+    case "${CI:-}" in '' | 0 | false) strict= ;; esac
+    sort -s -t $'\t' -k 2,2 "$TEST_RESULTS" | awk -F '\t' -v strict="$strict" -v declarations="$EXPECTED_SKIPS" \
+        -v logs="$TEST_LOGS" -v seed="$SEED" -v seconds="$SECONDS" '
+        BEGIN { while ((getline line < declarations) > 0) expected[line] = 1 }
+        $1 == "passed" { passed++ }
+        $1 == "failed" { failures[++failed] = $2 ": " $3 }
+        $1 == "skipped" {
+            key = $2 ": " $4
+            if (strict && !(key in expected)) {
+                failures[++failed] = $2 ": " $3 " was skipped, which CI does not expect. Install or enable what the test needs.\n" \
+                    "  If this host cannot run it, add the following line to .ci/expected-skips, below a comment that explains why:\n" key
+                next
+            }
+            skipped++
+            if (!count[key]++) { keys[++groups] = key; first[key] = $3 }
+        }
+        END {
+            for (i = 1; i <= groups; i++) {
+                key = keys[i]
+                print "SKIPPED " key " (" (count[key] == 1 ? first[key] : count[key] " tests") ")"
+            }
+            for (i = 1; i <= failed; i++) print "FAILED " failures[i]
+            if (failed) print "The logs are in " logs ". To repeat the random choices of this run, set SEED=" seed "."
+            if (!(passed + failed + skipped)) print "No test was selected."
+            printf "Finished in %d min %d s.\n", seconds / 60, seconds % 60
+            printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped
+            exit (failed || !(passed + skipped))
+        }'
+}
+
+# Exits. A nested runner exits with code 0, because its failures are in the results and count in the outer summary.
+results_end() {
+    [ -n "$owns_results" ] || exit 0
+    print_summary || exit 1
+    rm -rf "$TEST_LOGS"
+    exit 0
+}
