@@ -1,13 +1,21 @@
-# make · make demo · make demo-lithos · make demo-cluster · make test · make test-vm · make bench · make doc · make install · make uninstall
+# make · make demo · make demo-lithos · make demo-cluster · make bench · make doc · make install · make uninstall
 # make deb · make dist
+# make test · make check · make test-system · make test-long
 #
 # The binaries are linked statically, so that one file runs on any Linux of the architecture and inside any
 # container root. They stay at a fixed address: a program that moves itself writes to a hundred pages before it begins,
 # which every start and every fork pays for. A plain `cargo build` gives an ordinary debug build.
 
 TARGET  ?= $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
+# sudo hides a rustup toolchain. The test targets then run the calling user's cargo, as that user.
+ifneq ($(and $(SUDO_UID),$(filter test% check lint bench,$(MAKECMDGOALS)),$(if $(shell command -v cargo),,missing)),)
+export PATH := $(CURDIR)/.ci/sudo:$(PATH)
+RUSTC_COMMAND := .ci/sudo/rustc
+else
+RUSTC_COMMAND := $(if $(shell command -v cargo),rustc)
+endif
 # With `sudo make install` there may be no Rust; then it is what has been built.
-HOST    := $(if $(shell command -v cargo),$(shell rustc -vV | sed -n 's/^host: //p'),$(patsubst $(TARGET)/%/release/vagga,%,$(wildcard $(TARGET)/*/release/vagga)))
+HOST    := $(if $(RUSTC_COMMAND),$(shell $(RUSTC_COMMAND) -vV | sed -n 's/^host: //p'),$(patsubst $(TARGET)/%/release/vagga,%,$(wildcard $(TARGET)/*/release/vagga)))
 OUT     := $(TARGET)/$(HOST)/release
 STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static"
 OPTIONS := --release --locked --target $(HOST) --no-default-features
@@ -23,7 +31,8 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build $(TOOLS) links prepare test test-rust test-code test-programs newest test-bats test-vm demo demo-lithos demo-cluster bench order doc install uninstall deb clean
+.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster bench order doc install uninstall deb clean
+.PHONY: test check test-system test-long test-rust test-bats test-vm
 
 all: build
 
@@ -53,50 +62,43 @@ links:
 	@[ ! -x $(OUT)/verwalter ] || for name in $(LINKS); do ln -f $(OUT)/verwalter $(OUT)/verwalter_$$name; done
 
 prepare:
+	@command -v cargo >/dev/null || { echo "make: cannot find cargo; install Rust 1.85 or newer" >&2; exit 1; }
 	@.ci/prepare $(NEEDS)
 
-# The shell tests wait more than they work: meanwhile the Rust tests are compiled, and the virtual machines run.
+# The four test tiers. CONTRIBUTING.md describes them, and .ci/test runs their stages.
+RUN_TESTS = VAGGA_BIN=$(abspath $(OUT)) CARGO_TARGET_DIR=$(abspath $(TARGET)) .ci/test
+
 test: NEEDS = test
 test: prepare build
-	@$(MAKE) --no-print-directory --jobs=2 test-programs test-code
+	@$(RUN_TESTS) quick
 
-test-programs:
-	@VAGGA_BIN=$(abspath $(OUT)) bats/run
+check lint: NEEDS = check
+check: prepare
+	@$(RUN_TESTS) check
 
-test-code:
-	@nice $(MAKE) --no-print-directory lint test-rust
-	@vm/all $(VM_FOLDER) $(abspath $(OUT)) $(UNITS)
+test-system test-long: NEEDS = system
+test-system test-long: test-%: prepare build
+	@$(RUN_TESTS) $*
 
-# Shell scripts and shell tests.
-lint:
-	@.ci/lint
+# Single stages of the tiers.
+lint: prepare
+	@$(RUN_TESTS) lint
 
-# Cargo has as many jobs as there are processors, whatever make does beside it.
-test-rust test-code: export CARGO_MAKEFLAGS =
 test-rust:
-	cargo fmt --check
-	cargo clippy --locked --all-targets --features "test-tools wasm" -- -D warnings
-	@# Without `internals` the compiler finds what no program uses.
-	cargo clippy --locked --lib --no-default-features --features "$(TOOLS)" -- -D warnings
-	cargo test --locked --features wasm
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --lib
-	for tool in $(TOOLS); do cargo check --locked --no-default-features --features $$tool || exit 1; done
+	@$(RUN_TESTS) unit
+
+test-bats: build
+	@VAGGA_BIN=$(abspath $(OUT)) bats/run --tier quick
+
+# Tests cgroup v2 and lithos_tree as PID 1 in emulated virtual machines. The emulator and the kernel are Debian packages, which are
+# unpacked into the target directory and not installed.
+test-vm: build
+	@$(RUN_TESTS) vm
 
 # With the newest versions that Cargo.toml permits, which whoever installs without --locked gets.
 newest:
 	@rm -rf $(TARGET)/newest && mkdir -p $(TARGET)/newest && cp -r Cargo.toml src assets $(TARGET)/newest
 	cd $(TARGET)/newest && cargo check --target-dir .
-
-test-bats: build
-	@VAGGA_BIN=$(abspath $(OUT)) bats/run --offline
-
-# Real control groups of version 2, and lithos_tree as the first process, in a virtual machine under software emulation.
-# The emulator and the kernel are Debian packages, unpacked into the target folder; nothing is installed.
-VM_FOLDER := $(TARGET)/vm
-UNITS = $$(cargo test --locked --features wasm --lib --no-run 2>&1 | sed -n 's/^ *Executable .*(\(.*\))$$/\1/p')
-
-test-vm: build
-	@vm/all $(VM_FOLDER) $(abspath $(OUT)) $(UNITS)
 
 # They build what they need and show one line of progress; Ctrl-C ends them without an error.
 demo demo-lithos demo-cluster: export DEMO_LOG = $(abspath $(TARGET))/$@.log
