@@ -325,7 +325,8 @@ SH
 # bats test_tags=root
 @test "the gateway on a kernel without nf_tables: the same by ip_tables" {
     [ -x "$(command -v refuse-syscalls)" ] || skip "no refuse-syscalls"
-    unshare --net iptables-legacy -t nat -L >/dev/null 2>&1 || skip "no ip_tables here"
+    # The default lock file is in /run, which is read-only here.
+    XTABLES_LOCKFILE=$BATS_TEST_TMPDIR/xtables.lock unshare --net iptables-legacy -t nat -L >/dev/null 2>&1 || skip "no ip_tables here"
     the_gateway_works refuse-syscalls --no-netfilter
     contains "$(cat create.out)" 'iptables-legacy-restore --noflush'
     lacks "$(cat create.out)" 'nft -f'
