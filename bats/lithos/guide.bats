@@ -32,10 +32,10 @@ teardown() { remove_slices; }
     run "$VAGGA_BATS/fixtures/guide" blocks "$BATS_TEST_TMPDIR/page.md"
     [ "$status" -eq 1 ]
     contains "$output" 'expects nothing'
-    printf '```sh\ntrue\n```\n```console\n# echo a; exit 3\nb\n[exit 3]\n```\n' > "$BATS_TEST_TMPDIR/page.md"
+    printf '```sh\ntrue\n```\n```console\n# echo a; exit 3\nb\n```\n<!-- expect\n#\n[exit 3]\n-->\n' > "$BATS_TEST_TMPDIR/page.md"
     run "$VAGGA_BATS/fixtures/guide" run "$BATS_TEST_TMPDIR/page.md"
     [ "$status" -eq 1 ]
-    contains "$output" 'page.md:4: # echo a'
+    contains "$output" 'page.md:4: $ echo a'
 }
 
 @test "the messages of the page on troubleshooting are those of the programs" {

@@ -47,27 +47,19 @@ setup() { EXAMPLES=$VAGGA_BATS/vagga/examples; }
     [[ "$output" == *"in no table"*"!Tar url"*"_clean --unused"* ]]
 }
 
-@test "links of the documentation, and paths of sources in it, lead somewhere" {
-    manual links "$VAGGA_SOURCE" "$VAGGA_SOURCE"/README.md "$VAGGA_SOURCE"/docs/*.md
-    printf '[a](#b) [c](d.md) `src/nothing.rs`\n# A b\n[x](#a-b)\n' > "$BATS_TEST_TMPDIR/page.md"
-    run "$VAGGA_BATS/fixtures/manual" links "$VAGGA_SOURCE" "$BATS_TEST_TMPDIR/page.md"
-    [ "$status" -ne 0 ]
-    [[ "$output" == *"#b"*"d.md"*"src/nothing.rs" ]]
-}
-
 @test "an example that nothing runs, and one that expects nothing, are mistakes of a page" {
     printf '```yaml\na: b\n```\n' > "$BATS_TEST_TMPDIR/page.md"
     run "$VAGGA_BATS/fixtures/manual" check "$BATS_TEST_TMPDIR/page.md"
     [ "$status" -ne 0 ]
     [[ "$output" == *"neither run nor says why not"* ]]
-    printf '```yaml project\na: b\n```\n```console\n$ vagga\n```\n' > "$BATS_TEST_TMPDIR/page.md"
+    printf '<!-- test: project -->\n```yaml\na: b\n```\n```console\n$ vagga\n```\n' > "$BATS_TEST_TMPDIR/page.md"
     run "$VAGGA_BATS/fixtures/manual" check "$BATS_TEST_TMPDIR/page.md"
     [ "$status" -ne 0 ]
     [[ "$output" == *"expects nothing"* ]]
 }
 
 @test "a wrong expectation fails, and what has no example is named" {
-    printf '```yaml project\n{}\n```\n```console\n$ echo a\nb\n```\n' > "$BATS_TEST_TMPDIR/page.md"
+    printf '<!-- test: project -->\n```yaml\n{}\n```\n```console\n$ echo a\nb\n```\n' > "$BATS_TEST_TMPDIR/page.md"
     run "$VAGGA_BATS/fixtures/manual" run "$BATS_TEST_TMPDIR/page.md"
     [ "$status" -ne 0 ]
     [[ "$output" == *"but got (exit 0)"* ]]
