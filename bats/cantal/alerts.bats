@@ -67,7 +67,7 @@ Y
 
 @test "the command of the manual hands its letter to mail, outside of the rights of the agent" {
     mkdir config bin
-    grep '^run: .* mail ' "$BATS_TEST_DIRNAME/../../docs/cantal.md" > config/alerts.yaml
+    sed -n '/^run: /,/ mail /p' "$VAGGA_DOCS/operations/monitoring.md" > config/alerts.yaml
     printf 'built-in: false\nrules: {old: {metric: uptime, above: 0}}\n' >> config/alerts.yaml
     printf '#!/bin/sh\n{ printf "%%s|" "$@"; cat; } > draft; mv draft letter\n' > bin/systemd-run
     chmod +x bin/systemd-run

@@ -1,11 +1,11 @@
-# docs/cantal.md is done from its first line to its last, in a network, a /run and with processes of its own.
+# Runs the examples of cantal's pages in order, with a private network, /run and PID namespace.
 # bats file_tags=root
 bats_require_minimum_version 1.5.0
 
-@test "the page about cantal does what it says" {
+@test "the examples in the monitoring guide and the cantal reference work" {
     run unshare --net --pid --fork --kill-child --mount --mount-proc sh -ec '
-        ip link set lo up && mount -t tmpfs run /run && "$0" run "$1"' \
-        "$VAGGA_BATS/fixtures/guide" "$VAGGA_DOCS/cantal.md" 3>&-
+        ip link set lo up && mount -t tmpfs run /run && "$0" run "$@"' \
+        "$VAGGA_BATS/fixtures/guide" "$VAGGA_DOCS"/{operations/monitoring,reference/cantal-cli,reference/metrics}.md 3>&-
     echo "$output"
     [ "$status" -eq 0 ]
 }

@@ -1,4 +1,4 @@
-# docs/cluster.md is done from its first line to its last, on machines made of namespaces.
+# Runs the deployment tutorial and the guides that continue it, in order, on nodes made of namespaces.
 # bats file_tags=root,young,system
 bats_require_minimum_version 1.5.0
 load machines.bash
@@ -10,15 +10,16 @@ teardown() {
     cluster_end
 }
 
-# The computer of the reader is in the same network, knows the machines by name, and has a mirror of Alpine.
+# The reader's workstation is on the nodes' network, resolves their names and has an Alpine mirror.
+# Its home directory is /srv, so the pages' `~/cluster` is the `/srv/cluster` of their test markup.
 at_the_desk() {
     local desk=$BATS_TEST_TMPDIR/desk
-    mkdir -p "$desk"/{srv,bin,home}
+    mkdir -p "$desk"/{srv,bin}
     ln -s "$MACHINES/ssh" "$desk/bin/ssh"
     "$VAGGA_BATS/fixtures/alpine-repository" "$desk/mirror" --branch v3.22 --set web
-    printf '%s\n' '[user]' 'name = test' 'email = test@example.org' > "$desk/home/.gitconfig"
-    printf '%s\n' "alpine-mirror: 'file:$desk/mirror'" "alpine-keys: $desk/mirror/fixture-5f3c.rsa.pub" > "$desk/home/.vagga.yaml"
-    export CLUSTER HOME=$desk/home PATH=$desk/bin:$CLUSTER/bin:$PATH
+    printf '%s\n' '[user]' 'name = test' 'email = test@example.org' > "$desk/srv/.gitconfig"
+    printf '%s\n' "alpine-mirror: 'file:$desk/mirror'" "alpine-keys: $desk/mirror/fixture-5f3c.rsa.pub" > "$desk/srv/.vagga.yaml"
+    export CLUSTER HOME=/srv PATH=$desk/bin:$CLUSTER/bin:$PATH
     # shellcheck disable=SC2016 # The inner shell expands it.
     outside unshare --mount --propagation private bash -euc '
         mount --bind "$1/srv" /srv
@@ -26,10 +27,12 @@ at_the_desk() {
         shift; "$@"' - "$desk" "$@"
 }
 
-@test "the page about a cluster does what it says, from empty machines to one that is replaced" {
+@test "the deployment tutorial and the cluster guides work, from empty servers to HTTPS" {
+    command -v nginx > /dev/null || skip 'nginx is not installed'
     servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
     servers_boot alpha beta gamma delta
-    run at_the_desk "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS/cluster.md"
+    run at_the_desk "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/deploy.md \
+        "$VAGGA_DOCS"/{operations/rolling-updates,concepts/quorum,operations/{deploy-keys,scaling,https}}.md
     echo "$output"
     [ "$status" -eq 0 ]
 }

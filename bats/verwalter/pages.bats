@@ -14,13 +14,17 @@ setup() {
 
 teardown() { end_verwalter; }
 
+buttons_example() {
+    sed -n '/^<!-- test: file=buttons.lua -->$/,/^```$/{/^<!--/d;/^```/d;p}' "$VAGGA_DOCS/reference/lua-api.md"
+}
+
 daemon() {
     agent 1
     start_verwalter "$@"
 }
 
 @test "a button tells what it changes, and changes it; the example of the manual" {
-    sed -n '/^```lua file=buttons.lua$/,/^```$/{/^```/d;p}' "$VAGGA_DOCS/verwalter-scheduler.md" > conf/scheduler/v1/main.lua
+    buttons_example > conf/scheduler/v1/main.lua
     for version in v1 v2; do echo 'fine: true' > "conf/runtime/shop/$version.yaml"; done
     daemon
     eventually grep -qx shop.v2 note
@@ -127,7 +131,7 @@ PY
 
 @test "with a key a login reads logs and presses buttons, and no other port of the machine gets it" {
     (umask 077; echo 'the first secret of all' > key)
-    sed -n '/^```lua file=buttons.lua$/,/^```$/{/^```/d;p}' "$VAGGA_DOCS/verwalter-scheduler.md" > conf/scheduler/v1/main.lua
+    buttons_example > conf/scheduler/v1/main.lua
     for version in v1 v2; do echo 'fine: true' > "conf/runtime/shop/$version.yaml"; done
     daemon --cluster-key key
     eventually grep -qx shop.v2 note
@@ -155,7 +159,7 @@ PY
 }
 
 @test "the pages work below a path of a proxy" {
-    sed -n '/^```lua file=buttons.lua$/,/^```$/{/^```/d;p}' "$VAGGA_DOCS/verwalter-scheduler.md" > conf/scheduler/v1/main.lua
+    buttons_example > conf/scheduler/v1/main.lua
     for version in v1 v2; do echo 'fine: true' > "conf/runtime/shop/$version.yaml"; done
     daemon --proxy-path /verwalter
     eventually grep -qx shop.v2 note

@@ -176,7 +176,7 @@ mod tests {
     use super::*;
     use crate::cantal::query::describe;
 
-    /// The rest of `docs/cantal-metrics.md`.
+    /// The rest of `docs/reference/metrics.md`.
     #[test]
     fn the_manual_has_the_table() {
         let lines = NAMES.lines().filter_map(line);
@@ -185,10 +185,10 @@ mod tests {
         };
         let rows: String = lines.map(row).collect();
         let table = format!("| metric | what it is | for Prometheus |\n|---|---|---|\n{rows}");
-        let page = include_str!("../../../docs/cantal-metrics.md");
+        let page = include_str!("../../../docs/reference/metrics.md");
         assert!(
             page.ends_with(&table),
-            "docs/cantal-metrics.md has to end with:\n{table}"
+            "docs/reference/metrics.md has to end with:\n{table}"
         );
     }
 

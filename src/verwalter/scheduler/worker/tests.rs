@@ -385,12 +385,13 @@ fn the_toolbox_passes_its_tests() {
     }
 }
 
-/// Lines `EXPRESSION --> RESULT` of the blocks in Lua become checks; all others are run as they are.
+/// Runs the Lua blocks of the reference and checks each `EXPRESSION --> RESULT`. The result may be on the next line.
+/// Blocks that follow a `<!-- test: … -->` comment are fragments or belong to another test, so they are skipped.
 #[test]
 fn the_page_about_the_toolbox_is_right() {
-    let page = include_str!("../../../../docs/verwalter-toolbox.md");
+    let page = include_str!("../../../../docs/reference/lua-api.md").replace("\n--> ", " --> ");
     let blocks: Vec<&str> = page
-        .split("```lua\n")
+        .split("\n\n```lua\n")
         .skip(1)
         .filter_map(|rest| rest.split("```").next())
         .collect();
