@@ -1,4 +1,4 @@
-# make · make demo · make demo-lithos · make demo-cluster · make bench · make doc · make install · make uninstall
+# make · make demo · make demo-lithos · make demo-cluster · make bench · make docs · make doc · make install · make uninstall
 # make deb · make dist
 # make test · make check · make test-system · make test-long
 #
@@ -31,7 +31,7 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster bench order doc install uninstall deb clean
+.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster bench order doc docs install uninstall deb clean
 .PHONY: test check test-system test-long test-rust test-bats test-vm
 
 all: build
@@ -118,6 +118,13 @@ order:
 	benches/order $(OUT)/vagga > $(TARGET)/vagga.ld
 	mv $(TARGET)/vagga.ld src/bin/vagga.ld
 
+# The manual as a searchable site.
+docs:
+	@command -v mdbook >/dev/null || { echo "make docs: cannot find mdbook; install it with: cargo install --locked mdbook" >&2; exit 1; }
+	mdbook build --dest-dir $(abspath $(TARGET))/book
+	@echo "Open $(abspath $(TARGET))/book/index.html"
+
+# The API documentation of the library, for contributors.
 doc: export RUSTDOCFLAGS = -D warnings
 doc:
 	cargo doc --locked --no-deps --lib
@@ -176,12 +183,12 @@ install-sysv install-openrc: install-%:
 	    $(AT) packaging/$$name.$* > $(DESTDIR)/etc/init.d/$$name && chmod 755 $(DESTDIR)/etc/init.d/$$name || exit 1; \
 	done
 
-# README, changes, licences and the pages of docs/, to the directory DOC.
+# Installs the README, the changelog, the licenses and the Markdown manual into the directory DOC.
 DOC     ?= $(DESTDIR)$(PREFIX)/share/doc/orchestration
 
 install-docs:
-	install -D -m 644 -t $(DOC) README.md CHANGES.md LICENSE-*
-	install -D -m 644 -t $(DOC)/docs docs/*.*
+	install -D -m 644 -t $(DOC) README.md CHANGELOG.md CONTRIBUTING.md LICENSE-*
+	find docs -type f | while read -r file; do install -D -m 644 "$$file" "$(DOC)/$$file" || exit 1; done
 
 # For a release page: all programs with their manual pages and completion, and a script that installs them. `install.sh` tells the service
 # files where. The same programs give the same bytes.

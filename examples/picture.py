@@ -1,4 +1,4 @@
-"""Draws docs/vagga.svg, what a terminal shows at a run of the guest book. In examples/guestbook, once its containers are built:
+"""Draws docs/images/vagga.svg, what a terminal shows at a run of the guest book. In examples/guestbook, once its containers are built:
 
 python3 ../../bats/fixtures/terminal.py ../picture.py
 """
@@ -57,7 +57,7 @@ send("vagga run\r")
 on_screen(lambda lines: any(line.split()[:2] == ["app", "ready"] for line in lines), 60)
 urllib.request.build_opener(urllib.request.ProxyHandler({})).open("http://127.0.0.1:8000/", timeout=5).read()
 on_screen(lambda lines: any('"GET / ' in line for line in lines))
-with open("../../docs/vagga.svg", "w") as file:
+with open("../../docs/images/vagga.svg", "w") as file:
     file.write("\n".join(draw(state["screen"].cells)))
 send("\x03")
 expect("$ ")

@@ -8,7 +8,7 @@
 //! `metrics` (files of numbers), [`container`] (a root file system as data, and its interpreter), `secrets` (keys), `image`
 //! (what is in an image, as text), `daemon` (what every long-lived program needs), `http`, `graphql`, `cluster` (what the
 //! daemons of a cluster share), `carrier` (images on their way to machines), then the tools. A room uses those before it, never those after it, and tools never import one another.
-//! `docs/contributing.md` tells how to add to them.
+//! `CONTRIBUTING.md` explains how to extend them.
 #![deny(unsafe_code)]
 // With a single tool the rooms below it have parts that only the others use.
 #![cfg_attr(

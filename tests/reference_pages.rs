@@ -1,7 +1,7 @@
-//! The tables of keys in the reference pages are those of the code.
+//! Checks that the generated tables in the manual's reference pages match the source.
 //!
-//! A comment `<!-- keys: … -->` or `<!-- options: PROGRAM -->` stands before each. After a change of them,
-//! `UPDATE_DOCS=1 cargo test --test reference_pages` writes the tables anew.
+//! Each table follows a comment: `<!-- keys: … -->`, `<!-- commands: … -->` or `<!-- options: PROGRAM -->`.
+//! `UPDATE_DOCS=1 cargo test --test reference_pages` regenerates the tables.
 
 #![cfg(all(
     feature = "vagga",
@@ -27,8 +27,6 @@ struct Page {
     tagged: &'static [Kind],
     /// Keys by the name that a comment gives them.
     keys: fn(&str) -> Option<Table>,
-    /// Words of the tables that lead to other pages.
-    links: &'static [(&'static str, &'static str)],
 }
 
 fn pages() -> impl Iterator<Item = &'static Page> {
@@ -44,22 +42,19 @@ mod vagga {
 
     pub const PAGES: &[Page] = &[
         Page {
-            name: "reference-steps.md",
+            name: "build-steps.md",
             tagged: &[Step::KIND],
             keys,
-            links: LINKS,
         },
         Page {
-            name: "reference-commands.md",
+            name: "vagga-yaml.md",
             tagged: &[Volume::KIND],
             keys,
-            links: LINKS,
         },
         Page {
-            name: "reference-settings.md",
+            name: "vagga-settings.md",
             tagged: &[],
             keys,
-            links: LINKS,
         },
     ];
 
@@ -81,58 +76,6 @@ mod vagga {
         };
         Some(("", keys))
     }
-
-    /// The same for the built-in commands.
-    pub const COMMAND_LINKS: &[(&str, &str)] = &[
-        (
-            "download [ready images],",
-            "images.md#ready-images-instead-of-builds",
-        ),
-        ("all [problems] of the configuration", "editor.md"),
-        (
-            "a [JSON schema] for",
-            "editor.md#completion-and-hints-vagga-_schema",
-        ),
-        ("List the [layers] that", "layers.md"),
-        ("Remove [layers] of builds", "layers.md#what-is-kept-and-cleaning"),
-        ("as [OCI layout],", "oci.md"),
-        ("in [production] by lithos", "production.md"),
-        ("within a [capsule]", "vagga.md#capsule-commands"),
-        ("mend [connections] between", "network.md#cutting-connections"),
-        ("Set up the [network namespaces] of", "network.md#the-outside"),
-    ];
-
-    /// Words of the tables that lead to other pages.
-    const LINKS: &[(&str, &str)] = &[
-        ("a [ready image]", "images.md#ready-images-instead-of-builds"),
-        ("[Build steps]", "reference-steps.md"),
-        ("[Volumes] by", "#volumes"),
-        ("[Volumes] of", "#volumes"),
-        ("[Containers] by", "#containers"),
-        ("[lines `NAME=VALUE`]", "vagga.md#environment"),
-        ("[options and arguments]", "vagga.md#arguments"),
-        ("A [network] of", "network.md"),
-        ("[OCI image]", "oci.md"),
-        ("[repository of Alpine]", "vagga.md#alpine"),
-        ("Address of the [archive].", "vagga.md#base-systems"),
-        ("without [layers],", "layers.md"),
-        ("[builds are alike]", "images.md#two-builds-alike"),
-        ("no [status lines] while", "supervise.md#what-you-see"),
-        ("packages of [Debian] come", "vagga.md#base-systems"),
-        ("further keys of [Alpine repositories]", "vagga.md#alpine"),
-        ("host in [`!FromImage`]", "oci.md"),
-        ("[Images of all projects]", "images.md#where-images-are"),
-        ("`/volumes/NAME` in [volumes]", "reference-commands.md#volumes"),
-        ("for [`_verify`]", "images.md#what-is-in-an-image"),
-        (
-            "Stores [identical files once]",
-            "images.md#identical-files-stored-once",
-        ),
-        (
-            "Script of [`_push_image`]",
-            "images.md#ready-images-instead-of-builds",
-        ),
-    ];
 }
 
 mod lithos {
@@ -144,10 +87,9 @@ mod lithos {
     };
 
     pub const PAGES: &[Page] = &[Page {
-        name: "lithos-config.md",
+        name: "lithos-files.md",
         tagged: &[VariableType::KIND, Volume::KIND],
         keys,
-        links: LINKS,
     }];
 
     /// All keys of a structure, or as in `sandbox:image-dir..auto-clean` those of a file from one to another.
@@ -170,23 +112,6 @@ mod lithos {
         let place = |name| keys.iter().position(|key| dashed(key.name) == name);
         Some((above, keys.get(place(first)?..=place(last)?)?))
     }
-
-    const LINKS: &[(&str, &str)] = &[
-        ("made by [`lithos_mkdev`]", "lithos-tools.md#lithos_mkdev"),
-        ("[Control group] of all", "lithos-cgroups.md"),
-        ("[Logs] of the supervisors", "lithos.md#logs"),
-        ("Logs to [syslog] with", "lithos.md#syslog"),
-        ("also be [files] with", "production.md#images-as-files"),
-        ("only images [signed] by", "lithos-tools.md#lithos_crypt"),
-        ("[`!Readonly` volumes]", "#volumes"),
-        ("opens the [secrets] of", "lithos.md#secrets"),
-        ("run by [`lithos_cmd`]", "lithos-tools.md#lithos_cmd"),
-        ("Values for the [variables] of", "#variables"),
-        ("Namespaces of [secrets] besides", "lithos.md#namespaces"),
-        ("has the [input and output] of", "lithos.md#output-of-commands"),
-        ("Passes a listening [socket],", "#sockets"),
-        ("the keys of [`max-io`]", "#ceilings"),
-    ];
 }
 
 fn tags(page: &Page) -> impl Iterator<Item = &'static Variant> {
@@ -194,14 +119,6 @@ fn tags(page: &Page) -> impl Iterator<Item = &'static Variant> {
         Kind::Tagged { variants, .. } => *variants,
         _ => &[],
     })
-}
-
-fn with_links(mut rows: String, links: &[(&str, &str)]) -> String {
-    for (words, page) in links {
-        let linked = words.replace(']', &format!("]({page})"));
-        rows = rows.replace(&words.replace(['[', ']'], ""), &linked);
-    }
-    rows
 }
 
 /// The rows of what a comment names: `!Tar`, `container`.
@@ -237,7 +154,9 @@ fn with_tables(written: &str, mark: &str, tables: &dyn Fn(&str) -> String) -> St
 
 /// The page has these tables, or gets them.
 fn check(name: &str, mark: &str, tables: &dyn Fn(&str) -> String) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("docs/reference")
+        .join(name);
     let written = fs::read_to_string(&path).unwrap();
     let expected = with_tables(&written, mark, tables);
     if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -249,7 +168,7 @@ fn check(name: &str, mark: &str, tables: &dyn Fn(&str) -> String) {
         .find(|(is, should)| is != should);
     assert!(
         written == expected,
-        "{name} differs from the code, write it anew by `UPDATE_DOCS=1 cargo test --test reference_pages`: {differs:?}",
+        "{name} differs from the code, regenerate it with `UPDATE_DOCS=1 cargo test --test reference_pages`: {differs:?}",
     );
 }
 
@@ -257,33 +176,36 @@ fn check(name: &str, mark: &str, tables: &dyn Fn(&str) -> String) {
 fn tables_are_those_of_the_code() {
     for page in pages() {
         check(page.name, MARK, &|names| {
-            let rows = names.split(' ').map(|name| rows(name, page)).collect();
-            format!("{HEAD}{}", with_links(rows, page.links))
+            let rows: String = names.split(' ').map(|name| rows(name, page)).collect();
+            format!("{HEAD}{rows}")
         });
     }
 }
 
 #[test]
 fn every_option_is_in_the_reference() {
-    let mut programs = orchestration::cantal::reference();
-    programs.extend(orchestration::verwalter::reference());
-    let shown = std::cell::Cell::new(0);
-    check("cluster-options.md", "<!-- options: ", &|program| {
-        shown.set(shown.get() + 1);
-        let found = programs.iter().find(|(name, _)| *name == program);
-        found.unwrap_or_else(|| panic!("there is no {program}")).1.clone()
-    });
-    assert_eq!(shown.get(), programs.len(), "a program is missing");
+    for (page, programs) in [
+        ("cantal-cli.md", orchestration::cantal::reference()),
+        ("verwalter-cli.md", orchestration::verwalter::reference()),
+    ] {
+        let shown = std::cell::Cell::new(0);
+        check(page, "<!-- options: ", &|program| {
+            shown.set(shown.get() + 1);
+            let found = programs.iter().find(|(name, _)| *name == program);
+            found.unwrap_or_else(|| panic!("there is no {program}")).1.clone()
+        });
+        assert_eq!(shown.get(), programs.len(), "a program is missing from {page}");
+    }
 }
 
 #[test]
 fn every_builtin_command_is_in_the_reference() {
     let shown = std::cell::RefCell::new(Vec::new());
-    check("reference-cli.md", "<!-- commands: ", &|names| {
+    check("vagga-cli.md", "<!-- commands: ", &|names| {
         shown.borrow_mut().extend(names.split(' ').map(String::from));
         let rows = orchestration::vagga::cli::manual::reference(names);
         let head = "| command, option | meaning |\n|---|---|\n";
-        format!("{head}{}", with_links(rows, vagga::COMMAND_LINKS))
+        format!("{head}{rows}")
     });
     for command in orchestration::vagga::cli::commands::ALL {
         assert!(
@@ -296,7 +218,7 @@ fn every_builtin_command_is_in_the_reference() {
 
 #[test]
 fn every_tag_is_in_the_reference() {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
     for page in pages() {
         let written = fs::read_to_string(docs.join(page.name)).unwrap();
         for variant in tags(page) {

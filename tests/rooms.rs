@@ -123,10 +123,10 @@ fn no_room_uses_one_above_it() {
     assert!(seen > 100 && wrong.is_empty(), "{seen}: {wrong:#?}");
 }
 
-/// `docs/contributing.md` leads to files that exist and to shell tests with the words that it has.
+/// The paths and the shell test that `CONTRIBUTING.md` names exist.
 #[test]
 fn the_how_tos_lead_somewhere() {
-    let text = fs::read_to_string("docs/contributing.md").unwrap();
+    let text = fs::read_to_string("CONTRIBUTING.md").unwrap();
     let quoted = text.split('`').skip(1).step_by(2);
     let is_path = |word: &&str| {
         let first = word.split('/').next().unwrap();
@@ -139,7 +139,7 @@ fn the_how_tos_lead_somewhere() {
             .split('/')
             .take_while(|part| !part.contains("NAME") && *part != "KIND");
         let made: PathBuf = made.collect();
-        assert!(made.exists(), "docs/contributing.md names {path}");
+        assert!(made.exists(), "CONTRIBUTING.md names {path}");
         paths += 1;
     }
     assert!(paths > 20, "{paths}");

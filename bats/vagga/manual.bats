@@ -12,30 +12,38 @@ manual() {
 }
 
 # Pages about vagga, all of them, and the examples that are too detailed for a reader.
-pages() { ls "$VAGGA_DOCS"/*.md "$EXAMPLES"/*.md | grep -vE '/(lithos|cantal|verwalter|cluster|deploy)[^/]*$'; }
+pages() {
+    ls "$VAGGA_DOCS"/development/*.md "$VAGGA_DOCS"/reference/{vagga-*,build-steps}.md "$EXAMPLES"/*.md \
+        "$VAGGA_DOCS"/{concepts/images,getting-started/develop}.md "$VAGGA_SOURCE/README.md"
+}
 
 setup() { EXAMPLES=$VAGGA_BATS/vagga/examples; }
 
 @test "examples of build steps" {
     command -v git >/dev/null || skip "git is not installed"
-    manual run "$VAGGA_DOCS/reference-steps.md" "$EXAMPLES/steps.md"
+    manual run "$VAGGA_DOCS/reference/build-steps.md" "$EXAMPLES/steps.md"
 }
 
 @test "examples of commands, containers and volumes" {
-    manual run "$VAGGA_DOCS/reference-commands.md" "$EXAMPLES/commands.md"
+    manual run "$VAGGA_DOCS/reference/vagga-yaml.md" "$EXAMPLES/commands.md"
 }
 
-@test "examples of the command line" { manual run "$VAGGA_DOCS/reference-cli.md" "$EXAMPLES/cli.md"; }
+@test "examples of the command line" { manual run "$VAGGA_DOCS/reference/vagga-cli.md" "$EXAMPLES/cli.md"; }
 
-@test "examples of networks" { manual run "$VAGGA_DOCS/network.md"; }
+@test "examples of networks" { manual run "$VAGGA_DOCS/reference/vagga-behavior.md"; }
 
-@test "the example for people from Compose" { manual run "$VAGGA_DOCS/compose.md"; }
+@test "the example for people from Compose" { manual run "$VAGGA_DOCS/development/compose.md"; }
 
-@test "examples of settings" { manual run "$VAGGA_DOCS/reference-settings.md" "$EXAMPLES/settings.md"; }
+@test "examples of the development guides" {
+    manual run "$VAGGA_DOCS"/development/{services,environment-variables,ports,volumes,hot-reload,ci-caching,disk-space}.md \
+        "$VAGGA_DOCS/concepts/images.md"
+}
+
+@test "examples of settings" { manual run "$VAGGA_DOCS/reference/vagga-settings.md" "$EXAMPLES/settings.md"; }
 
 # bats test_tags=root,young,network
 @test "examples of build steps that install packages of Debian, PyPI and npm" {
-    manual run --network "$VAGGA_DOCS/reference-steps.md" "$EXAMPLES/steps.md"
+    manual run --network "$VAGGA_SOURCE/README.md" "$VAGGA_DOCS/reference/build-steps.md" "$EXAMPLES/steps.md"
 }
 
 @test "examples that cannot run here are accepted by the parser" { manual check $(pages); }

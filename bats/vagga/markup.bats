@@ -26,6 +26,11 @@ rejects() {
     "$VAGGA_BATS/fixtures/manual" links "$VAGGA_SOURCE" "${PAGES[@]}"
 }
 
+@test "every page is in the table of contents exactly once" {
+    cd "$VAGGA_DOCS"
+    diff <(find . -name '*.md' ! -name SUMMARY.md -printf '%P\n' | sort) <(sed -n 's/.*](\(.*\))$/\1/p' SUMMARY.md | sort)
+}
+
 @test "the link checker follows subdirectories and anchors" {
     local root=$BATS_TEST_TMPDIR
     mkdir -p "$root"/docs/{a,b}

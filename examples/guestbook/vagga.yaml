@@ -1,9 +1,9 @@
-# A guest book: a web service, its database, its tests. Type `vagga` to see what can be done, `vagga run` to see it work.
+# A guest book with a PostgreSQL database. Run `vagga` to list the commands.
 minimum-vagga: v0.10.0
 
-_database: &database              # what PostgreSQL and all its clients read
+_database: &database              # environment variables for the server and its clients
   PGHOST: 127.0.0.1
-  PGPORT: "5433"                  # a PostgreSQL of your machine has 5432
+  PGPORT: "5433"                  # avoids a PostgreSQL on the host, which uses 5432
   PGUSER: guestbook
   PGDATABASE: postgres
 
@@ -26,11 +26,11 @@ containers:
       <<: *database
       PGDATA: /data
       LANG: C.UTF-8
-      PATH: /usr/lib/postgresql/17/bin:/usr/bin:/bin    # Debian keeps the server's programs elsewhere
+      PATH: /usr/lib/postgresql/17/bin:/usr/bin:/bin
     volumes:
       /data: !Persistent { name: postgres, init-command: _initdb }
 
-  web:                            # for servers: the same with the program in it
+  web:                            # for production: `app` plus a copy of the source code
     setup:
     - !Container app
     - !Copy { source: /work/guestbook, path: /srv/guestbook }
@@ -44,30 +44,15 @@ commands:
       postgres: &postgres !Command
         container: postgres
         user-id: 1                # PostgreSQL refuses to run as root
-        external-user-id: 0       # its files are yours
+        external-user-id: 0       # on the host, its files belong to you
         work-dir: /
         ready: { command: grep -q ready $PGDATA/postmaster.pid }
-        run: [postgres, -k, "", -c, log_min_messages=fatal]
+        run: [postgres, -k, "", -c, log_min_messages=fatal]    # -k "": no Unix socket
       app: !Command
         container: app
         after: [postgres]
         ready: { tcp: 8000 }
         run: [flask, --app, guestbook, run, --port, "8000", --debug]
-
-  test: !Command
-    description: Run the tests, or with -k NAME some of them
-    container: app
-    prerequisites: [_fresh]
-    run: [python3, -m, unittest, discover, -t, ., -s, tests]
-
-  _fresh: !Supervise              # a database in memory for each run, in a network that only its tests share
-    isolate-network: true
-    children:
-      postgres: !Command
-        <<: *postgres
-        environ: { PGDATA: /data/db }
-        volumes: { /data: !Tmpfs { mode: 0o777 } }
-        run: initdb -U guestbook --auth=trust > /dev/null && exec postgres -k "" -c fsync=off -c log_min_messages=fatal
 
   _initdb: !Command
     container: postgres
@@ -76,8 +61,25 @@ commands:
     work-dir: /
     run: initdb -U guestbook --auth=trust > /dev/null
 
-  serve: !Supervise               # as on a server
-    description: Run what docs/production.md brings to servers
+  test: !Command
+    description: Run the tests; -k NAME selects some of them
+    container: app
+    prerequisites: [_fresh]
+    run: [python3, -m, unittest, discover, -t, ., -s, tests]
+
+  _fresh: !Supervise              # an empty in-memory database on a private network
+    isolate-network: true
+    children:
+      postgres: !Command
+        <<: *postgres
+        environ: { PGDATA: /data/db }
+        volumes: { /data: !Tmpfs { mode: 0o777 } }
+        run: |
+          initdb -U guestbook --auth=trust > /dev/null &&
+          exec postgres -k "" -c fsync=off -c log_min_messages=fatal
+
+  serve: !Supervise
+    description: Run the production configuration
     children:
       postgres: *postgres
       web: !Command

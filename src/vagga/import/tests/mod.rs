@@ -213,9 +213,9 @@ fn parts_of_a_project_have_names_of_their_own() {
 /// run. `UPDATE_DOCS=1` writes them anew.
 #[test]
 fn the_manual_has_what_init_writes() {
-    const MARK: &str = "```yaml check=\"made by `vagga _init` in vagga-tests/languages/";
+    const MARK: &str = "<!-- test: check=\"made by `vagga _init` in vagga-tests/languages/";
     let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = sources.join("docs/languages.md");
+    let page = sources.join("docs/development/languages.md");
     let text = fs::read_to_string(&page).unwrap();
     let mut parts = text.split(MARK);
     let mut expected = parts.next().unwrap().to_string();
@@ -236,7 +236,7 @@ fn the_manual_has_what_init_writes() {
             .split_inclusive('\n')
             .skip_while(|line| line.starts_with('#'))
             .collect();
-        expected += &format!("{MARK}{name}\"{head}\n{recipe}```\n{behind}");
+        expected += &format!("{MARK}{name}\"{head}\n```yaml\n{recipe}```\n{behind}");
     }
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&page, &expected).unwrap();
