@@ -6,12 +6,12 @@ setup() { cd "$BATS_TEST_TMPDIR" || return 1; }
 
 # split LEVEL: the examples of the manual's page as LEVEL.1.yaml, LEVEL.2.yaml…
 split() {
-    awk -v level="$1" '/^```yaml /{ if ($2 == level) file = level "." ++n ".yaml"; next }
+    awk -v level="$1" '$0 == "<!-- test: " level " -->" { getline; file = level "." ++n ".yaml"; next }
         /^```/{ file = "" } file{ print > file }' "$PAGE"
 }
 
 page() {
-    PAGE=${VAGGA_DOCS:-$BATS_TEST_DIRNAME/../../docs}/lithos-config.md
+    PAGE=${VAGGA_DOCS:-$BATS_TEST_DIRNAME/../../docs}/reference/lithos-files.md
     [ -f "$PAGE" ] || skip "the manual is not here"
 }
 

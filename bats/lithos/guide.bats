@@ -1,29 +1,30 @@
 #!/usr/bin/env bats
-# The operator's guide is done from its first line to its last: docs/lithos.md, on a machine that is a private view of this one.
+# Runs the single-server guide, and the pages that build on it, in a private view of this host.
 # bats file_tags=root,young
 
 load lithos.bash
 load machine.bash
 
 setup() {
-    PAGE=$VAGGA_DOCS/lithos.md
+    PAGES=("$VAGGA_DOCS"/{operations/single-server,reference/lithos-cli}.md
+        "$VAGGA_DOCS"/operations/{health-checks,logs,secrets,jobs,backups,upgrading}.md)
     setup_machine
 }
 
 teardown() { remove_slices; }
 
 # bats test_tags=root
-@test "the guide, from nothing to a rolling upgrade and back" {
-    needs ssh-keygen curl ip
-    run on_machine "$VAGGA_BATS/fixtures/guide" run "$PAGE"
+@test "the single-server guides work from an empty host to an upgrade of lithos" {
+    needs ssh-keygen curl ip flock
+    run on_machine "$VAGGA_BATS/fixtures/guide" run "${PAGES[@]}"
     echo "$output"
     [ "$status" -eq 0 ]
     [[ "$output" =~ ^[0-9]+\ blocks$ ]]
 }
 
 @test "every block of the guide is run, and a block that nothing would run is a mistake" {
-    "$VAGGA_BATS/fixtures/guide" blocks "$PAGE" > "$BATS_TEST_TMPDIR/blocks"
-    [ "$(wc -l < "$BATS_TEST_TMPDIR/blocks")" -eq "$(grep -c '^```[a-z]\|^<!-- run' "$PAGE")" ]
+    "$VAGGA_BATS/fixtures/guide" blocks "${PAGES[@]}" > "$BATS_TEST_TMPDIR/blocks"
+    [ "$(wc -l < "$BATS_TEST_TMPDIR/blocks")" -eq "$(cat "${PAGES[@]}" | grep -c '^ *```[a-z]\|^<!-- run')" ]
     printf '```yaml\na: b\n```\n' > "$BATS_TEST_TMPDIR/page.md"
     run "$VAGGA_BATS/fixtures/guide" blocks "$BATS_TEST_TMPDIR/page.md"
     [ "$status" -eq 1 ]
@@ -39,11 +40,11 @@ teardown() { remove_slices; }
 }
 
 @test "the messages of the page on troubleshooting are those of the programs" {
-    local text n=0 PAGE=$VAGGA_DOCS/troubleshooting.md
+    local text n=0 PAGE=$VAGGA_DOCS/help/troubleshooting.md
     while read -r text; do
         grep -rqF -- "$text" "$VAGGA_SOURCE/src" || { echo "nobody says: $text"; return 1; }
         n=$((n + 1))
-    done < <(awk '/^\| message /{ table = 1; next } !/^\|/{ table = 0 } table && /^\| `/' "$PAGE" |
-        sed -E 's/^\| (``?)(.*)\1 \|.*\|.*\|$/\2/; s/"$/{:?}/')
+    done < <(awk '/^\| Message /{ table = 1; next } !/^\|/{ table = 0 } table && /^\| `/' "$PAGE" |
+        sed -E 's/^\| (``?)(.*)\1 \|.*\|$/\2/; s/"$/{:?}/')
     [ "$n" -ge 50 ]
 }

@@ -31,7 +31,7 @@ on_machine() {
     cp -a /etc/. "$W/etc/"
     rm -rf "$W/etc/lithos" "$W/etc/resolv.conf"
     cp -L /etc/resolv.conf "$W/etc/" 2>/dev/null || : > "$W/etc/resolv.conf"
-    cp "${VAGGA_BATS%/*}"/bin/lithos_* "$W/bin/"
+    cp "${VAGGA_BATS%/*}"/bin/lithos* "$W/bin/"
     # The shell reaps what a tree leaves behind when it is killed.
     unshare --mount --propagation private --pid --fork --kill-child --mount-proc --net bash -euc '
         W=$1; shift

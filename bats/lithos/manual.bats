@@ -3,7 +3,7 @@
 # bats file_tags=root,young
 
 # rows TOOL: the lines of tables in the section of the tool.
-rows() { awk -v heading="## lithos_$1" '/^## / { mine = $0 == heading } mine && /^\|/' "$VAGGA_DOCS/lithos-tools.md"; }
+rows() { awk -v heading="^## lithos[ _]$1\$" '/^## / { mine = $0 ~ heading } mine && /^\|/' "$VAGGA_DOCS/reference/lithos-cli.md"; }
 
 # options TOOL: every spelling of every option that its --help shows.
 options() { "lithos_$1" --help | grep -E '^  -' | grep -oE '(^  |,)--?[A-Za-z-]+' | tr -d ' ,'; }
@@ -20,11 +20,11 @@ undocumented() {
 @test "every option of every tool is in the section of the tool" {
     local tool missing=
     for tool in tree knot check cmd ps switch clean crypt mkdev; do
-        grep -qx "## lithos_$tool" "$VAGGA_DOCS/lithos-tools.md" || { echo "no section of lithos_$tool"; return 1; }
+        grep -qx "## lithos[ _]$tool" "$VAGGA_DOCS/reference/lithos-cli.md" || { echo "no section of lithos_$tool"; return 1; }
         [ -n "$(options "$tool")" ]
         missing+=$(undocumented "$tool")
     done
-    [ -z "$missing" ] || { echo "not in docs/lithos-tools.md: $missing"; return 1; }
+    [ -z "$missing" ] || { echo "not in docs/reference/lithos-cli.md: $missing"; return 1; }
 }
 
 @test "the help of every tool ends with the exit codes of its manual page" {
@@ -38,8 +38,8 @@ undocumented() {
 }
 
 @test "an option that the section lacks is found" {
-    mkdir "$BATS_TEST_TMPDIR/docs"
-    grep -v -- '--die-with-tree' "$VAGGA_DOCS/lithos-tools.md" > "$BATS_TEST_TMPDIR/docs/lithos-tools.md"
+    mkdir -p "$BATS_TEST_TMPDIR/docs/reference"
+    grep -v -- '--die-with-tree' "$VAGGA_DOCS/reference/lithos-cli.md" > "$BATS_TEST_TMPDIR/docs/reference/lithos-cli.md"
     VAGGA_DOCS=$BATS_TEST_TMPDIR/docs run undocumented tree
     [ "$output" = "lithos_tree --die-with-tree" ]
 }

@@ -218,11 +218,11 @@ mod manual {
     use crate::lithos::policy::check_declarations;
     use std::collections::BTreeSet;
 
-    const PAGE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/lithos-config.md"));
+    const PAGE: &str = include_str!("../../../docs/reference/lithos-files.md");
 
     /// The blocks of YAML of a level.
     fn examples(level: &str) -> Vec<&'static str> {
-        let fence = format!("```yaml {level}\n");
+        let fence = format!("<!-- test: {level} -->\n```yaml\n");
         let after = PAGE.split(fence.as_str()).skip(1);
         after.map(|rest| rest.split("```").next().unwrap()).collect()
     }
