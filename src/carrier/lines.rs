@@ -124,7 +124,7 @@ pub enum State {
     Fails(Vec<String>),
 }
 
-/// What the toolbox writes into a schedule about the versions of a role.
+/// A summary of a role's rollout. `verwalter::schedule::rollout` defines the complete state.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Upgrade {

@@ -96,6 +96,28 @@ impl Instance {
     }
 }
 
+impl Phase {
+    /// The inverse of `Display`.
+    pub fn parse(text: &str) -> Option<Phase> {
+        PHASES
+            .iter()
+            .find(|(_, word)| *word == text)
+            .map(|(phase, _)| *phase)
+    }
+}
+
+impl Cause {
+    /// The inverse of `Display`.
+    pub fn parse(text: &str) -> Option<Cause> {
+        let number = |prefix: &str| text.strip_prefix(prefix)?.parse().ok();
+        let words = [Cause::Memory, Cause::Unhealthy, Cause::Setup, Cause::Unknown];
+        let word = || words.into_iter().find(|cause| cause.to_string() == text);
+        let code = number("exit code ").map(Cause::Code);
+        code.or_else(|| number("signal ").map(Cause::Signal))
+            .or_else(word)
+    }
+}
+
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = PHASES.iter().find(|(phase, _)| phase == self);
@@ -139,9 +161,9 @@ pub fn parse(text: &str) -> Option<Instance> {
     let mut parts = text.split(", ").peekable();
     let word = parts.next()?;
     let mut instance = Instance {
-        phase: PHASES.iter().find(|(_, known)| *known == word)?.0,
+        phase: Phase::parse(word)?,
         restarts: 0,
-        cause: parts.peek().and_then(|part| cause(part)),
+        cause: parts.peek().and_then(|part| Cause::parse(part)),
         pace: 0,
     };
     if instance.cause.is_some() {
@@ -162,15 +184,6 @@ pub fn parse(text: &str) -> Option<Instance> {
         }
     }
     Some(instance)
-}
-
-fn cause(text: &str) -> Option<Cause> {
-    let number = |prefix: &str| text.strip_prefix(prefix)?.parse().ok();
-    let words = [Cause::Memory, Cause::Unhealthy, Cause::Setup, Cause::Unknown];
-    let word = || words.into_iter().find(|cause| cause.to_string() == text);
-    let code = number("exit code ").map(Cause::Code);
-    code.or_else(|| number("signal ").map(Cause::Signal))
-        .or_else(word)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ pub mod apply;
 mod ctl;
 mod daemon;
 pub mod election;
+pub mod error_subject;
 pub mod events;
 pub mod exchange;
 pub mod facts;

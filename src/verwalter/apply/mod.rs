@@ -84,6 +84,7 @@ use crate::sys::calendar::Date;
 use crate::sys::poller::{Interest, Poller};
 
 pub use journal::deployment_id;
+pub use queue::State as RenderState;
 pub use settings::Settings;
 pub use status::RoleStatus;
 pub use work::Program;

@@ -12,8 +12,8 @@ use super::Apply;
 pub struct RoleStatus {
     /// Its name.
     pub role: String,
-    /// `waiting`, `working`, `applied` or `failed`.
-    pub state: &'static str,
+    /// Progress in rendering the role.
+    pub state: State,
     /// It is no longer in the schedule of this machine and is being removed.
     pub is_leaving: bool,
     /// What went wrong the last time; also while it is tried again.
@@ -34,6 +34,13 @@ pub struct RoleStatus {
     pub awaits_image: Option<String>,
 }
 
+impl State {
+    /// Reads the state from a serialized [`RoleStatus`]. Returns `None` for a state that this release does not define.
+    pub fn of_status(status: &serde_json::Value) -> Option<State> {
+        serde::Deserialize::deserialize(&status["state"]).ok()
+    }
+}
+
 /// All roles of this machine, those included that are being removed, in the order of names.
 pub fn of(apply: &Apply, now: u64) -> Vec<RoleStatus> {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -41,12 +48,7 @@ pub fn of(apply: &Apply, now: u64) -> Vec<RoleStatus> {
     let wall = |at: u64| clock.saturating_add(at).saturating_sub(now);
     let status = |(name, role): (&String, &Role)| RoleStatus {
         role: name.clone(),
-        state: match role.state() {
-            State::Waiting => "waiting",
-            State::Working => "working",
-            State::Applied => "applied",
-            State::Failed => "failed",
-        },
+        state: role.state(),
         is_leaving: role.is_leaving(),
         error: role.error.clone(),
         since: wall(role.since),

@@ -96,7 +96,7 @@ impl Machine {
         calls
     }
 
-    fn states(&self) -> Vec<(String, &'static str)> {
+    fn states(&self) -> Vec<(String, State)> {
         let status = self.apply.status(self.now());
         status.into_iter().map(|r| (r.role, r.state)).collect()
     }
@@ -142,7 +142,10 @@ fn only_what_changed_is_rendered() {
     m.apply.force(m.now());
     m.run();
     assert_eq!(m.calls(), ["db", "web"]);
-    assert_eq!(m.states(), [("db".into(), "applied"), ("web".into(), "applied")]);
+    assert_eq!(
+        m.states(),
+        [("db".into(), State::Applied), ("web".into(), State::Applied)]
+    );
 }
 
 #[test]
@@ -188,7 +191,10 @@ fn roles_that_disappear_are_removed_also_after_a_restart() {
     m.apply = Apply::new(settings(&m.t.0), &m.poller, 5).unwrap();
     m.run();
     assert_eq!(m.calls(), [""; 0], "nothing happens without a schedule");
-    assert_eq!(m.states(), [("db".into(), "waiting"), ("web".into(), "waiting")]);
+    assert_eq!(
+        m.states(),
+        [("db".into(), State::Waiting), ("web".into(), State::Waiting)]
+    );
     fs::write(m.t.0.join("fail.web"), "20").unwrap();
     m.adopt("3", json!({"db": {}}));
     m.run();
@@ -203,7 +209,7 @@ fn roles_that_disappear_are_removed_also_after_a_restart() {
     fs::remove_file(m.t.0.join("fail.web")).unwrap();
     m.later += 5_000;
     m.run();
-    assert_eq!(m.states(), [("db".into(), "applied")]);
+    assert_eq!(m.states(), [("db".into(), State::Applied)]);
     assert_eq!(m.apply.memory.roles().unwrap(), ["db"]);
 }
 

@@ -8,7 +8,9 @@ use serde_json::{json, Map, Value};
 use super::flags::NOT_ALL_WELL;
 use super::{press, Node};
 use crate::cli::output::print;
+use crate::verwalter::apply::RenderState;
 use crate::verwalter::schedule::difference::plain;
+use crate::verwalter::schedule::rollout::RolloutState;
 
 /// Between two looks at what is left on a machine.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -128,9 +130,9 @@ impl Left {
                 let status = node.remote.get(leader, "/v1/status")?;
                 let roles = status["own_roles"].as_array().cloned().unwrap_or_default();
                 has_errors = roles.iter().any(|role| !role["error"].is_null());
-                roles
-                    .iter()
-                    .all(|role| role["state"] == "applied" && role["is_leaving"] != true)
+                roles.iter().all(|role| {
+                    RenderState::of_status(role) == Some(RenderState::Applied) && role["is_leaving"] != true
+                })
             }
             false => machine["applied"] == true && machine["schedule"]["hash"] == schedule["hash"],
         };
@@ -215,10 +217,13 @@ pub fn balance(node: &mut Node, role: Option<&str>, is_dry: bool) -> Result<i32,
 pub fn retry(node: &mut Node, role: &str) -> Result<i32, String> {
     let leader = node.leader()?;
     let schedule = node.remote.get(leader, "/v1/schedule")?;
-    let failed = &schedule["data"]["upgrades"][role]["failed"];
-    if failed.is_null() {
+    let rollout = match schedule["data"].as_object() {
+        Some(data) => RolloutState::of_role(data, role)?,
+        None => None,
+    };
+    let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {
         return Err(format!("{role} has no version that was given up"));
-    }
+    };
     let button = json!({ "role": role, "action": "retry", "version": failed });
     press(node, &json!({ "button": button }), false)
 }

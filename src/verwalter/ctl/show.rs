@@ -6,8 +6,10 @@ use std::fmt::Write;
 use serde_json::{json, Map, Value};
 
 use super::fares;
+use crate::verwalter::apply::RenderState;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::difference::plain;
+use crate::verwalter::schedule::rollout::RolloutState;
 
 /// The answer of each machine to `/v1/status`, by its name.
 pub type Statuses = Vec<(String, Result<Value, String>)>;
@@ -46,6 +48,15 @@ fn in_line(text: &str) -> String {
         .filter(|line| !line.is_empty())
         .collect();
     plain(&lines.join("; "))
+}
+
+/// Whether a role is applied on its node and [`state`] has nothing to add.
+fn is_cleanly_applied(role: &Value) -> bool {
+    RenderState::of_status(role) == Some(RenderState::Applied)
+        && role["error"].is_null()
+        && list(&role["drift"]).next().is_none()
+        && role["awaits_image"].is_null()
+        && role["is_held"] != true
 }
 
 /// What a role is on its machine, in words.
@@ -99,8 +110,14 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&s
         let version = version.cloned().or((!own.is_empty()).then(|| own.into()));
         let mut role = json!({ "role": name, "version": version, "nodes": nodes });
         let mut problems = problems(statuses, &name);
-        problems.extend(given_up(schedule, &name));
-        problems.extend(on_its_way(schedule, &name));
+        match RolloutState::of_role(schedule, &name) {
+            Ok(Some(rollout)) => {
+                problems.extend(given_up(&rollout, &name));
+                problems.extend(on_its_way(&rollout));
+            }
+            Ok(None) => {}
+            Err(error) => problems.push(error),
+        }
         if !problems.is_empty() {
             role["problems"] = problems.into();
         }
@@ -133,13 +150,9 @@ fn problems(statuses: &Statuses, role: &str) -> Vec<String> {
 }
 
 /// A version that the toolbox has taken back, why, and how it is tried again.
-fn given_up(schedule: &Map<String, Value>, role: &str) -> Option<String> {
-    let upgrade = schedule.get("upgrades")?.get(role)?;
-    let version = upgrade.get("failed")?.as_str()?;
-    let why = upgrade
-        .get("why")
-        .and_then(Value::as_str)
-        .map(|why| format!(": {why}"));
+fn given_up(rollout: &RolloutState, role: &str) -> Option<String> {
+    let version = rollout.failed.as_ref()?;
+    let why = rollout.failure_reason.as_ref().map(|why| format!(": {why}"));
     let why = why.unwrap_or_default();
     Some(format!(
         "{version} was given up{why}; to try it again: verwalter_ctl retry {role}"
@@ -147,9 +160,8 @@ fn given_up(schedule: &Map<String, Value>, role: &str) -> Option<String> {
 }
 
 /// An upgrade that waits, and for what.
-fn on_its_way(schedule: &Map<String, Value>, role: &str) -> Option<String> {
-    let upgrade = schedule.get("upgrades")?.get(role)?;
-    let (version, waits) = (upgrade.get("to")?.as_str()?, upgrade.get("waits")?.as_str()?);
+fn on_its_way(rollout: &RolloutState) -> Option<String> {
+    let (version, waits) = (&rollout.to, rollout.wait_reason.as_ref()?);
     Some(format!("the upgrade to {version} waits: {waits}"))
 }
 
@@ -200,7 +212,7 @@ pub fn roles_text(roles: &Value) -> String {
         let problems: Vec<_> = problems.map(|text| below("", in_line(text))).collect();
         let nodes = role["nodes"].as_object().into_iter().flatten();
         let wrong = nodes.flat_map(|(node, here)| {
-            let own = (state(here) != "applied").then(|| state(here));
+            let own = (!is_cleanly_applied(here)).then(|| state(here));
             let all = own.into_iter().chain(fares::lines(&name, node, here));
             all.map(|text| below(node, text)).collect::<Vec<_>>()
         });
@@ -214,7 +226,7 @@ pub fn roles_text(roles: &Value) -> String {
 /// `2 of 3`: machines of a role on which it is applied.
 fn applied(role: &Value) -> String {
     let nodes = role["nodes"].as_object().into_iter().flat_map(Map::values);
-    let well = nodes.clone().filter(|here| state(here) == "applied").count();
+    let well = nodes.clone().filter(|here| is_cleanly_applied(here)).count();
     format!("{well} of {}", nodes.count())
 }
 

@@ -14,6 +14,7 @@ use super::routes::Call;
 use super::Daemon;
 use crate::cluster::{pass, Now};
 use crate::http::{is_forwarded, Id, Request, Response};
+use crate::verwalter::error_subject::ErrorSubject;
 use crate::verwalter::schedule::Schedule;
 
 /// What all clients may read of a schedule; `*` is any name.
@@ -39,7 +40,12 @@ const SHOWN: [&[&str]; 18] = [
 ];
 
 /// Errors in the status that quote the operators' files, or what their code has said.
-const QUOTING: [&str; 4] = ["query", "runtime", "scheduler", "scheduler_load"];
+const QUOTING: [ErrorSubject; 4] = [
+    ErrorSubject::Query,
+    ErrorSubject::Runtime,
+    ErrorSubject::Scheduler,
+    ErrorSubject::SchedulerLoad,
+];
 /// What stands in their place.
 const CLOSED: &str = "why is told to those with the key of the cluster (in a browser: verwalter_ctl login)";
 
@@ -122,7 +128,7 @@ pub fn status(mut status: Value) -> Value {
             *text = CLOSED.into();
         }
     };
-    for subject in QUOTING {
+    for subject in QUOTING.map(ErrorSubject::name) {
         close(status["errors"].get_mut(subject));
     }
     for role in status["own_roles"].as_array_mut().into_iter().flatten() {

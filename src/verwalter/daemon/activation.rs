@@ -6,7 +6,7 @@ use super::in_force::InForce;
 use super::network::Network;
 use super::scheduling::Scheduling;
 use crate::carrier::lines::Activation;
-use crate::verwalter::apply::RoleStatus;
+use crate::verwalter::apply::{RenderState, RoleStatus};
 
 /// The first report waits for a later turn of the loop, when the inotify events of the installation have been read.
 const FIRST_REPORT_DELAY_MS: u64 = 100;
@@ -74,7 +74,7 @@ impl InstalledConfiguration {
         let applied = in_force.current_schedule().filter(|hash| Some(*hash) == newest);
         let error = scheduler
             .errors()
-            .find(|(subject, _)| subject.starts_with("scheduler"));
+            .find(|(subject, _)| subject.is_scheduler_failure());
         let mut report = Activation {
             version: self.version.clone(),
             is_leader: scheduling.is_leader(),
@@ -95,20 +95,20 @@ impl InstalledConfiguration {
         let role = &status.role;
         let error = first_line(status.error.as_deref().unwrap_or_default());
         match (status.state, &status.awaits_image) {
-            ("applied", None) => {}
-            ("applied", Some(image)) => report
+            (RenderState::Applied, None) => {}
+            (RenderState::Applied, Some(image)) => report
                 .warnings
                 .push(format!("role {role} is waiting for the image {image}")),
-            ("failed", _) if status.failures < FAILURES_TO_REPORT => report.is_pending = true,
-            ("failed", _) if status.is_leaving => report
+            (RenderState::Failed, _) if status.failures < FAILURES_TO_REPORT => report.is_pending = true,
+            (RenderState::Failed, _) if status.is_leaving => report
                 .failures
                 .push(format!("cannot remove role {role}: {error}")),
-            ("failed", _) if self.already_failing.contains(role) => {
+            (RenderState::Failed, _) if self.already_failing.contains(role) => {
                 report
                     .warnings
                     .push(format!("role {role} was already failing: {error}"));
             }
-            ("failed", _) => {
+            (RenderState::Failed, _) => {
                 self.broken_roles.insert(role.clone());
                 report.failures.push(format!("role {role} fails: {error}"));
             }

@@ -24,8 +24,10 @@ use crate::sys::calendar;
 use crate::sys::monotonic::millis;
 use crate::sys::poller::{Interest, Poller};
 use crate::sys::process::{spawn, wait, Child, Start, WaitOptions};
+use crate::verwalter::apply::RenderState;
 use crate::verwalter::instances::{self, troubles, Instance, Services};
 use crate::verwalter::schedule::disk;
+use crate::verwalter::schedule::rollout::RolloutState;
 
 /// A process that has ended is started again after so long, and twice as long each time, milliseconds.
 const AGAIN: (u64, u64) = (1000, 60_000);
@@ -327,8 +329,9 @@ fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64
     let mut needed: BTreeSet<String> = Role::of(asked.values()).images;
     needed.extend(roles.values().flat_map(|role| role.images.iter().cloned()));
     let schedule = network.exchange().last();
-    let upgrades = schedule.and_then(|schedule| schedule.data().get("upgrades")?.as_object());
-    let upgrades = upgrades.into_iter().flatten();
+    let rollouts = schedule
+        .into_iter()
+        .flat_map(|schedule| RolloutState::all(schedule.data()));
     Orders {
         machines: network.peers().keys().filter_map(|id| machine(*id)).collect(),
         silent: instances
@@ -338,10 +341,9 @@ fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64
             .collect(),
         needed,
         roles,
-        upgrades: upgrades
-            .filter_map(|(role, upgrade)| {
-                Some((role.clone(), serde::Deserialize::deserialize(upgrade).ok()?))
-            })
+        // `/v1/status` has a warning for each state that cannot be decoded.
+        upgrades: rollouts
+            .filter_map(|(role, state)| Some((role.clone(), state.ok()?.into_summary())))
             .collect(),
         schedule: schedule
             .map(|schedule| schedule.stamp().hash.clone())
@@ -353,7 +355,7 @@ fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64
 }
 
 /// How a role fares, by the state of its rendering and by its instances.
-fn state(role: &str, rendering: &str, error: Option<String>, instances: &Services) -> State {
+fn state(role: &str, rendering: RenderState, error: Option<String>, instances: &Services) -> State {
     let trouble = troubles("", instances).find(|trouble| trouble.role == role);
     let mut own = instances
         .get(role)
@@ -361,7 +363,7 @@ fn state(role: &str, rendering: &str, error: Option<String>, instances: &Service
         .flat_map(BTreeMap::values)
         .flatten();
     match (rendering, trouble, error) {
-        ("applied", Some(trouble), _) | (_, Some(trouble), Some(_)) => {
+        (RenderState::Applied, Some(trouble), _) | (_, Some(trouble), Some(_)) => {
             let why = format!("{role}/{} {}", trouble.daemon, trouble.text);
             State::Fails(
                 [
@@ -372,7 +374,7 @@ fn state(role: &str, rendering: &str, error: Option<String>, instances: &Service
             )
         }
         (_, None, Some(error)) => State::Fails(error.lines().take(LINES).map(String::from).collect()),
-        ("applied", ..) if own.all(|instance| instance.is_ready()) => State::Runs,
+        (RenderState::Applied, ..) if own.all(|instance| instance.is_ready()) => State::Runs,
         _ => State::Starts,
     }
 }

@@ -61,6 +61,7 @@ use self::network::{Network, Own};
 use self::own_metrics::OwnMetrics;
 use self::questions::Question;
 use self::scheduling::Scheduling;
+use super::error_subject::ErrorSubject;
 use super::exchange::Action;
 use super::instances::lithos::Lithos;
 use super::schedule::{disk, rollback, Schedule};
@@ -88,16 +89,6 @@ const ASK_SOON: u64 = 1000;
 const ASK: u64 = 5000;
 /// What is done now and then may be done so much earlier, ms: a heartbeat comes within that time, and two wake-ups cost twice as much as one.
 const EARLY: u64 = 420;
-/// Errors that others are not told of: a version that is being brought to all machines is not to blame for them.
-const NO_FAULT: [&str; 7] = [
-    "alone",
-    "carrier",
-    "hostname",
-    "logs",
-    "runtime",
-    "scheduler",
-    "scheduler_load",
-];
 /// Exit codes.
 const NO_START: i32 = 3;
 const NO_HTTP: i32 = 81;
@@ -326,12 +317,12 @@ impl Daemon {
             .set(errors.len(), failing, self.network.peers().len());
         self.instances.set_ails(errors.len() + failing > 0);
         let (failed, is_settled) = (self.in_force.failed(), self.in_force.is_settled());
-        let is_broken = errors.keys().any(|subject| subject.starts_with("scheduler"));
+        let is_broken = errors.keys().any(|subject| subject.is_scheduler_failure());
         self.own_metrics
             .set_schedule(&failed, is_broken, is_settled, now.wall);
         let errors = errors
             .keys()
-            .filter(|subject| !NO_FAULT.contains(subject))
+            .filter(|subject| subject.counts_against_rollout())
             .count();
         let is_in_force = self.in_force.is_settled();
         self.network.set_own(Own {
@@ -344,27 +335,49 @@ impl Daemon {
     }
 
     /// Everything that is wrong with this daemon, by subject; failed roles are not among it.
-    fn errors(&self, now: Now) -> BTreeMap<&'static str, String> {
+    fn errors(&self, now: Now) -> BTreeMap<ErrorSubject, String> {
         let mut errors = self.scheduling.errors();
         // At first neither may be ready.
         let begins = now.steady <= self.started.steady + ASK;
         if let (false, Err(why)) = (begins, &self.cantal) {
             errors.insert(
-                "cantal",
+                ErrorSubject::Cantal,
                 format!("cantal-agent at {}: {why}", self.options.cantal),
             );
         }
-        errors.extend(self.metrics.error(now).map(|e| ("metrics", e.to_string())));
-        errors.extend(self.key_error.clone().map(|e| ("cluster-key", e)));
-        errors.extend(self.network.error().map(|e| ("vote", e.to_string())));
-        errors.extend(self.network.alone().map(|e| ("alone", e)));
+        errors.extend(
+            self.metrics
+                .error(now)
+                .map(|e| (ErrorSubject::Metrics, e.to_string())),
+        );
+        errors.extend(self.key_error.clone().map(|e| (ErrorSubject::ClusterKey, e)));
+        errors.extend(self.network.error().map(|e| (ErrorSubject::Vote, e.to_string())));
+        errors.extend(self.network.alone().map(|e| (ErrorSubject::Alone, e)));
         let own = (&*self.options.hostname, self.options.address);
-        errors.extend(peers::one_name(self.network.peers(), own, now.wall).map(|e| ("hostname", e)));
-        errors.extend(self.instances.unwanted(now.steady).map(|e| ("unwanted", e)));
-        errors.extend(self.in_force.log_error().map(|e| ("logs", e.to_string())));
-        errors.extend(self.in_force.error().map(|e| ("storage", e.to_string())));
-        errors.extend(self.carrier.error().map(|e| ("carrier", e)));
-        errors.extend(self.in_force.query_error().map(|e| ("query", e.to_string())));
+        errors.extend(
+            peers::one_name(self.network.peers(), own, now.wall).map(|e| (ErrorSubject::Hostname, e)),
+        );
+        errors.extend(
+            self.instances
+                .unwanted(now.steady)
+                .map(|e| (ErrorSubject::Unwanted, e)),
+        );
+        errors.extend(
+            self.in_force
+                .log_error()
+                .map(|e| (ErrorSubject::Logs, e.to_string())),
+        );
+        errors.extend(
+            self.in_force
+                .error()
+                .map(|e| (ErrorSubject::Storage, e.to_string())),
+        );
+        errors.extend(self.carrier.error().map(|e| (ErrorSubject::Distribution, e)));
+        errors.extend(
+            self.in_force
+                .query_error()
+                .map(|e| (ErrorSubject::Query, e.to_string())),
+        );
         errors
     }
 

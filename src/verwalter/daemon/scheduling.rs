@@ -16,6 +16,7 @@ use crate::cluster::Now;
 use crate::http::{Id, Response};
 use crate::sys::poller::Poller;
 use crate::verwalter::election::Member;
+use crate::verwalter::error_subject::ErrorSubject;
 use crate::verwalter::schedule::Schedule;
 use crate::verwalter::scheduler::worker::unhandled::UNHANDLED_KEY;
 use crate::verwalter::scheduler::{Event, Limits, Peer, Scheduler, State};
@@ -137,7 +138,7 @@ impl Scheduling {
     }
 
     /// What is wrong, by subject.
-    pub fn errors(&self) -> BTreeMap<&'static str, String> {
+    pub fn errors(&self) -> BTreeMap<ErrorSubject, String> {
         self.scheduler
             .errors()
             .map(|(name, text)| (name, text.to_string()))

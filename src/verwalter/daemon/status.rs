@@ -11,6 +11,7 @@ use crate::verwalter::election::Status;
 use crate::verwalter::exchange::{Exchange, State};
 use crate::verwalter::render::VERSION;
 use crate::verwalter::roles;
+use crate::verwalter::schedule::rollout::RolloutState;
 
 /// All of it. Times are ms since the epoch.
 pub fn of(daemon: &Daemon, now: Now) -> Value {
@@ -21,7 +22,7 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
     let mut errors: BTreeMap<String, String> = daemon
         .errors(now)
         .into_iter()
-        .map(|(subject, why)| (subject.into(), why))
+        .map(|(subject, why)| (subject.name().into(), why))
         .collect();
     let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
     errors.extend(problems.clone());
@@ -81,10 +82,26 @@ fn warnings(daemon: &Daemon) -> BTreeMap<&'static str, String> {
         ("lithos", daemon.instances.unseen()),
         ("image-dir", daemon.carrier.image_dir_warning()),
         ("release-variables", daemon.carrier.release_warning()),
+        ("rollout-state", invalid_rollout_states(daemon)),
     ];
     all.into_iter()
         .filter_map(|(subject, why)| Some((subject, why?)))
         .collect()
+}
+
+/// Names the roles whose rollout state cannot be decoded, because deployments cannot follow their progress.
+/// Clients without the cluster key can read warnings, so the decoding errors, which quote the schedule, are left out.
+fn invalid_rollout_states(daemon: &Daemon) -> Option<String> {
+    let schedule = daemon.network.exchange().last()?;
+    let invalid = RolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
+    let roles: Vec<&str> = invalid.map(|(role, _)| role.as_str()).collect();
+    if roles.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "cannot read the rollout state of {}; check what the scheduler writes to `upgrades`",
+        roles.join(", ")
+    ))
 }
 
 /// Other zones of which no machine answers, by subject: it is more likely the link than each of them.

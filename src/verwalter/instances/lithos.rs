@@ -9,7 +9,8 @@ use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
-use super::{Instance, Services, UNKNOWN};
+use super::state::{ExitCause, InstanceState};
+use super::{Instance, Services};
 use crate::cluster::Now;
 use crate::daemon::pid_file;
 use crate::metrics::instance::{self, Instance as Known};
@@ -54,7 +55,7 @@ impl Lithos {
     }
 
     /// All instances; none where lithos has never run, or is of a version that tells nothing of them. When it tells no more, those
-    /// of the roles that are still wanted here are [`UNKNOWN`]: containers outlive a tree that is killed.
+    /// of the roles that are still wanted here are [`InstanceState::Unknown`]: containers outlive a tree that is killed.
     pub fn look(&mut self, is_wanted: impl Fn(&str) -> bool, now: Now) -> Services {
         let is_told = self.read(now).is_ok() && !self.is_dead();
         self.lost = (!is_told).then(|| self.lost.unwrap_or(now));
@@ -62,7 +63,7 @@ impl Lithos {
         if let Some(lost) = self.lost.filter(|lost| now.steady >= lost.steady + LAPSE) {
             services.retain(|role, _| is_wanted(role));
             for one in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
-                (one.state, one.since, one.crashes) = (UNKNOWN.into(), lost.wall, false);
+                (one.state, one.since, one.crashes) = (InstanceState::Unknown, lost.wall, false);
             }
         }
         services
@@ -140,10 +141,10 @@ impl Lithos {
                 .or_default();
             all.push(Instance {
                 number,
-                state: instance.phase.to_string(),
+                state: InstanceState::Reported(instance.phase),
                 since,
                 restarts: instance.restarts,
-                cause: instance.cause.map(|cause| cause.to_string()),
+                cause: instance.cause.map(ExitCause::Reported),
                 crashes: instance.crashes(age / 1000),
             });
         }
@@ -207,7 +208,7 @@ mod tests {
         let services = lithos.look(|_| true, at(1000));
         assert_eq!(services.keys().collect::<Vec<_>>(), ["shop"]);
         let web = &services["shop"]["web"];
-        let brief = |one: &Instance| (one.number, one.crashes, one.cause.clone());
+        let brief = |one: &Instance| (one.number, one.crashes, one.cause.clone().map(String::from));
         assert_eq!(
             [brief(&web[0]), brief(&web[1])],
             [(9, true, Some("exit code 1".into())), (10, false, None)]
@@ -231,7 +232,9 @@ mod tests {
         (0..2).for_each(|index| writer.set_state(0, index, 5, "ready"));
         let mut states = |ms| {
             let services = lithos.look(|role| role == "shop", at(ms));
-            let all = services.values().map(|daemons| daemons["web"][0].state.clone());
+            let all = services
+                .values()
+                .map(|daemons| String::from(daemons["web"][0].state.clone()));
             all.collect::<Vec<_>>()
         };
         assert_eq!(states(0), ["ready", "ready"]);
@@ -239,15 +242,15 @@ mod tests {
         for (pid, ms) in [(std::process::id(), 10_000), (999_999_999, 20_000)] {
             std::fs::write(t.0.join("master.pid"), pid.to_string()).unwrap();
             assert_eq!(states(ms), ["ready", "ready"]);
-            assert_eq!(states(ms + 2000), [UNKNOWN]);
+            assert_eq!(states(ms + 2000), ["unknown"]);
             std::fs::remove_file(t.0.join("master.pid")).unwrap();
             assert_eq!(states(ms + 4000), ["ready", "ready"]);
         }
         // Files that make no sense, then none.
         std::fs::write(t.0.join("metrics.meta"), "state 9999999: {").unwrap();
         assert_eq!(states(30_000), ["ready", "ready"]);
-        assert_eq!(states(32_000), [UNKNOWN]);
+        assert_eq!(states(32_000), ["unknown"]);
         writer.remove();
-        assert_eq!(states(34_000), [UNKNOWN]);
+        assert_eq!(states(34_000), ["unknown"]);
     }
 }

@@ -8,6 +8,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 
 use serde_json::Value;
 
+use super::state::ExitCause;
 use super::{Instance, Services};
 use crate::metrics::instance::Cause;
 use crate::sys::path::Root;
@@ -46,7 +47,7 @@ pub fn last_lines(log: &str, role: &str, services: &Services) -> Vec<String> {
     };
     let mut runs = split_into_runs(log, role, &format!("{role}/{daemon}.{}", instance.number));
     let lines = match instance.crashes {
-        true => crash_output(runs, instance.cause == Some(Cause::Setup.to_string())),
+        true => crash_output(runs, instance.cause == Some(ExitCause::Reported(Cause::Setup))),
         false => runs.pop().unwrap_or_default().output,
     };
     let last = lines.iter().skip(lines.len().saturating_sub(MAX_LINES));
@@ -158,9 +159,9 @@ mod tests {
             None => format!("{line}\n"),
         };
         let instance = Instance {
-            state: "not ready".into(),
+            state: "not ready".to_string().into(),
             crashes: cause.is_some(),
-            cause: cause.map(String::from),
+            cause: cause.map(|cause| cause.to_string().into()),
             ..Instance::default()
         };
         let daemons = [

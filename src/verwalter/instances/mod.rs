@@ -4,6 +4,7 @@
 pub mod lithos;
 pub mod log;
 pub mod roles;
+pub mod state;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,8 +12,9 @@ use std::net::IpAddr;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
-/// The state of an instance of which lithos has told once, and tells no more.
-pub const UNKNOWN: &str = "unknown";
+use self::state::{ExitCause, InstanceState};
+use crate::metrics::instance::{Cause, Phase};
+
 /// The text of a [`Trouble`] with a machine that the leader does not hear.
 pub const SILENT: &str = "does not answer";
 
@@ -22,15 +24,15 @@ pub const SILENT: &str = "does not answer";
 pub struct Instance {
     /// From 0.
     pub number: u32,
-    /// `ready`, `restarting`, …
-    pub state: String,
+    /// Its lifecycle state.
+    pub state: InstanceState,
     /// Its last start or end, ms since the epoch.
     pub since: u64,
     /// Restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
     /// Why it ended last: `exit code 1`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cause: Option<String>,
+    pub cause: Option<ExitCause>,
     /// It ends again and again.
     pub crashes: bool,
 }
@@ -38,12 +40,12 @@ pub struct Instance {
 impl Instance {
     /// Whether it serves. One that crashes may have begun once more a moment ago.
     pub fn is_ready(&self) -> bool {
-        self.state == "ready" && !self.crashes
+        self.state == InstanceState::Reported(Phase::Ready) && !self.crashes
     }
 
     /// Whether the instance is in a crash loop or has missed its readiness timeout.
     fn is_failing(&self) -> bool {
-        self.crashes || self.state == "not ready"
+        self.crashes || self.state == InstanceState::Reported(Phase::Unready)
     }
 }
 
@@ -146,7 +148,7 @@ pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) 
 
 /// `None`: all are well, or have only just begun.
 fn trouble(instances: &[Instance]) -> Option<String> {
-    if instances.iter().any(|one| one.state == UNKNOWN) {
+    if instances.iter().any(|one| one.state == InstanceState::Unknown) {
         return Some("is unknown: lithos_tree does not run, or its metric files cannot be read".into());
     }
     let bad: Vec<&Instance> = instances.iter().filter(|one| one.is_failing()).collect();
@@ -158,7 +160,7 @@ fn trouble(instances: &[Instance]) -> Option<String> {
     };
     let text = match (worst.crashes, &worst.cause) {
         (false, _) => "is not ready in its time".into(),
-        (true, Some(cause)) if cause == "cannot start" => format!("cannot start, {restarts} tries"),
+        (true, Some(ExitCause::Reported(Cause::Setup))) => format!("cannot start, {restarts} tries"),
         (true, Some(cause)) => format!("crashes: {cause}, {restarts} restarts"),
         (true, None) => format!("crashes: {restarts} restarts"),
     };
@@ -190,9 +192,9 @@ mod tests {
 
     fn instance(state: &str, restarts: u32, cause: &str) -> Instance {
         Instance {
-            state: state.into(),
+            state: state.to_string().into(),
             restarts,
-            cause: Some(cause.into()).filter(|_| restarts > 0),
+            cause: Some(cause.to_string().into()).filter(|_| restarts > 0),
             crashes: restarts > 1,
             ..Instance::default()
         }

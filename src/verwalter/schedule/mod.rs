@@ -7,6 +7,7 @@ pub mod canonical;
 pub mod difference;
 pub mod disk;
 pub mod rollback;
+pub mod rollout;
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
 
-/// Where a schedule has the version of each role that is upgraded: `{from, to, failed, …}`.
-const UPGRADES: &str = "upgrades";
+use super::rollout::{self, RolloutState};
+
 /// Where it has what must not run twice: `{"ROLE/DAEMON": {on, at, …}}`.
 const ONCE: &str = "once";
 
@@ -21,27 +21,38 @@ const DRAINED: &str = "drained";
 /// operator asks for it.
 pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<String, Value> {
     let mut data = earlier.clone();
-    let upgrades = data.get_mut(UPGRADES).and_then(Value::as_object_mut);
-    for (role, state) in upgrades.into_iter().flatten() {
-        let now = present.get(UPGRADES).and_then(|all| all.get(role));
-        let (Some(now), Some(from)) = (now.filter(|now| *now != state), state.get("from")) else {
-            continue;
-        };
-        let failed = match now.get("to") {
-            Some(version) if version != from => Some(version),
-            _ => now.get("failed").or_else(|| state.get("failed")),
-        };
-        let mut settled = json!({"from": from, "to": from});
-        if let Some(version) = failed {
-            settled["failed"] = version.clone();
+    for (role, restored) in RolloutState::all(earlier) {
+        match (restored, RolloutState::of_role(present, role)) {
+            (Ok(restored), Ok(Some(current))) if restored != current && !restored.from.is_empty() => {
+                data[rollout::KEY][role] = json!(settle(restored, current));
+            }
+            (Err(error), _) | (_, Err(error)) => {
+                log::warn!("{error}; the earlier state is restored unchanged")
+            }
+            _ => {}
         }
-        *state = settled;
     }
     start_nothing_twice(&mut data, present);
     // Whoever works on a machine does so still.
     keep_present(&mut data, present, DRAINED);
     keep_present(&mut data, present, WATCHED);
     data
+}
+
+/// Ends the rollout in `restored` at its starting version, and marks the version that `current` was moving to as failed.
+fn settle(restored: RolloutState, current: RolloutState) -> RolloutState {
+    let failed = if current.to != restored.from && !current.to.is_empty() {
+        Some(current.to)
+    } else {
+        current.failed.or(restored.failed)
+    };
+    RolloutState {
+        to: restored.from.clone(),
+        from: restored.from,
+        failed,
+        unknown_fields: restored.unknown_fields,
+        ..RolloutState::default()
+    }
 }
 
 fn keep_present(data: &mut Map<String, Value>, present: &Map<String, Value>, key: &str) {
@@ -118,6 +129,20 @@ mod tests {
         assert_eq!(back(at("v2"), without("v1", "v2")), without("v2", "v1"));
         let plain = json!({"n": 1}).as_object().cloned().unwrap();
         assert_eq!(data_of(&plain, &plain), plain);
+    }
+
+    #[test]
+    fn unknown_fields_and_invalid_states_are_kept() {
+        let current = json!({"from": "v2", "to": "v2"});
+        assert_eq!(
+            back(
+                json!({"from": "v1", "to": "v1", "why": "old", "canary": 3}),
+                current.clone()
+            ),
+            json!({"from": "v1", "to": "v1", "failed": "v2", "canary": 3})
+        );
+        assert_eq!(back(json!({"from": [1]}), current.clone()), json!({"from": [1]}));
+        assert_eq!(back(json!({"step": 1}), current), json!({"step": 1}));
     }
 
     #[test]

@@ -64,6 +64,7 @@ use self::process::{Command, Process};
 use self::shown::Shown;
 use self::timing::Timing;
 use self::worker::Report;
+use super::error_subject::ErrorSubject;
 use super::schedule::Schedule;
 use crate::cluster::MachineId;
 use crate::sys::inotify::Watch;
@@ -196,7 +197,7 @@ impl Scheduler {
         *self = Scheduler::with_command(self.command.clone(), self.limits, &poller, self.token);
         (self.looked, self.watch) = (looked, watch);
         (self.shown.counts, self.shown.errors) = (shown.counts, shown.errors);
-        self.shown.errors.remove("scheduler");
+        self.shown.errors.remove(&ErrorSubject::Scheduler);
         waiting
     }
 
@@ -224,7 +225,7 @@ impl Scheduler {
 
     /// The code cannot be loaded, so that this machine can decide nothing.
     pub fn is_refused(&self) -> bool {
-        self.loaded.is_none() && self.shown.errors.contains_key("scheduler_load")
+        self.loaded.is_none() && self.shown.errors.contains_key(&ErrorSubject::SchedulerLoad)
     }
 
     /// Whether the files have changed and the errors and the schedule do not reflect that yet.
@@ -244,7 +245,7 @@ impl Scheduler {
 
     /// What is wrong, for the status: `scheduler_load` (the code), `scheduler` (the last run), `runtime`
     /// (files of the metadata, a line each).
-    pub fn errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
+    pub fn errors(&self) -> impl Iterator<Item = (ErrorSubject, &str)> {
         self.shown
             .errors
             .iter()
@@ -370,7 +371,7 @@ impl Scheduler {
                 if !frame.text.is_empty() {
                     self.timing.read_later(now);
                 }
-                self.shown.set("runtime", Some(frame.text));
+                self.shown.set(ErrorSubject::Runtime, Some(frame.text));
             }
             Kind::Runtime => self.shown.runtime = frame.text,
             // One more field of the state, after the last one.
@@ -380,7 +381,7 @@ impl Scheduler {
             }
             Kind::Refused => {
                 self.loading = None;
-                self.shown.set("scheduler_load", Some(frame.text));
+                self.shown.set(ErrorSubject::SchedulerLoad, Some(frame.text));
                 // The old code goes on with the new metadata; without any, only other files help.
                 match self.loaded {
                     Some(_) => self.timing.hurry(now),
@@ -389,7 +390,7 @@ impl Scheduler {
             }
             Kind::Loaded => {
                 let process = self.loading.take().map(|(process, _)| process);
-                self.shown.set("scheduler_load", None);
+                self.shown.set(ErrorSubject::SchedulerLoad, None);
                 self.timing.forget_failures();
                 // A machine that does not lead only checks that the code loads.
                 if self.leading {
@@ -414,7 +415,7 @@ impl Scheduler {
         // The files are not to blame, so no change of them will come; and a follower has no run that would try again.
         self.timing.read_later(now);
         self.loading = None;
-        self.shown.set("scheduler_load", Some(why));
+        self.shown.set(ErrorSubject::SchedulerLoad, Some(why));
         self.timing.failed(now);
     }
 
@@ -470,7 +471,7 @@ impl Scheduler {
         self.shown.counts.succeeded += 1;
         self.shown.failing = None;
         self.shown.counts.time = now.saturating_sub(run.begun);
-        self.shown.set("scheduler", None);
+        self.shown.set(ErrorSubject::Scheduler, None);
         let schedule = Schedule::new(data, run.timestamp, run.origin);
         let hash = &schedule.stamp().hash;
         let changed = *hash != self.shown.hash;
@@ -494,7 +495,7 @@ impl Scheduler {
         self.shown.counts.failed += 1;
         self.shown.failing.get_or_insert(now);
         self.shown.counts.time = now.saturating_sub(run.begun);
-        self.shown.set("scheduler", Some(why.to_string()));
+        self.shown.set(ErrorSubject::Scheduler, Some(why.to_string()));
         self.shown.log.push_str(why);
         self.shown.log.push('\n');
         let (aside, again) = self.actions.failed(&run.given, why);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::Counts;
+use crate::verwalter::error_subject::ErrorSubject;
 
 /// What the status and the API show.
 #[derive(Debug, Default)]
 pub struct Shown {
-    /// By their names in the status.
-    pub errors: BTreeMap<&'static str, String>,
+    pub errors: BTreeMap<ErrorSubject, String>,
     pub runtime: String,
     pub input: Option<String>,
     pub log: String,
@@ -19,10 +19,10 @@ pub struct Shown {
 
 impl Shown {
     /// Replaces or removes an error.
-    pub fn set(&mut self, name: &'static str, error: Option<String>) {
+    pub fn set(&mut self, subject: ErrorSubject, error: Option<String>) {
         match error.filter(|text| !text.is_empty()) {
-            Some(text) => drop(self.errors.insert(name, text)),
-            None => drop(self.errors.remove(name)),
+            Some(text) => drop(self.errors.insert(subject, text)),
+            None => drop(self.errors.remove(&subject)),
         }
     }
 }

@@ -138,7 +138,10 @@ impl Daemon {
     }
 
     fn error(&self, name: &str) -> &str {
-        self.scheduler.shown.errors.get(name).map_or("", String::as_str)
+        let mut errors = self.scheduler.errors();
+        errors
+            .find(|(subject, _)| subject.name() == name)
+            .map_or("", |(_, text)| text)
     }
 
     fn pid(&self) -> i32 {
@@ -293,7 +296,11 @@ fn changed_files_are_read_and_broken_ones_named() {
     assert_eq!(daemon.error("runtime"), "");
 
     daemon.write("scheduler/v1/main.lua", "return {");
-    daemon.until(|scheduler, _| scheduler.errors().any(|(name, _)| name == "scheduler_load"));
+    daemon.until(|scheduler, _| {
+        scheduler
+            .errors()
+            .any(|(name, _)| name == ErrorSubject::SchedulerLoad)
+    });
     assert!(daemon
         .error("scheduler_load")
         .starts_with("scheduler/v1/main.lua:1: "));

@@ -47,7 +47,8 @@ impl Default for Pace {
 const SLOW: u64 = 60_000;
 
 /// What the operator sees of a role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum State {
     /// Has its turn soon.
     Waiting,

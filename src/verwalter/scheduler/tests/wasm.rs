@@ -11,7 +11,7 @@ fn a_module_is_refused_with_what_to_do() {
     let refused = |scheduler: &Scheduler, _: Option<&Event>| {
         let mut errors = scheduler.errors();
         errors.any(|(name, text)| {
-            name == "scheduler_load" && text.contains("built without WebAssembly: build it with")
+            name == ErrorSubject::SchedulerLoad && text.contains("built without WebAssembly: build it with")
         })
     };
     daemon.until(refused);
@@ -46,7 +46,7 @@ mod built_in {
             // On a busy machine its time may end before its instructions.
             let ended =
                 |text: &str| text.contains("is there a loop without end?") || text.contains("took longer");
-            errors.any(|(name, text)| name == "scheduler" && ended(text))
+            errors.any(|(name, text)| name == ErrorSubject::Scheduler && ended(text))
         });
         fs::remove_file(&path).unwrap();
         daemon.until(by("lua"));

@@ -10,6 +10,7 @@ use serde_json::{json, Map, Value};
 use super::code::Code;
 use super::outcome::Answers;
 use crate::verwalter::roles;
+use crate::verwalter::schedule::rollout::RolloutState;
 
 /// The only key of the answer to an ignored action. Its value is the error message.
 pub const UNHANDLED_KEY: &str = "unhandled_action";
@@ -72,9 +73,12 @@ impl SourceWords {
 /// Returns an error unless `toolbox/cluster` acts on `button`.
 fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     let role = button["role"].as_str().unwrap_or_default();
-    let failed_version = &state["parents"][0]["upgrades"][role]["failed"];
+    let parent = state["parents"][0].as_object();
+    // An invalid state has no version to retry. `/v1/status` reports it.
+    let rollout = parent.and_then(|parent| RolloutState::of_role(parent, role).ok()?);
+    let failed_version = rollout.and_then(|rollout| rollout.failed);
     // Any action that names the rolled-back version retries it.
-    if failed_version.is_string() && *failed_version == button["version"] {
+    if failed_version.is_some_and(|version| button["version"] == version) {
         return None;
     }
     match button["action"].as_str().unwrap_or_default() {

@@ -1,0 +1,111 @@
+//! The parts of the daemon that can have an error. Their names are keys of `errors` in `/v1/status`.
+
+/// The part of the daemon that an error is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ErrorSubject {
+    /// No cantal agent responds at the addresses of the other nodes.
+    Alone,
+    /// The local cantal agent is unreachable.
+    Cantal,
+    /// Image distribution has failed or is misconfigured.
+    Distribution,
+    /// The cluster key cannot be reloaded.
+    ClusterKey,
+    /// Two nodes have the same host name.
+    Hostname,
+    /// The deployment log cannot be written.
+    Logs,
+    /// The metrics that the scheduler asks for are unavailable.
+    Metrics,
+    /// The operator's query module has failed.
+    Query,
+    /// A file in `runtime/` cannot be read.
+    Runtime,
+    /// The last run of the scheduler failed.
+    Scheduler,
+    /// The scheduler's code cannot be loaded.
+    SchedulerLoad,
+    /// The schedule cannot be saved.
+    Storage,
+    /// A daemon runs on this node although it is scheduled only on others.
+    Unwanted,
+    /// The election vote cannot be saved.
+    Vote,
+}
+
+impl ErrorSubject {
+    /// The key in `/v1/status`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Alone => "alone",
+            Self::Cantal => "cantal",
+            Self::Distribution => "carrier",
+            Self::ClusterKey => "cluster-key",
+            Self::Hostname => "hostname",
+            Self::Logs => "logs",
+            Self::Metrics => "metrics",
+            Self::Query => "query",
+            Self::Runtime => "runtime",
+            Self::Scheduler => "scheduler",
+            Self::SchedulerLoad => "scheduler_load",
+            Self::Storage => "storage",
+            Self::Unwanted => "unwanted",
+            Self::Vote => "vote",
+        }
+    }
+
+    /// Whether a new version can have caused the error. Only such errors are included in the count
+    /// that the leader receives, so only they can trigger a rollback.
+    pub fn counts_against_rollout(self) -> bool {
+        match self {
+            Self::Cantal
+            | Self::ClusterKey
+            | Self::Metrics
+            | Self::Query
+            | Self::Storage
+            | Self::Unwanted
+            | Self::Vote => true,
+            Self::Alone
+            | Self::Distribution
+            | Self::Hostname
+            | Self::Logs
+            | Self::Runtime
+            | Self::Scheduler
+            | Self::SchedulerLoad => false,
+        }
+    }
+
+    /// Whether the error prevents the scheduler from producing a schedule with its current code.
+    pub fn is_scheduler_failure(self) -> bool {
+        matches!(self, Self::Scheduler | Self::SchedulerLoad)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ErrorSubject::{self, *};
+
+    #[test]
+    fn names_and_their_effect_on_rollouts_are_those_of_release_0_10() {
+        let harmless = [
+            Alone,
+            Distribution,
+            Hostname,
+            Logs,
+            Runtime,
+            Scheduler,
+            SchedulerLoad,
+        ];
+        let counted = [Cantal, ClusterKey, Metrics, Query, Storage, Unwanted, Vote];
+        assert_eq!(
+            harmless.map(ErrorSubject::name).join(" "),
+            "alone carrier hostname logs runtime scheduler scheduler_load"
+        );
+        assert_eq!(
+            counted.map(ErrorSubject::name).join(" "),
+            "cantal cluster-key metrics query storage unwanted vote"
+        );
+        assert_eq!(harmless.map(ErrorSubject::counts_against_rollout), [false; 7]);
+        assert_eq!(counted.map(ErrorSubject::counts_against_rollout), [true; 7]);
+    }
+}

@@ -1,0 +1,182 @@
+//! The rollout state of each role, which a schedule stores under `upgrades`.
+//!
+//! `toolbox/upgrade.lua` advances this state. The daemon reads it to report on deployments, and
+//! rewrites it when an operator restores an earlier schedule.
+
+use std::collections::BTreeMap;
+
+use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{Map, Number, Value};
+
+use crate::carrier::lines::Upgrade;
+
+/// The schedule key of the rollout states, by role.
+pub const KEY: &str = "upgrades";
+
+/// Values by node name.
+type ByNode<T> = BTreeMap<String, T>;
+
+/// The rollout state of one role. Times are milliseconds since the epoch, on the leader's clock.
+///
+/// Every field is optional in JSON, because clients without the cluster key receive only `to`,
+/// `failed`, `why` and `waits`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RolloutState {
+    /// The last version that reached all nodes, which is the target of a rollback.
+    pub from: String,
+    /// The version that is being rolled out. Equal to `from` between rollouts.
+    pub to: String,
+    /// A version that was rolled back and is not retried automatically.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed: Option<String>,
+    /// Why `failed` was rolled back. For display only.
+    #[serde(rename = "why", skip_serializing_if = "Option::is_none")]
+    pub failure_reason: Option<String>,
+    /// Nodes that became unreachable after receiving `failed`. It is retried once when they are all up again.
+    #[serde(rename = "missing", skip_serializing_if = "Option::is_none")]
+    pub unreachable_nodes: Option<Vec<String>>,
+    /// Why the rollout is not advancing. For display only.
+    #[serde(rename = "waits", skip_serializing_if = "Option::is_none")]
+    pub wait_reason: Option<String>,
+    /// The nodes that have `to`, each with its error count from before the update.
+    #[serde(
+        rename = "done",
+        deserialize_with = "by_node",
+        skip_serializing_if = "ByNode::is_empty"
+    )]
+    pub updated_nodes: ByNode<Number>,
+    /// When each node received `to`.
+    #[serde(
+        rename = "at",
+        deserialize_with = "by_node",
+        skip_serializing_if = "ByNode::is_empty"
+    )]
+    pub updated_at: ByNode<Number>,
+    /// When the most recent node received `to`, or 0 before the first one.
+    #[serde(rename = "since", skip_serializing_if = "Option::is_none")]
+    pub last_update_at: Option<Number>,
+    /// Since when all instances have been ready on each updated node.
+    #[serde(
+        rename = "well",
+        deserialize_with = "by_node",
+        skip_serializing_if = "ByNode::is_empty"
+    )]
+    pub ready_since: ByNode<Number>,
+    /// Since when each updated node has been unreachable or has had more errors than before.
+    #[serde(
+        rename = "failing",
+        deserialize_with = "by_node",
+        skip_serializing_if = "ByNode::is_empty"
+    )]
+    pub failing_since: ByNode<Number>,
+    /// Nodes that still run the version of a superseded rollout.
+    #[serde(
+        rename = "between",
+        deserialize_with = "by_node",
+        skip_serializing_if = "ByNode::is_empty"
+    )]
+    pub superseded_nodes: ByNode<SupersededVersion>,
+    /// Whether this rollout is the automatic retry described at `unreachable_nodes`.
+    #[serde(rename = "again", skip_serializing_if = "std::ops::Not::not")]
+    pub is_retry: bool,
+    /// The leader, if it has no runtime file for `to`.
+    #[serde(rename = "lacking", skip_serializing_if = "Option::is_none")]
+    pub leader_without_version: Option<String>,
+    /// Fields of a newer release or of a custom scheduler.
+    #[serde(flatten)]
+    pub unknown_fields: Map<String, Value>,
+}
+
+/// The version that a node received from a rollout that a newer one has superseded.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SupersededVersion {
+    /// The name of the version.
+    pub version: String,
+    /// The node's error count from before the update.
+    pub errors: Number,
+}
+
+/// Decodes a map. Lua encodes an empty table as an empty array.
+fn by_node<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<ByNode<T>, D::Error> {
+    match Value::deserialize(input)? {
+        Value::Array(items) if items.is_empty() => Ok(ByNode::new()),
+        value => serde_json::from_value(value).map_err(D::Error::custom),
+    }
+}
+
+impl RolloutState {
+    /// Reads the state of `role` from the data of a schedule. Returns `None` if the role has none.
+    pub fn of_role(schedule: &Map<String, Value>, role: &str) -> Result<Option<Self>, String> {
+        let value = schedule.get(KEY).and_then(|states| states.get(role));
+        value.map(|value| Self::decode(role, value)).transpose()
+    }
+
+    /// Reads the state of every role that has one.
+    pub fn all(schedule: &Map<String, Value>) -> impl Iterator<Item = (&String, Result<Self, String>)> {
+        let states = schedule.get(KEY).and_then(Value::as_object);
+        states
+            .into_iter()
+            .flatten()
+            .map(|(role, value)| (role, Self::decode(role, value)))
+    }
+
+    fn decode(role: &str, value: &Value) -> Result<Self, String> {
+        Self::deserialize(value).map_err(|error| {
+            format!(
+                "cannot read the rollout state of role {role:?}: {error}; check what the scheduler writes to `{KEY}`"
+            )
+        })
+    }
+
+    /// The part that image distribution needs and sends to `verwalter_ctl deploy`.
+    pub fn into_summary(self) -> Upgrade {
+        Upgrade {
+            from: self.from,
+            to: self.to,
+            failed: self.failed,
+            why: self.failure_reason,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn read(state: &Value) -> Result<Option<RolloutState>, String> {
+        RolloutState::of_role(json!({"upgrades": {"shop": state}}).as_object().unwrap(), "shop")
+    }
+
+    #[test]
+    fn every_field_survives_a_round_trip() {
+        let json = json!({
+            "from": "v1", "to": "v3", "failed": "v0", "why": "crash", "missing": ["c"], "waits": "pause",
+            "done": {"a": 0}, "at": {"a": 7}, "since": 7, "well": {"a": 8}, "failing": {"a": 9.5},
+            "between": {"b": {"version": "v2", "errors": 1}}, "again": true, "lacking": "a", "canary": [1],
+        });
+        let state = read(&json).unwrap().unwrap();
+        assert_eq!(state.unknown_fields.keys().collect::<Vec<_>>(), ["canary"]);
+        assert_eq!(json!(state), json);
+    }
+
+    #[test]
+    fn empty_lua_tables_and_partial_states_are_accepted() {
+        let state = read(&json!({"to": "v2", "done": [], "at": {}})).unwrap().unwrap();
+        assert_eq!(json!(state), json!({"from": "", "to": "v2"}));
+        assert_eq!(RolloutState::of_role(&Map::new(), "shop"), Ok(None));
+    }
+
+    #[test]
+    fn an_invalid_state_is_an_error_that_names_the_role() {
+        for state in [json!("v1"), json!({"from": 1}), json!({"done": ["a"]})] {
+            let error = read(&state).unwrap_err();
+            assert!(
+                error.starts_with("cannot read the rollout state of role \"shop\": "),
+                "{error}"
+            );
+        }
+    }
+}
