@@ -20,6 +20,8 @@ pub mod runtime;
 pub mod schedule;
 pub mod scheduler;
 mod simulate;
+#[cfg(test)]
+mod stored_format_tests;
 pub mod template;
 
 pub use multicall::main;

@@ -289,6 +289,26 @@ fn a_day_keeps_to_its_limit() {
 }
 
 #[test]
+fn a_history_of_release_0_10_loads() {
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/0.10.0/cantal/history"
+    );
+    let now = Now {
+        wall: 1_798_277_000_000,
+        steady: 5000,
+    };
+    let mut history = History::new(LIMITS);
+    history.load(file.as_ref(), now).unwrap();
+    let samples = history.get(&[("metric", "load_avg_1min")]).unwrap().samples(9999);
+    assert!(
+        samples.len() > 5 && samples.iter().all(Option::is_some),
+        "{samples:?}"
+    );
+    assert_eq!(samples.len(), history.times().count());
+}
+
+#[test]
 fn a_saved_history_comes_back_whole_or_not_at_all() {
     let dir = crate::sys::fs::tests::Temp::new();
     let file = dir.0.join("history");

@@ -185,3 +185,18 @@ impl History {
         self.folder.join(format!("{role}.{end}"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::stored_format_tests::storage_0_10;
+
+    #[test]
+    fn role_records_of_release_0_10_load() {
+        let applied = Memory::open(&storage_0_10()).unwrap();
+        assert_eq!(applied.roles().unwrap(), ["shop"]);
+        let states = History::open(&storage_0_10()).unwrap().states("shop");
+        assert_eq!(states.last.unwrap().variables, applied.variables("shop").unwrap());
+        assert_eq!(states.before.unwrap().variables["version"], "v1");
+    }
+}

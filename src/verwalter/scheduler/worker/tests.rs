@@ -385,6 +385,36 @@ fn the_toolbox_passes_its_tests() {
     }
 }
 
+#[test]
+fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
+    use crate::verwalter::schedule::rollout::RolloutState;
+    let body = r#"
+        local upgrade, states, rollout = require "toolbox/upgrade", {}, nil
+        local healthy = { errors = 0, applied = true, instances = { total = 1, ready = 1, crashing = 0 } }
+        local function step(seconds, wanted, unreachable, missing_image)
+            rollout = upgrade.step(rollout, {
+                role = "shop", wanted = wanted, now = seconds * 1000, pause = 600, healthy = 5,
+                machines = { a = not unreachable and healthy or nil, b = healthy }, silent = { a = unreachable },
+                hosts = function() return { "a", "b" } end, lacks = function() return missing_image, 0 end,
+            })
+            states["at " .. seconds] = rollout
+        end
+        step(0, "v1") step(1, "v2", nil, "shop.1") step(2, "v2") step(3, "v2") step(4, "v2", true) step(20, "v2", true)
+        step(21, "v2") step(22, "v3", nil, "shop.2")
+        return { upgrades = states }"#;
+    let schedule = call(body, &json!({})).unwrap();
+    let mut fields = std::collections::BTreeSet::new();
+    for (step, state) in RolloutState::all(schedule.as_object().unwrap()) {
+        let state = state.unwrap();
+        assert_eq!(json!(state.unknown_fields), json!({}), "{step}");
+        fields.extend(json!(state).as_object().unwrap().keys().cloned());
+    }
+    assert_eq!(
+        Vec::from_iter(fields).join(" "),
+        "again at between done failed failing from missing since to waits well why"
+    );
+}
+
 /// Runs the Lua blocks of the reference and checks each `EXPRESSION --> RESULT`. The result may be on the next line.
 /// Blocks that follow a `<!-- test: … -->` comment are fragments or belong to another test, so they are skipped.
 #[test]

@@ -1,0 +1,54 @@
+//! Reads the files that the binaries of earlier releases wrote. See `tests/fixtures/README.md`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::election::Durable;
+use super::events::Events;
+use super::schedule::disk;
+use super::schedule::rollout::RolloutState;
+use crate::carrier::record::Record;
+use crate::image::layout::Layout;
+use crate::secrets::openssh;
+
+/// The storage directory of a 0.10.0 node.
+pub fn storage_0_10() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.10.0/verwalter")
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(storage_0_10().join(name)).unwrap()
+}
+
+#[test]
+fn a_schedule_of_release_0_10_loads_with_its_hash_and_rollout() {
+    let schedule = disk::load(&storage_0_10()).unwrap().unwrap();
+    assert_eq!(schedule.stamp().hash, "d77ebf682da06412034927f42d3c7c409eb4051e");
+    let rollout = RolloutState::of_role(schedule.data(), "shop").unwrap().unwrap();
+    assert_eq!((&*rollout.from, &*rollout.to), ("v1", "v2"));
+    assert_eq!(json!(rollout.unknown_fields), json!({}));
+    assert_eq!(json!(rollout), schedule.data()["upgrades"]["shop"]);
+}
+
+#[test]
+fn the_vote_and_events_of_release_0_10_load() {
+    let vote: Durable = serde_json::from_str(&read("election.json")).unwrap();
+    assert_eq!((vote.epoch, vote.known), (1, 1));
+    assert_eq!(vote.vote.unwrap().to_string(), format!("{:032x}", 1));
+    let events = Events::new(&storage_0_10()).all();
+    let texts: Vec<&str> = events.iter().map(|event| &*event.text).collect();
+    assert_eq!(texts, ["alpha leads", "shop: v2 on alpha"]);
+}
+
+#[test]
+fn a_manifest_of_release_0_10_has_a_valid_signature_and_image_id() {
+    let manifest = Record::read(&read("release-manifest")).unwrap();
+    assert!(manifest.is_by(&openssh::public(&read("release-signer.pub")).unwrap()));
+    assert_eq!(manifest.name(), "_configuration/v20261226.092230");
+    assert_eq!(
+        Layout::read(&read("image-description")).unwrap().id,
+        manifest.image().id
+    );
+}
