@@ -82,10 +82,9 @@ impl NameSet {
     }
 
     /// Whether each released set of this kind needs a current set of its own. Otherwise a renamed field
-    /// would go unnoticed whenever another type has the same fields. Repeated `json!` objects and flags
-    /// may be merged.
-    fn is_type(&self) -> bool {
-        ["struct", "enum", "config"].contains(&self.kind.as_str())
+    /// would go unnoticed whenever another type has the same fields. Repeated `json!` objects may be merged.
+    fn needs_own_match(&self) -> bool {
+        ["struct", "enum", "config", "flag", "graphql"].contains(&self.kind.as_str())
     }
 }
 
@@ -138,7 +137,7 @@ fn missing_sets(released: &[NameSet], current: &[NameSet]) -> Vec<String> {
     ordered.sort_by_cached_key(|set| !current.contains(set));
     let mut missing = Vec::new();
     for set in ordered {
-        let is_present = if set.is_type() {
+        let is_present = if set.needs_own_match() {
             matching.assign(set, &mut BTreeSet::new())
         } else {
             current.iter().any(|candidate| candidate.covers(set))
@@ -173,7 +172,7 @@ fn record(version: &str) {
     let mut sets = CURRENT.sets.clone();
     sets.sort();
     let mut seen = BTreeSet::new();
-    sets.retain(|set| set.is_type() || seen.insert((set.kind.clone(), set.names.clone())));
+    sets.retain(|set| set.needs_own_match() || seen.insert((set.kind.clone(), set.names.clone())));
     let literals = CURRENT.identifiers.iter();
     sets.extend(literals.map(|(tool, text)| NameSet::new(LITERAL, tool, [text.clone()])));
     let text: String = sets.iter().map(|set| format!("{set}\n")).collect();
