@@ -175,7 +175,7 @@ fn descriptions_come_from_the_table_and_the_project() {
         candidates(&c, &args)
     };
     assert_eq!(described(&["--", ""]), "yes\tSays yes\n");
-    assert!(described(&["_build", "--", "--f"]).starts_with("--force\tBuild even if"));
+    assert!(described(&["_build", "--", "--f"]).starts_with("--force\tRebuild even if"));
     assert!(described(&["_build", "--", "u"]).starts_with("ubuntu\tcontainer\n"));
     assert!(described(&["--", "_bu"]).contains("_build\tBuild a container"));
 }
