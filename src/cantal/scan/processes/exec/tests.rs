@@ -1,10 +1,9 @@
-//! A process that really hangs there needs root and a kernel that holds the lock: `vm/tests/exec.sh` has both.
+//! Making a process hang in execve(2) requires root and FUSE, so `vm/tests/exec.sh` runs that test in a virtual machine.
 
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::mount::{mount, MsFlags};
@@ -13,6 +12,10 @@ use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::cantal::history::History;
 use crate::cantal::scan::Scan;
+use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, WaitOptions};
+
+/// The opcode of the FUSE request that closing a file sends.
+const FUSE_FLUSH: u32 = 25;
 
 #[test]
 fn only_a_bare_stack_is_an_exec() {
@@ -77,23 +80,30 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
     };
     // The helper is started before there is anything that it would have to close.
     passes(&mut scan);
-    let (file, server) = file_of_a_dead_disk(Path::new("/tmp/dead"));
-    let mut child = Command::new("sleep")
-        .arg("600")
-        .stdin(Stdio::null())
-        .spawn()
-        .unwrap();
-    let pid = child.id();
-    let count = passes(&mut scan);
+    let (file, mut server) = file_of_a_dead_disk(Path::new("/tmp/dead"));
+    // `Command::spawn` waits for execve(2), and would hang with the child on kernels that close files before they replace its memory.
+    let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
+        let _ = nix::unistd::execv(c"/bin/sleep", &[c"sleep", c"600"]);
+        exit_now(127)
+    };
+    let pid = child.pid as u32;
+    let mut request = vec![0; 1 << 16];
+    assert!(server.read(&mut request).unwrap() >= 16);
+    assert_eq!(request[4..8], FUSE_FLUSH.to_ne_bytes());
     let reader = std::thread::spawn(move || std::fs::read(format!("/proc/{pid}/io")).unwrap());
-    assert_eq!((name(&scan, pid), count), (None, scan.processes().len() + 1));
+    let count = passes(&mut scan);
+    // Older kernels hold the lock that protects `io` while they close files. There the process must be counted but not read.
+    let is_locked = !reader.is_finished();
+    println!("the kernel locks `io` while execve closes files: {is_locked}");
+    assert_eq!(name(&scan, pid).is_none(), is_locked);
+    assert_eq!(count, scan.processes().len() + usize::from(is_locked));
     passes(&mut scan);
-    assert!(!reader.is_finished(), "this kernel lets `io` be read");
+    assert_eq!(!reader.is_finished(), is_locked);
     drop(server);
     reader.join().unwrap();
     assert_eq!(passes(&mut scan), scan.processes().len());
     assert_eq!(name(&scan, pid).as_deref(), Some("sleep"));
     drop(file);
-    child.kill().unwrap();
-    child.wait().unwrap();
+    child.signal(libc::SIGKILL).unwrap();
+    wait(Some(child.pid), WaitOptions::default()).unwrap();
 }
