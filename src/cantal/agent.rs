@@ -146,8 +146,7 @@ impl Agent {
         };
         let (storage, wrong) = Storage::open(dir, STORAGE, &mut self.known.history, now);
         if let Some(gossip) = &mut self.known.gossip {
-            let known = storage.known_before().iter();
-            known.for_each(|address| gossip.join(*address, now));
+            gossip.restore(storage.known_before(), now);
         }
         self.known.alerts.restore(&storage.alerts_before(), now);
         self.known.storage = Some(storage);
@@ -187,7 +186,7 @@ impl Agent {
             name,
             addresses,
         };
-        let mut gossip = Gossip::new(me, u64::from_ne_bytes(random::bytes()?), now);
+        let mut gossip = Gossip::new(me, u64::from_ne_bytes(random::bytes()?), now).with_networks(self.options.networks.clone());
         self.options
             .join
             .iter()
@@ -250,7 +249,7 @@ impl Agent {
             }
             let history = &self.known.history;
             let gossip = self.known.gossip.as_ref();
-            let peers = || gossip.map_or(Vec::new(), Gossip::addresses);
+            let peers = || gossip.map(Gossip::saved_peers).unwrap_or_default();
             let storage = self.known.storage.as_mut();
             if let Some(line) =
                 storage.and_then(|storage| storage.turn(&self.poller, &events, history, peers, now))
@@ -312,7 +311,7 @@ impl Agent {
         let now = self.clock.read();
         self.leave(now);
         let storage = self.known.storage.take();
-        let peers = self.known.gossip.as_ref().map_or(Vec::new(), Gossip::addresses);
+        let peers = self.known.gossip.as_ref().map(Gossip::saved_peers).unwrap_or_default();
         if let Some(line) = storage.and_then(|storage| storage.finish(&self.known.history, peers, now)) {
             self.journal.warn(&line);
         }

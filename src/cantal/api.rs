@@ -52,6 +52,8 @@ struct Status<'a> {
     id: Option<MachineId>,
     kernel: &'a str,
     name: &'a str,
+    /// The subnets given with `--network`. `verwalter_ctl join` inherits them.
+    networks: Vec<String>,
     num_peers: usize,
     num_stale: usize,
     processes: usize,
@@ -170,6 +172,7 @@ impl Known {
             id: me.map(|me| me.id),
             kernel: self.scan.kernel(),
             name: &self.names[1],
+            networks: self.gossip.iter().flat_map(Gossip::networks).map(ToString::to_string).collect(),
             num_peers,
             num_stale,
             processes: self.scan.processes().len(),

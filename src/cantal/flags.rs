@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::gossip::MAX_NAME;
 use crate::cli::{Flag, Manual, Parsed, Tool};
+use crate::cluster::subnet::Subnet;
 use crate::cluster::MachineId;
 use crate::config::duration;
 use crate::http::page::path_of_proxy;
@@ -24,6 +25,8 @@ pub enum Opt {
     Secret,
     /// `--join`
     Join,
+    /// `--network`
+    Network,
     /// `--node-name`
     NodeName,
     /// `--proxy-path`
@@ -55,6 +58,7 @@ pub const TOOL: Tool<Opt> = Tool {
             "Address of another agent of the cluster, IP:PORT; may be given several times",
         )
         .takes("addr"),
+        Flag::new(Opt::Network, &["--network"], "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated").takes("cidr"),
         Flag::new(Opt::NodeName, &["--node-name"], "Name by which browsers reach this machine (default its host name); may be given several times, the last one is shown")
             .takes("name"),
         Flag::new(Opt::ProxyPath, &["--proxy-path"], "Path below which a proxy shows the pages, if its requests still have it")
@@ -113,6 +117,8 @@ pub struct Options {
     pub secret: Option<String>,
     /// Where others of the cluster may be; this machine may be among them.
     pub join: Vec<SocketAddr>,
+    /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
+    pub networks: Vec<Subnet>,
     /// Names of this machine for browsers; the last one is shown.
     pub names: Vec<String>,
     /// A proxy leaves it before the paths of its requests; may be empty.
@@ -176,9 +182,13 @@ impl Options {
             .collect::<Result<_, _>>()?;
         let cluster = names(Opt::ClusterName, "--cluster-name")?.pop();
         let secret = last(Opt::Secret);
-        if cluster.is_none() && (secret.is_some() || !join.is_empty()) {
-            return Err("--join and --cluster-key need a --cluster-name, the same on all machines".into());
+        let networks = Subnet::parse_options(&parsed.values(Opt::Network))?;
+        if cluster.is_none() && (secret.is_some() || !join.is_empty() || !networks.is_empty()) {
+            return Err(
+                "--join, --network and --cluster-key need a --cluster-name, the same on all nodes".into(),
+            );
         }
+        check_networks(&networks, host, &join)?;
         let id = last(Opt::MachineId).map(|text| text.parse()).transpose();
         Ok(Options {
             address: SocketAddr::new(host, number(Opt::Port, "--port", 22682, 1, 65535)? as u16),
@@ -186,6 +196,7 @@ impl Options {
             cluster,
             secret,
             join,
+            networks,
             names: names(Opt::NodeName, "--node-name")?,
             proxy_path: last(Opt::ProxyPath)
                 .map_or(Ok(String::new()), |text| path_of_proxy(&text))
@@ -199,6 +210,27 @@ impl Options {
             machine_id: id.map_err(|e: String| format!("--override-machine-id: {e}"))?,
         })
     }
+}
+
+/// Rejects options with which the agent could never reach a peer.
+fn check_networks(networks: &[Subnet], host: IpAddr, join: &[SocketAddr]) -> Result<(), String> {
+    let list = Subnet::list(networks);
+    if let Some(address) = join.iter().find(|address| !Subnet::allow(networks, address.ip())) {
+        return Err(format!(
+            "--join {address} is outside --network {list}; use that node's address in the network"
+        ));
+    }
+    if host.is_ipv4() && host.is_unspecified() && networks.iter().any(Subnet::is_ipv6) {
+        return Err(format!(
+            "--host {host} cannot reach the IPv6 subnet in --network {list}; use --host ::"
+        ));
+    }
+    if !host.is_unspecified() && !Subnet::allow(networks, host) {
+        return Err(format!(
+            "--host {host} is outside --network {list}; use an address in the network, 0.0.0.0 or ::"
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -236,6 +268,14 @@ mod tests {
             ("--join 10.1.0.2:1", "--cluster-name"),
             ("--cluster-key /etc/key", "--cluster-name"),
             ("-n x --join alpha", "an address with a port"),
+            ("--network 10.1.0.0/16", "--cluster-name"),
+            ("-n x --network 10.1.0.0", "CIDR notation"),
+            ("-n x --network 10.1.0.0/16", "--host 127.0.0.1 is outside"),
+            ("-n x --host 0.0.0.0 --network fd00::/8", "use --host ::"),
+            (
+                "-n x --host :: --network 10.1.0.0/16 --join 10.2.0.1:1",
+                "--join 10.2.0.1:1 is outside",
+            ),
             ("-i 5", "from 100"),
             ("--keep-history long", "--keep-history"),
             ("--override-machine-id 12", "32 hexadecimal"),

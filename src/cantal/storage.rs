@@ -5,11 +5,11 @@
 //! that is slow, full or gone does not stop the measuring.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use serde_derive::{Deserialize, Serialize};
+use serde_derive::Serialize;
 
+use super::gossip::SavedPeers;
 use super::history::History;
 use crate::cluster::Now;
 use crate::daemon::isolated::{say, Isolated};
@@ -38,22 +38,17 @@ pub struct Written {
     timestamp: u64,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Peers {
-    ip_addresses: Vec<SocketAddr>,
-}
-
 /// Replaces the addresses and the history, each if it is given. Returns the size of the history. Errors are for
 /// the log.
 fn save(
     file: &Path,
     history: Option<&History>,
-    peers: Option<&[SocketAddr]>,
+    peers: Option<&SavedPeers>,
     now: Now,
 ) -> Result<Option<u64>, String> {
-    if let Some(ip_addresses) = peers.map(<[_]>::to_vec) {
+    if let Some(peers) = peers {
         let file = file.with_file_name(PEERS);
-        serde_json::to_vec(&Peers { ip_addresses })
+        serde_json::to_vec(peers)
             .map_err(io::Error::other)
             .and_then(|text| replace(&file, &text, 0o644))
             .map_err(|e| format!("{}: {e}: the other machines are not remembered", file.display()))?;
@@ -74,11 +69,11 @@ pub struct Storage {
     next: u64,
     next_look: u64,
     /// Addresses from before the start, as long as it is too early to miss those that do not answer.
-    before: Vec<SocketAddr>,
+    before: SavedPeers,
     /// Another machine has answered since the start.
     has_met: bool,
     /// What the file of addresses has, sorted.
-    peers: Vec<SocketAddr>,
+    peers: SavedPeers,
     /// The alerts, once they have changed, and the number of that change.
     alerts: Option<Vec<u8>>,
     alerts_change: u64,
@@ -102,7 +97,7 @@ impl Storage {
             .err()
             .map(|e| format!("{}: {e}: the history starts empty", file.display()));
         let text = std::fs::read(file.with_file_name(PEERS)).unwrap_or_default();
-        let before = serde_json::from_slice::<Peers>(&text).map_or(Vec::new(), |peers| peers.ip_addresses);
+        let before = serde_json::from_slice(&text).unwrap_or_default();
         let mut storage = Storage {
             file,
             token,
@@ -110,19 +105,22 @@ impl Storage {
             next_look: now.steady + LOOK,
             before,
             has_met: false,
-            peers: Vec::new(),
+            peers: SavedPeers::default(),
             alerts: None,
             alerts_change: 0,
             are_alerts_new: false,
             work: None,
             last: None,
         };
-        storage.peers = storage.with_those_before(Vec::new());
+        storage.peers = storage.with_those_before(SavedPeers {
+            ip_addresses: Vec::new(),
+            ..storage.before.clone()
+        });
         (storage, wrong)
     }
 
     /// Addresses of the machines that were known before the start.
-    pub fn known_before(&self) -> &[SocketAddr] {
+    pub fn known_before(&self) -> &SavedPeers {
         &self.before
     }
 
@@ -148,21 +146,22 @@ impl Storage {
     }
 
     /// What is to be remembered while these machines are known.
-    fn with_those_before(&mut self, mut peers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    fn with_those_before(&mut self, mut saved: SavedPeers) -> SavedPeers {
+        let peers = &mut saved.ip_addresses;
         self.has_met |= !peers.is_empty();
         if self.has_met && peers.is_empty() {
             // The last of the others was removed.
-            self.before.clear();
+            self.before.ip_addresses.clear();
         }
-        peers.extend(&self.before);
+        peers.extend(&self.before.ip_addresses);
         peers.sort_unstable();
         peers.dedup();
-        peers
+        saved
     }
 
     /// What to write. An agent that has seen no other machine yet keeps the addresses from before.
-    fn addresses(&self) -> Option<&[SocketAddr]> {
-        (self.has_met || !self.peers.is_empty()).then_some(&self.peers)
+    fn addresses(&self) -> Option<&SavedPeers> {
+        (self.has_met || !self.peers.ip_addresses.is_empty()).then_some(&self.peers)
     }
 
     /// When to call [`Storage::turn`] though nothing happened.
@@ -176,7 +175,7 @@ impl Storage {
         poller: &Poller,
         events: &Events,
         history: &History,
-        peers: impl FnOnce() -> Vec<SocketAddr>,
+        peers: impl FnOnce() -> SavedPeers,
         now: Now,
     ) -> Option<String> {
         let has_news = events.iter().any(|event| event.token == self.token);
@@ -200,7 +199,7 @@ impl Storage {
                 Err(_) => lost(&self.file, &"the process that writes it ended early"),
             };
             // They are tried again at the next look.
-            self.peers.clear();
+            self.peers = SavedPeers::default();
             return Some(why);
         }
         if self.deadline().is_none_or(|at| now.steady < at) {
@@ -210,7 +209,7 @@ impl Storage {
         let history = (now.steady >= self.next).then_some(history);
         if history.is_some() {
             self.next = now.steady + PAUSE;
-            self.before.clear();
+            self.before.ip_addresses.clear();
         }
         let peers = self.with_those_before(peers());
         let are_alerts_new = std::mem::take(&mut self.are_alerts_new);
@@ -226,14 +225,14 @@ impl Storage {
                 None
             }
             Err(e) => {
-                self.peers.clear();
+                self.peers = SavedPeers::default();
                 Some(lost(&self.file, &e))
             }
         }
     }
 
     /// Writes what there is at the end. The text is for the log.
-    pub fn finish(mut self, history: &History, peers: Vec<SocketAddr>, now: Now) -> Option<String> {
+    pub fn finish(mut self, history: &History, peers: SavedPeers, now: Now) -> Option<String> {
         if let Some((work, _)) = self.work.take() {
             work.end();
         }
@@ -244,6 +243,8 @@ impl Storage {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use super::*;
     use crate::cantal::history::tests::LIMITS;
     use crate::metrics::values::Value;
@@ -259,10 +260,13 @@ mod tests {
             steady: monotonic::millis(),
         };
         let (mut storage, wrong) = Storage::open(&dir.0.join("new"), 7, &mut history, now());
-        assert_eq!((wrong, storage.known_before()), (None, &[][..]));
+        assert_eq!((wrong, storage.known_before()), (None, &SavedPeers::default()));
         history.begin(monotonic::millis());
         history.record(&[("metric", "x")], Value::Counter(5));
-        let peers = || vec!["10.1.0.2:22682".parse().unwrap()];
+        let peers = || SavedPeers {
+            ip_addresses: vec!["10.1.0.2:22682".parse().unwrap()],
+            pinned_to_private: [format!("{:032x}", 2).parse().unwrap()].into(),
+        };
         storage.next = 0;
         loop {
             assert_eq!(storage.turn(&poller, &events, &history, peers, now()), None);
@@ -276,10 +280,10 @@ mod tests {
         assert!(storage.deadline() > Some(monotonic::millis()));
         let mut again = History::new(LIMITS);
         let (same, _) = Storage::open(&dir.0.join("new"), 7, &mut again, now());
-        assert_eq!(same.known_before(), peers());
+        assert_eq!(same.known_before(), &peers());
         assert_eq!(again.get(&[("metric", "x")]).unwrap().last(), (5, 0));
         // No machine was seen: the addresses from before are kept.
-        assert_eq!(storage.finish(&history, vec![], now()), None);
+        assert_eq!(storage.finish(&history, SavedPeers::default(), now()), None);
         assert_eq!(std::fs::read_dir(dir.0.join("new")).unwrap().count(), 2);
     }
 
@@ -299,15 +303,18 @@ mod tests {
         /// Lets time pass while these machines are known. How often something was written.
         fn pass(&mut self, storage: &mut Storage, seconds: u64, peers: &[SocketAddr]) -> u32 {
             let (mut events, mut written) = (Events::new(), 0);
+            let saved = || SavedPeers {
+                ip_addresses: peers.to_vec(),
+                ..SavedPeers::default()
+            };
             for _ in 0..seconds {
                 self.now.steady += 1000;
-                storage.turn(&self.poller, &events, &self.history, || peers.to_vec(), self.now);
+                storage.turn(&self.poller, &events, &self.history, saved, self.now);
                 while storage.work.is_some() {
                     self.poller
                         .wait(&mut events, Some(monotonic::millis() + 5000))
                         .unwrap();
-                    let wrong =
-                        storage.turn(&self.poller, &events, &self.history, || peers.to_vec(), self.now);
+                    let wrong = storage.turn(&self.poller, &events, &self.history, saved, self.now);
                     assert_eq!(wrong, None);
                     written += u32::from(storage.work.is_none());
                 }
@@ -333,19 +340,23 @@ mod tests {
         assert_eq!(machine.pass(&mut storage, 60, &[a, b]), 0, "nothing has changed");
         // The power is lost. One of them is back later than the others.
         let mut storage = machine.start();
-        assert_eq!(storage.known_before(), [a, b]);
+        assert_eq!(storage.known_before().ip_addresses, [a, b]);
         assert_eq!(machine.pass(&mut storage, 10, &[c]), 1);
         let mut storage = machine.start();
-        assert_eq!(storage.known_before(), [a, b, c]);
+        assert_eq!(storage.known_before().ip_addresses, [a, b, c]);
         // One that does not come back is forgotten at last.
         assert_eq!(machine.pass(&mut storage, 300, &[a, c]), 1);
         let mut storage = machine.start();
         machine.pass(&mut storage, 310, &[]);
         let mut storage = machine.start();
-        assert_eq!(storage.known_before(), [a, c], "they may only be cut off");
+        assert_eq!(
+            storage.known_before().ip_addresses,
+            [a, c],
+            "they may only be cut off"
+        );
         // An operator removes them all.
         machine.pass(&mut storage, 10, &[a, c]);
         machine.pass(&mut storage, 10, &[]);
-        assert_eq!(machine.start().known_before(), []);
+        assert_eq!(machine.start().known_before().ip_addresses, []);
     }
 }

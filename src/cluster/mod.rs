@@ -9,6 +9,7 @@ mod machine_id;
 pub mod pass;
 mod random;
 pub mod remote;
+pub mod subnet;
 
 pub use challenge::Challenges;
 pub use clock::{Clock, Now};

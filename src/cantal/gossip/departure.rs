@@ -48,7 +48,7 @@ impl Gossip {
                 for address in &peer.addresses {
                     self.hosts.remove(address);
                 }
-                self.peers.remove(&id, now.steady);
+                self.remove_peer(&id, now);
                 self.removed.push((id, now.steady + DOUBT));
                 Ok(name)
             }
@@ -60,6 +60,14 @@ impl Gossip {
                     ids.join(", ")
                 ))
             }
+        }
+    }
+
+    /// Removes a peer that is down, along with its pin: the peer may join again from another site.
+    pub(super) fn remove_peer(&mut self, id: &MachineId, now: Now) {
+        self.peers.remove(id, now.steady);
+        if self.peers.get_mut(id).is_none() {
+            self.policy.pinned.remove(id);
         }
     }
 

@@ -14,6 +14,7 @@
 //! more than was sent. Clocks of other machines are compared only with themselves: a report is so old as its
 //! teller says it was when telling.
 
+mod address_policy;
 mod decode;
 mod departure;
 mod hosts;
@@ -24,8 +25,12 @@ mod simulation;
 mod view;
 mod whom_to_ask;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use serde_derive::{Deserialize, Serialize};
+
+use address_policy::AddressPolicy;
 use hosts::Hosts;
 use packet::{Friend, Kind, Node, Report};
 use peers::{Peers, Roundtrip};
@@ -34,6 +39,7 @@ pub use packet::{Packet, LARGEST, MAX_NAME};
 pub use peers::{Change, DOUBT};
 pub use view::PeerView;
 
+use crate::cluster::subnet::{is_public, Subnet};
 use crate::cluster::Now;
 use crate::cluster::{MachineId, Random};
 
@@ -59,6 +65,16 @@ pub struct Identity {
     pub addresses: Vec<SocketAddr>,
 }
 
+/// The contents of `peers.json` in the storage directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedPeers {
+    /// The addresses at which peers have responded.
+    pub ip_addresses: Vec<SocketAddr>,
+    /// The peers whose public addresses must not be used.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned_to_private: BTreeSet<MachineId>,
+}
+
 /// A packet to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Datagram {
@@ -77,6 +93,7 @@ pub struct Gossip {
     me: Identity,
     peers: Peers,
     hosts: Hosts,
+    policy: AddressPolicy,
     random: Random,
     next_tick: u64,
     ticks: u64,
@@ -94,6 +111,7 @@ impl Gossip {
             me,
             peers: Peers::default(),
             hosts: Hosts::default(),
+            policy: AddressPolicy::default(),
             random: Random::new(seed),
             next_tick: now.steady,
             ticks: 0,
@@ -101,6 +119,34 @@ impl Gossip {
             removed: Vec::new(),
             out: Vec::new(),
             log: Vec::new(),
+        }
+    }
+
+    /// Restricts all gossip to `networks`. An empty list does not restrict it.
+    pub fn with_networks(mut self, networks: Vec<Subnet>) -> Gossip {
+        self.policy.networks = networks;
+        self.me.addresses.retain(|own| self.policy.is_in_networks(own));
+        self
+    }
+
+    /// The subnets given with `--network`.
+    pub fn networks(&self) -> &[Subnet] {
+        &self.policy.networks
+    }
+
+    /// Returns the state that must survive a restart.
+    pub fn saved_peers(&self) -> SavedPeers {
+        SavedPeers {
+            ip_addresses: self.addresses(),
+            pinned_to_private: self.policy.pinned.clone(),
+        }
+    }
+
+    /// Contacts the peers that were known before a restart.
+    pub fn restore(&mut self, saved: &SavedPeers, now: Now) {
+        self.policy.pinned.extend(&saved.pinned_to_private);
+        for address in &saved.ip_addresses {
+            self.join(*address, now);
         }
     }
 
@@ -115,7 +161,7 @@ impl Gossip {
     }
 
     /// Where the others are that have answered.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
+    fn addresses(&self) -> Vec<SocketAddr> {
         let known = self.peers.iter().filter(|(_, peer)| peer.has_answered());
         known.filter_map(|(_, peer)| peer.primary).collect()
     }
@@ -154,6 +200,7 @@ impl Gossip {
     /// The machine has other addresses now.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
         self.me.addresses = addresses;
+        self.me.addresses.retain(|own| self.policy.is_in_networks(own));
     }
 
     /// How many machines are known, and how many of them have had no report from any machine for ten minutes.
@@ -181,14 +228,29 @@ impl Gossip {
         if packet.me.id == self.me.id {
             return self.hear_own_id(from, &packet.me);
         }
-        self.hosts.remove(&from);
+        let was_requested = self.hosts.remove(&from);
+        if !self.policy.allows(&packet.me.id, &from) {
+            let reason = self.policy.rejection_reason();
+            let text = format!("Ignoring packets from {:?} at {from}: {reason}", packet.me.name);
+            return self.log.push(("packets from outside the cluster network", text));
+        }
+        if was_requested && matches!(packet.kind, Kind::Pong { .. }) {
+            self.policy.record_response(packet.me.id, from);
+        }
         let is_confirmed = self.hear(from, &packet, now);
+        // A public address that an earlier version saved for a pinned peer would be retried forever.
+        for address in &packet.me.addresses {
+            if !self.policy.allows(&packet.me.id, address) {
+                self.hosts.remove(address);
+            }
+        }
         if packet.gone.contains(&packet.me.id) {
             // The sender leaves the cluster: it would not read an answer.
             return;
         }
-        let removed = packet.gone.iter().filter(|_| is_confirmed);
-        removed.for_each(|id| self.peers.remove(id, now.steady));
+        for id in packet.gone.iter().filter(|_| is_confirmed) {
+            self.remove_peer(id, now);
+        }
         for friend in &packet.friends {
             self.hear_of(friend, from, packet.time(), now);
         }
@@ -247,6 +309,7 @@ impl Gossip {
                     let ours = peer_time.clamp(now.wall.saturating_sub(took), now.wall);
                     peer.ahead = i64::try_from(i128::from(peer_time) - i128::from(ours)).ok();
                     (peer.primary, peer.is_confirmed) = (Some(from), true);
+                    self.policy.record_response(packet.me.id, from);
                 }
             }
         }
@@ -259,7 +322,8 @@ impl Gossip {
         }
         if peer.is_confirmed && peer.primary != Some(from) {
             // It answers elsewhere: that is where it is, until it falls silent.
-            if peer.silence(now.steady) < DOUBT {
+            let is_allowed = |primary| self.policy.allows(&packet.me.id, &primary);
+            if peer.silence(now.steady) < DOUBT && peer.primary.is_some_and(is_allowed) {
                 return false;
             }
             peer.is_confirmed = false;
@@ -267,6 +331,9 @@ impl Gossip {
         peer.host.clone_from(&packet.me.host);
         peer.name.clone_from(&packet.me.name);
         peer.addresses = usable(&packet.me.addresses, &self.me.addresses);
+        peer.addresses
+            .retain(|address| self.policy.is_in_networks(address));
+        peer.uses_public_address |= is_public(from.ip());
         if !peer.addresses.contains(&from) {
             peer.addresses.insert(0, from);
         }
@@ -280,9 +347,17 @@ impl Gossip {
     /// What a packet says about another machine. `told` is when, by the clock of the teller.
     fn hear_of(&mut self, friend: &Friend, teller: SocketAddr, told: u64, now: Now) {
         let mine = &self.me.addresses;
+        let is_allowed = |address: &SocketAddr| self.policy.allows(&friend.id, address);
+        let mut addresses = usable(&friend.addresses, mine);
+        addresses.retain(is_allowed);
+        let primary = match friend.primary.filter(|address| can_lead(address, mine)) {
+            // Without a primary address, verwalter would reply to whichever address the peer sends from.
+            Some(primary) if !is_allowed(&primary) => addresses.first().copied(),
+            primary => primary,
+        };
         let friend = Friend {
-            addresses: usable(&friend.addresses, mine),
-            primary: friend.primary.filter(|address| can_lead(address, mine)),
+            addresses,
+            primary,
             ..friend.clone()
         };
         if friend.id == self.me.id || (friend.addresses.is_empty() && friend.primary.is_none()) {

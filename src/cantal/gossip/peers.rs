@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::packet::{Friend, Report, MAX_ADDRESSES};
+use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 
 /// Most machines that are remembered.
@@ -23,6 +24,8 @@ const PROBE_INTERVAL: u64 = 8_000;
 const SILENT_INTERVAL: (u64, u64) = (2_000, 60_000);
 /// The same for one that has left: it is found again after at most half as long as it was away.
 const LEFT_INTERVAL: (u64, u64) = (2_000, 600_000);
+/// While a peer is reached at a public address, one probe in this many tries its private route instead.
+const PRIVATE_ROUTE_PERIOD: u64 = 8;
 /// Reports of others are news if they are newer by this much: time on the way must not make an old report
 /// younger.
 const NEWS: u64 = 2_000;
@@ -60,6 +63,10 @@ pub struct Peer {
     pub primary: Option<SocketAddr>,
     /// It has answered from there: no forged packet can change that.
     pub is_confirmed: bool,
+    /// This node or another one communicates with the peer at a public address. Merely announcing such an address does not count.
+    pub uses_public_address: bool,
+    /// A private address at which another node communicates with the peer.
+    pub private_route: Option<SocketAddr>,
     /// Name of the kernel.
     pub host: String,
     /// Name by which browsers reach it.
@@ -111,6 +118,8 @@ impl Peer {
             addresses: Vec::new(),
             primary: None,
             is_confirmed: false,
+            uses_public_address: false,
+            private_route: None,
             host: String::new(),
             name: String::new(),
             report: None,
@@ -180,13 +189,17 @@ impl Peer {
     }
 
     /// Where to ask: where it answered, unless that is in doubt; then its other addresses in turn.
-    pub fn next_address(&self, now: u64) -> Option<SocketAddr> {
+    pub fn next_address(&self, now: u64, is_candidate: impl Fn(&SocketAddr) -> bool) -> Option<SocketAddr> {
         let others = || {
             let last = self.probe.map(|probe| probe.to);
             let at = self.addresses.iter().position(|a| Some(*a) == last);
-            let next = at.map_or(0, |at| at + 1);
-            self.addresses.get(next).or(self.addresses.first()).copied()
+            let following = self.addresses.iter().skip(at.map_or(0, |at| at + 1));
+            following.chain(&self.addresses).copied().find(is_candidate)
         };
+        let is_public_route = self.primary.is_some_and(|primary| is_public(primary.ip()));
+        if is_public_route && self.private_route.is_some() && self.probes % PRIVATE_ROUTE_PERIOD == 2 {
+            return self.private_route;
+        }
         match self.primary {
             Some(primary) if self.silence(now) < DOUBT || self.addresses.is_empty() => Some(primary),
             primary => others().or(primary),
@@ -233,6 +246,11 @@ impl Peer {
                     took,
                 });
             }
+        }
+        match friend.primary {
+            Some(address) if is_public(address.ip()) => self.uses_public_address = true,
+            Some(address) => self.private_route = Some(address),
+            None => {}
         }
         self.primary = self.primary.or(friend.primary);
     }

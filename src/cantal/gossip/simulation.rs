@@ -1,5 +1,6 @@
 //! Clusters in one process: agents, a network that delays and loses, clocks that disagree.
 
+mod addresses;
 mod datagrams;
 mod departure;
 mod verdicts;

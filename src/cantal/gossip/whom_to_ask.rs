@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::packet::Kind;
 use super::peers::Probe;
 use super::{is_usable, Gossip, ANSWERS};
+use crate::cluster::subnet::is_public;
 use crate::cluster::Now;
 
 /// Time between two rounds of questions, milliseconds.
@@ -25,6 +26,12 @@ impl Gossip {
         if !is_usable(&address) {
             return Err(format!("{address} is not the address of a machine"));
         }
+        if !self.policy.is_in_networks(&address) {
+            return Err(format!(
+                "cannot add {address}: {}",
+                self.policy.rejection_reason()
+            ));
+        }
         if self.me.addresses.contains(&address) {
             return Ok(());
         }
@@ -37,7 +44,10 @@ impl Gossip {
 
     /// Asks an address until it answers, however long that takes. The own one is left out here, too.
     pub fn join(&mut self, address: SocketAddr, now: Now) {
-        if is_usable(&address) && !self.me.addresses.contains(&address) {
+        if is_usable(&address)
+            && self.policy.is_in_networks(&address)
+            && !self.me.addresses.contains(&address)
+        {
             self.hosts.add(address, true, now.steady);
         }
     }
@@ -56,7 +66,13 @@ impl Gossip {
         let mut unproven: BTreeMap<IpAddr, usize> = BTreeMap::new();
         for id in self.peers.due(now.steady, QUESTIONS) {
             let peer = self.peers.get_mut(&id);
-            let to = peer.as_ref().and_then(|peer| peer.next_address(now.steady));
+            let to = peer.as_ref().and_then(|peer| {
+                // A node that has just joined has no pins yet, so it tries a public address only if the cluster already uses one.
+                let may_try_public = peer.uses_public_address || !self.policy.networks.is_empty();
+                peer.next_address(now.steady, |address| {
+                    self.policy.allows(&id, address) && (may_try_public || !is_public(address.ip()))
+                })
+            });
             let (Some(peer), Some(to)) = (peer, to) else {
                 continue;
             };

@@ -1,0 +1,52 @@
+//! Decides at which addresses this node communicates with its peers.
+//!
+//! verwalter uses the address that gossip has chosen, so the policy also covers elections, schedules and images. None of this traffic
+//! is encrypted, and an outage of a private link must not move it to the internet.
+//!
+//! With `--network`, only addresses in those subnets are used. Without it, a peer that has responded at a private address is pinned:
+//! its public addresses are no longer probed or accepted. Pins are per peer because a cluster that spans sites uses private addresses
+//! within a site and public addresses between sites. They are keyed by machine id because two sites may use the same private range.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use super::peers::MAX_PEERS;
+use crate::cluster::subnet::{is_public, Subnet};
+use crate::cluster::MachineId;
+
+/// The configured subnets and the peers that are pinned to private addresses.
+#[derive(Debug, Default)]
+pub struct AddressPolicy {
+    pub networks: Vec<Subnet>,
+    pub pinned: BTreeSet<MachineId>,
+}
+
+impl AddressPolicy {
+    pub fn is_in_networks(&self, address: &SocketAddr) -> bool {
+        Subnet::allow(&self.networks, address.ip())
+    }
+
+    /// Returns true if packets may be exchanged with `peer` at `address`.
+    pub fn allows(&self, peer: &MachineId, address: &SocketAddr) -> bool {
+        match self.networks.is_empty() {
+            true => !(is_public(address.ip()) && self.pinned.contains(peer)),
+            false => self.is_in_networks(address),
+        }
+    }
+
+    /// Records that `peer` has responded to a ping at `address`.
+    pub fn record_response(&mut self, peer: MachineId, address: SocketAddr) {
+        // If the evicted peer still exists, its next response pins it again.
+        if !is_public(address.ip()) && self.pinned.insert(peer) && self.pinned.len() > MAX_PEERS {
+            self.pinned.pop_first();
+        }
+    }
+
+    /// Explains why [`AddressPolicy::allows`] has rejected an address.
+    pub fn rejection_reason(&self) -> String {
+        match self.networks.is_empty() {
+            true => "this node has reached it at a private address, and does not fall back to a public one unless --network includes it".into(),
+            false => format!("the address is outside the cluster network {}", Subnet::list(&self.networks)),
+        }
+    }
+}
