@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
+use super::access::Access;
 use super::alerts::Alerts;
 use super::api::Reply;
 use super::carbon::Carbon;
@@ -57,7 +58,8 @@ pub struct Agent {
     poller: Poller,
     server: Server,
     fan_out: FanOut,
-    subscriptions: Subscriptions,
+    /// GraphQL subscribers, grouped by the access that they had when they connected.
+    subscriptions: [(Access, Subscriptions); 2],
     /// Questions that wait for their turn.
     questions: VecDeque<(http::Id, http::Request)>,
     socket: Option<UdpSocket>,
@@ -118,7 +120,8 @@ impl Agent {
             },
             clock,
             fan_out: FanOut::new(&poller, 2),
-            subscriptions: Subscriptions::new(&SCHEMA),
+            subscriptions: [Access::Full, Access::Restricted]
+                .map(|access| (access, Subscriptions::new(&SCHEMA))),
             questions: VecDeque::new(),
             poller,
             server,
@@ -186,7 +189,8 @@ impl Agent {
             name,
             addresses,
         };
-        let mut gossip = Gossip::new(me, u64::from_ne_bytes(random::bytes()?), now).with_networks(self.options.networks.clone());
+        let mut gossip = Gossip::new(me, u64::from_ne_bytes(random::bytes()?), now)
+            .with_networks(self.options.networks.clone());
         self.options
             .join
             .iter()
@@ -279,14 +283,19 @@ impl Agent {
                 }
                 http::Event::Request(request) => self.answer(id, &request, now),
                 http::Event::Message(message) => {
-                    let source = Answers {
-                        known: &self.known,
-                        now,
-                    };
-                    self.subscriptions.hear(&mut self.server, id, &message, &source);
+                    for (access, subscriptions) in &mut self.subscriptions {
+                        let source = Answers {
+                            known: &self.known,
+                            access: *access,
+                            now,
+                        };
+                        subscriptions.hear(&mut self.server, id, &message, &source);
+                    }
                 }
                 http::Event::Closed => {
-                    self.subscriptions.forget(id);
+                    for (_, subscriptions) in &mut self.subscriptions {
+                        subscriptions.forget(id);
+                    }
                     self.questions.retain(|(client, _)| *client != id);
                 }
             }
@@ -311,7 +320,12 @@ impl Agent {
         let now = self.clock.read();
         self.leave(now);
         let storage = self.known.storage.take();
-        let peers = self.known.gossip.as_ref().map(Gossip::saved_peers).unwrap_or_default();
+        let peers = self
+            .known
+            .gossip
+            .as_ref()
+            .map(Gossip::saved_peers)
+            .unwrap_or_default();
         if let Some(line) = storage.and_then(|storage| storage.finish(&self.known.history, peers, now)) {
             self.journal.warn(&line);
         }
@@ -344,14 +358,17 @@ impl Agent {
     }
 
     fn answer(&mut self, client: http::Id, request: &http::Request, now: Now) {
+        let is_local = || self.server.is_local(client) && !http::is_forwarded(request);
         if request.path == "/graphql" && request.wants_websocket() {
-            match http::protect(request, &self.known.all_names) {
-                Ok(()) => self.subscriptions.welcome(&mut self.server, client, request),
-                Err(answer) => drop(self.server.answer(client, answer)),
+            let access = Access::of(&self.known, request, is_local, now);
+            if let Err(answer) = http::protect(request, &self.known.all_names) {
+                self.server.answer(client, answer);
+            } else if let Some((_, group)) = self.subscriptions.iter_mut().find(|(level, _)| *level == access)
+            {
+                group.welcome(&mut self.server, client, request);
             }
             return;
         }
-        let is_local = || self.server.is_local(client) && !http::is_forwarded(request);
         let answer = match self.known.answer(request, is_local, now) {
             Reply::Now(answer) => Some(answer),
             Reply::Everywhere(form, own) => {
@@ -396,11 +413,14 @@ impl Agent {
         self.known.scan_duration = after.steady - now.steady;
         self.known.record_own(after);
         self.watch(after);
-        let source = Answers {
-            known: &self.known,
-            now: after,
-        };
-        self.subscriptions.tell(&mut self.server, News::All, &source);
+        for (access, subscriptions) in &mut self.subscriptions {
+            let source = Answers {
+                known: &self.known,
+                access: *access,
+                now: after,
+            };
+            subscriptions.tell(&mut self.server, News::All, &source);
+        }
         self.next_scan = after.next_multiple(self.options.interval);
         if self.known.scan.passes() == SETTLED {
             // Failing, it only stays larger.

@@ -1,11 +1,13 @@
 //! What is answered over HTTP: requests and what the agent knows go in, answers come out.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde_derive::Serialize;
 use serde_json::{json, Value as Json};
 
+use super::access::Access;
 use super::alerts::Alert;
 use super::cbor;
 use super::fan_out::{Form, Machine};
@@ -88,16 +90,24 @@ impl Known {
             (Call::Everywhere(form), _) => Reply::Everywhere(*form, self.query(&request.body, "json", now)),
             (Call::AddHost, _) => Reply::Now(self.add_host(request, is_local(), now)),
             (Call::RemoveHost, _) => Reply::Now(self.remove_host(request, is_local(), now)),
-            (call, ending) => Reply::Now(self.reply(*call, request, ending, now)),
+            (call, ending) => Reply::Now(self.reply(*call, request, ending, is_local, now)),
         }
     }
 
-    fn reply(&mut self, call: Call, request: &Request, ending: &str, now: Now) -> Response {
+    fn reply(
+        &mut self,
+        call: Call,
+        request: &Request,
+        ending: &str,
+        is_local: impl Fn() -> bool,
+        now: Now,
+    ) -> Response {
+        let access = || Access::of(self, request, &is_local, now);
         match call {
             Call::Status => self.status(ending, now),
             Call::Peers => self.peers(ending, now, false),
             Call::PeersWithRemote => self.peers(ending, now, true),
-            Call::Processes => self.processes(ending),
+            Call::Processes => self.processes(ending, access()),
             Call::Sockets => Response::value(&self.scan.connections(), ending),
             Call::Metrics => self.metrics(ending, now),
             Call::Names => Response::json(&json!({ "metrics": metrics(&self.history) })),
@@ -110,7 +120,14 @@ impl Known {
             Call::Start => Response::json(&json!({ "ok": true })),
             Call::Remote => self.remote(ending, now),
             Call::Description => Response::json(&ROUTES.openapi("cantal", env!("CARGO_PKG_VERSION"))),
-            Call::Graphql => SCHEMA.respond(request, &Answers { known: self, now }),
+            Call::Graphql => SCHEMA.respond(
+                request,
+                &Answers {
+                    known: self,
+                    access: access(),
+                    now,
+                },
+            ),
             Call::Alerts => self.alerts(now),
             Call::Events => Response::json(&json!({ "events": self.events.iter().collect::<Vec<_>>() })),
         }
@@ -172,7 +189,12 @@ impl Known {
             id: me.map(|me| me.id),
             kernel: self.scan.kernel(),
             name: &self.names[1],
-            networks: self.gossip.iter().flat_map(Gossip::networks).map(ToString::to_string).collect(),
+            networks: self
+                .gossip
+                .iter()
+                .flat_map(Gossip::networks)
+                .map(ToString::to_string)
+                .collect(),
             num_peers,
             num_stale,
             processes: self.scan.processes().len(),
@@ -192,18 +214,25 @@ impl Known {
         Response::value(&status, ending)
     }
 
-    fn processes(&self, ending: &str) -> Response {
+    fn processes(&self, ending: &str, access: Access) -> Response {
         #[derive(Serialize)]
         struct All<'a> {
             boot_time: u64,
-            all: Vec<&'a Process>,
+            all: Vec<Cow<'a, Process>>,
             #[serde(skip_serializing_if = "Option::is_none")]
             ended: Option<Ended<'a>>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            hidden: Option<&'a str>,
         }
         let all = All {
             boot_time: self.scan.boot_time(),
-            all: self.scan.processes().collect(),
+            all: self
+                .scan
+                .processes()
+                .map(|process| access.view(process))
+                .collect(),
             ended: self.scan.ended(),
+            hidden: access.notice(),
         };
         Response::value(&all, ending)
     }

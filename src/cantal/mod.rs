@@ -22,6 +22,7 @@
 //! | `fuzzing` | what `fuzz/` feeds with bytes |
 //! | `terminal` | the program `cantal`, which asks an agent |
 
+mod access;
 mod agent;
 mod alerts;
 mod api;

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Value as Json};
 
+use super::access::Access;
 use super::gossip::{Gossip, PeerView};
 use super::known::Known;
 use super::scan::Process;
@@ -19,16 +20,18 @@ pub static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(include_str!(
 pub struct Answers<'a> {
     /// All of it.
     pub known: &'a Known,
+    /// Whether the client may read command lines.
+    pub access: Access,
     /// The moment.
     pub now: Now,
 }
 
 impl Source for Answers<'_> {
     fn field(&self, asked: &Asked) -> Json {
-        let Answers { known, now } = *self;
+        let Answers { known, access, now } = *self;
         match &*asked.name {
             "status" => status(known, now, asked),
-            "local" => local(known, asked),
+            "local" => local(known, access, asked),
             "peers" => (known.gossip.iter())
                 .flat_map(|gossip| gossip.view(now))
                 .map(peer)
@@ -83,7 +86,8 @@ fn status(known: &Known, now: Now, asked: &Asked) -> Json {
     })
 }
 
-fn local(known: &Known, asked: &Asked) -> Json {
+fn local(known: &Known, access: Access, asked: &Asked) -> Json {
+    let process = |one| process(&access.view(one));
     let mut groups: BTreeMap<&str, Vec<Json>> = BTreeMap::new();
     if asked.wants("cgroups") {
         for one in known.scan.processes() {

@@ -55,7 +55,7 @@ const RULES = {
   disks: lately(both(["Has", "pid"], named("^(read|write)_bytes$")), RATE, by("pid")),
 };
 
-function all([status, { all }, answers]) {
+function all([status, { all, hidden }, answers]) {
   const [processor, disks] = [told(answers.processor, "pid"), told(answers.disks, "pid")];
   const find = (map, process) => map.get(String(process.pid))?.[""] ?? [];
   const rows = all.map(process => ({
@@ -65,7 +65,7 @@ function all([status, { all }, answers]) {
     disks: recent(find(disks, process)),
     age: (status.time - process.start_timestamp) / 1000,
   }));
-  show(main, heading("Processes"), sheet(rows));
+  show(main, heading("Processes"), hidden && el("p", { class: "quiet" }, hidden), sheet(rows));
 }
 
 const ONE = () => ({

@@ -51,23 +51,42 @@ const CLOSED: &str = "why is told to those with the key of the cluster (in a bro
 
 /// Whether the answer to a call can have secrets in it as a whole; a schedule can be shown without them.
 fn has_secrets(call: Call) -> bool {
-    use Call::{
-        Backup, ContainerLog, Events, ExternalLog, Files, Input, Log, Pending, Printed, RoleLog, Roles,
-    };
-    matches!(
-        call,
-        Backup
-            | ContainerLog
-            | Events
-            | ExternalLog
-            | Files
-            | Input
-            | Log
-            | Pending
-            | Printed
-            | RoleLog
-            | Roles
-    )
+    // There is no wildcard arm, so that every new route has to be classified.
+    match call {
+        Call::Backup
+        | Call::ContainerLog
+        | Call::Events
+        | Call::ExternalLog
+        | Call::Files
+        | Call::Input
+        | Call::Log
+        | Call::Pending
+        | Call::Printed
+        | Call::RoleLog
+        | Call::Roles => true,
+        // These routes use POST, which always requires the key.
+        Call::Action
+        | Call::Force
+        | Call::Query
+        | Call::Render
+        | Call::Restore
+        | Call::Rollback
+        | Call::TryAction
+        | Call::WaitAction => true,
+        // The handlers of these routes remove secrets for clients without the key.
+        Call::Graphql | Call::Peer | Call::Schedule | Call::Status => false,
+        Call::Api
+        | Call::Backups
+        | Call::Chart
+        | Call::Election
+        | Call::Images
+        | Call::Instances
+        | Call::IsPending
+        | Call::Leader
+        | Call::Module
+        | Call::Page
+        | Call::Peers => false,
+    }
 }
 
 /// To be asked before every request. Errors: the answer, 401 with what to do.
