@@ -73,6 +73,11 @@ impl Known {
             degraded: self.scan.degraded(),
             clock: gossip.and_then(|gossip| gossip.clock_error(now)),
             runs: &|pid| self.scan.has_process(pid),
+            is_lithos_running: &|| {
+                self.scan
+                    .processes()
+                    .any(|process| process.name == "lithos_tree" && process.state != 'Z')
+            },
         };
         let machines = changes
             .iter()

@@ -13,6 +13,9 @@ use crate::metrics::schedule;
 const CRASH_LOOP: &str = "crash-loop";
 const NOT_READY: &str = "not-ready";
 const SCHEDULE: &str = "schedule-not-applied";
+const INSTANCES_MISSING: &str = "instances-missing";
+const SCHEDULING_PROBLEM: &str = "scheduling-problem";
+const LITHOS_DOWN: &str = "lithos-down";
 const DISK_FULL: &str = "disk-full";
 const DISK_READ_ONLY: &str = "disk-read-only";
 const RAID_DEGRADED: &str = "raid-degraded";
@@ -21,10 +24,13 @@ const OUT_OF_MEMORY: &str = "out-of-memory";
 const CLOCK_OFF: &str = "clock-off";
 const RULES_REFUSED: &str = "rules-refused";
 pub const MACHINE_SILENT: &str = "machine-silent";
-pub const NAMES: [&str; 11] = [
+pub const NAMES: [&str; 14] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE,
+    INSTANCES_MISSING,
+    SCHEDULING_PROBLEM,
+    LITHOS_DOWN,
     DISK_FULL,
     DISK_READ_ONLY,
     RAID_DEGRADED,
@@ -57,6 +63,8 @@ pub struct Facts<'a> {
     pub clock: Option<i64>,
     /// Whether there is a process of that id.
     pub runs: &'a dyn Fn(u32) -> bool,
+    /// Returns true if there is a `lithos_tree` process.
+    pub is_lithos_running: &'a dyn Fn() -> bool,
 }
 
 /// What has to be remembered from one look to the next.
@@ -68,6 +76,8 @@ pub struct BuiltIn {
     was_corrected: bool,
     /// The process that has told of each service that is wrong.
     supervisors: BTreeMap<Key, u32>,
+    /// lithos has reported instances since this agent started.
+    has_seen_instances: bool,
 }
 
 /// `waits`: minutes that it has to be wrong to begin, and right to end.
@@ -96,7 +106,8 @@ pub(super) fn refused(rules: usize) -> Alert {
 
 /// Whether a new agent finds it again. What is wrong only since it was otherwise before would seem to have ended.
 pub(super) fn is_found_anew(alert: &Alert) -> bool {
-    !alert.is_built_in || (alert.rule != DISK_READ_ONLY && alert.key.get("clock") != Some("ntp"))
+    !alert.is_built_in
+        || (![DISK_READ_ONLY, LITHOS_DOWN].contains(&&*alert.rule) && alert.key.get("clock") != Some("ntp"))
 }
 
 /// How bad it is that only so much is left of all, and the percentage. `None`: it is enough.
@@ -144,9 +155,15 @@ impl BuiltIn {
             else {
                 continue;
             };
-            if name == schedule::NAME {
-                found.known.insert((SCHEDULE.into(), Key::new(&VERWALTER)));
-                found.wrong.extend(not_applied(state));
+            let of_verwalter = match name {
+                schedule::NAME => Some((SCHEDULE, not_applied(state))),
+                schedule::MISSING_INSTANCES => Some((INSTANCES_MISSING, instances_missing(state))),
+                schedule::PROBLEM => Some((SCHEDULING_PROBLEM, scheduling_problem(state))),
+                _ => None,
+            };
+            if let Some((rule, alert)) = of_verwalter {
+                found.known.insert((rule.into(), Key::new(&VERWALTER)));
+                found.wrong.extend(alert);
                 continue;
             }
             let service = name.rsplit_once('.').filter(|(service, _)| service.contains('/'));
@@ -183,6 +200,20 @@ impl BuiltIn {
             .wrong
             .iter_mut()
             .for_each(|alert| alert.program = Some(alert.key.clone()));
+        self.has_seen_instances |= !services.is_empty();
+        // verwalter's alert also names the affected roles, so one incident raises only that one.
+        let is_reported = found.wrong.iter().any(|alert| alert.rule == INSTANCES_MISSING);
+        if self.has_seen_instances && services.is_empty() && !is_reported && !(facts.is_lithos_running)() {
+            let text = "lithos_tree has exited, so its containers are stopped or unsupervised: see systemctl status lithos";
+            found.wrong.push(alert(
+                LITHOS_DOWN,
+                &[("program", "lithos")],
+                Critical,
+                1.0,
+                (1, 0),
+                text.into(),
+            ));
+        }
         found
     }
 
@@ -280,6 +311,26 @@ fn not_applied(state: &State) -> Option<Alert> {
         )
     };
     (state.since > 0).then(|| alert(SCHEDULE, &VERWALTER, severity, 1.0, (after, 1), text()))
+}
+
+fn instances_missing(state: &State) -> Option<Alert> {
+    (state.since > 0).then(|| {
+        let text = format!(
+            "lithos reports no instances of {}, contrary to the schedule: see systemctl status lithos",
+            state.text
+        );
+        alert(INSTANCES_MISSING, &VERWALTER, Critical, 1.0, (1, 1), text)
+    })
+}
+
+fn scheduling_problem(state: &State) -> Option<Alert> {
+    (state.since > 0).then(|| {
+        let text = format!(
+            "The scheduler reports a problem ({}): see verwalter_ctl status",
+            state.text
+        );
+        alert(SCHEDULING_PROBLEM, &VERWALTER, Warning, 1.0, (1, 1), text)
+    })
 }
 
 fn disk(disk: &Disk) -> [Option<Alert>; 2] {

@@ -28,6 +28,8 @@ struct Machine {
     lithos: Option<u32>,
     instances: Vec<(&'static str, &'static str, u64)>,
     schedule: Option<&'static str>,
+    missing_instances: Option<&'static str>,
+    scheduling_problem: Option<&'static str>,
 }
 
 fn disk(place: &str, used: u64, available: u64) -> Disk {
@@ -104,6 +106,8 @@ fn ordinary(second: u64) -> Machine {
             ("shop/web.1", "ready", 0),
             ("shop/worker.0", worker, hour),
         ],
+        missing_instances: during(6, 6).then_some("shop"),
+        scheduling_problem: None,
         schedule: match release {
             // The second try succeeds.
             0..20 if during(8, 20) => Some("failed: shop"),
@@ -129,10 +133,14 @@ fn record(machine: &Machine, history: &mut History) {
             history.record(&[("pid", &pid.to_string()), ("state", name)], state);
         }
     }
-    let state = machine.schedule.map_or(Value::State(0, String::new()), |text| {
-        Value::State(1, text.into())
-    });
-    history.record(&[("pid", "80"), ("state", schedule::NAME)], state);
+    for (name, text) in [
+        (schedule::NAME, machine.schedule),
+        (schedule::MISSING_INSTANCES, machine.missing_instances),
+        (schedule::PROBLEM, machine.scheduling_problem),
+    ] {
+        let state = Value::State(u64::from(text.is_some()), text.unwrap_or_default().into());
+        history.record(&[("pid", "80"), ("state", name)], state);
+    }
 }
 
 /// What is told from one hour to another with this `alerts.yaml`. `fault` gets the seconds since 12:30.
@@ -163,6 +171,7 @@ fn told(config: &str, hours: (u64, u64), fault: impl Fn(&mut Machine, u64)) -> V
             degraded: &[],
             clock: Some(machine.clock.1),
             runs: &|pid| machine.lithos == Some(pid),
+            is_lithos_running: &|| machine.lithos.is_some(),
         };
         for alert in alerts.check(&facts, now) {
             let what = if alert.is_on {
@@ -214,7 +223,11 @@ fn a_crash_loop_is_over_when_lithos_says_so() {
             machine.lithos = None
         }
     });
-    assert_eq!(without_lithos, [begin, "12:40 crash-loop ok"]);
+    let down = "12:32 lithos-down critical lithos_tree has exited, so its containers are stopped or unsupervised: see systemctl status lithos";
+    assert_eq!(
+        without_lithos,
+        [begin, down, "12:40 crash-loop ok", "12:40 lithos-down ok"]
+    );
     let removed = told_of(|machine, since| {
         if since < MINUTE {
             crash(machine, since)
@@ -323,6 +336,17 @@ fn a_schedule_is_not_applied() {
         stuck.len() == 1 && stuck[0].starts_with("12:45 schedule-not-applied warning"),
         "{stuck:?}"
     );
+}
+
+#[test]
+fn missing_and_unplaced_instances_raise_one_alert_each() {
+    let stopped = told_of(|machine, _| (machine.lithos, machine.missing_instances) = (None, Some("shop")));
+    let begin = "12:31 instances-missing critical lithos reports no instances of shop, contrary to the schedule: see systemctl status lithos";
+    assert_eq!(stopped, [begin, "12:40 instances-missing ok"]);
+    let unplaced =
+        told_of(|machine, _| machine.scheduling_problem = Some("shop/web: no place for 2 of 5 instances"));
+    let begin = "12:31 scheduling-problem warning The scheduler reports a problem (shop/web: no place for 2 of 5 instances): see verwalter_ctl status";
+    assert_eq!(unplaced, [begin, "12:40 scheduling-problem ok"]);
 }
 
 #[test]

@@ -18,6 +18,7 @@ fn facts(history: &History) -> Facts<'_> {
         degraded: &[],
         clock: None,
         runs: &|_| true,
+        is_lithos_running: &|| true,
     }
 }
 

@@ -35,6 +35,7 @@ mod instances;
 mod last_vote;
 mod left_out;
 mod metrics;
+mod missing_instances;
 mod network;
 mod own_metrics;
 mod page;
@@ -320,6 +321,7 @@ impl Daemon {
         let is_broken = errors.keys().any(|subject| subject.is_scheduler_failure());
         self.own_metrics
             .set_schedule(&failed, is_broken, is_settled, now.wall);
+        self.publish_shortfalls(now);
         let errors = errors
             .keys()
             .filter(|subject| subject.counts_against_rollout())
@@ -379,6 +381,42 @@ impl Daemon {
                 .map(|e| (ErrorSubject::Query, e.to_string())),
         );
         errors
+    }
+
+    /// Publishes the differences between desired and running instances for cantal's alerts.
+    fn publish_shortfalls(&mut self, now: Now) {
+        use crate::metrics::schedule::{MISSING_INSTANCES, PROBLEM};
+        let schedule = self.network.exchange().last().map(|schedule| schedule.data());
+        // A schedule that is not applied yet has its own alert, and lithos before 0.10 does not report instances.
+        let is_comparable = self.in_force.is_settled() && self.instances.unseen().is_none();
+        let has_sandbox = |role: &str| {
+            std::path::Path::new(crate::carrier::sandbox::DIR)
+                .join(format!("{role}.yaml"))
+                .exists()
+        };
+        let missing = schedule
+            .filter(|_| is_comparable && !self.options.dry_run)
+            .map(|schedule| {
+                missing_instances::roles(
+                    schedule,
+                    &self.options.hostname,
+                    self.instances.own(),
+                    has_sandbox,
+                )
+            });
+        self.own_metrics.set_state(
+            MISSING_INSTANCES,
+            missing.unwrap_or_default().join(", "),
+            now.wall,
+        );
+        // Every node has the same schedule, so only the leader raises this alert.
+        let problem = schedule
+            .filter(|_| self.network.status().is_leader)
+            .and_then(|schedule| crate::verwalter::roles::problems(schedule).next())
+            // A state holds about 50 bytes, which is enough for the first clause.
+            .and_then(|(subject, problem)| Some(format!("{subject}: {}", problem.split([':', ',']).next()?)));
+        self.own_metrics
+            .set_state(PROBLEM, problem.unwrap_or_default(), now.wall);
     }
 
     /// Lets the process that moves images know what is needed here. `said`: it has news.

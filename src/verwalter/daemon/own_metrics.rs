@@ -12,21 +12,22 @@ const FAILURES: usize = 2;
 const NOW_ERRORS: usize = 3;
 const NOW_FAILING: usize = 4;
 const PEERS: usize = 5;
-/// Behind the numbers is the state of the schedule.
+/// The states follow the numbers.
 const NUMBERS: usize = 6;
+const STATES: [&str; 3] = [schedule::NAME, schedule::MISSING_INSTANCES, schedule::PROBLEM];
 
 /// Metrics about this daemon. Without files they are nowhere.
 #[derive(Debug)]
 pub struct OwnMetrics {
     writer: Option<Writer>,
-    /// What the files say of the schedule.
-    schedule: Option<String>,
+    /// The published texts, in the order of [`STATES`].
+    states: [Option<String>; STATES.len()],
 }
 
 impl OwnMetrics {
     /// That there are none is no reason not to decide.
     pub fn open() -> OwnMetrics {
-        let metrics = [
+        let mut metrics = vec![
             Metric::counter("global", "actions_executed"),
             // The name is that of older versions.
             Metric::counter("global", "errors_occured"),
@@ -34,8 +35,8 @@ impl OwnMetrics {
             Metric::level("global", "current_errors"),
             Metric::level("global", "current_failing"),
             Metric::level("peers", "known"),
-            Metric::state(schedule::NAME),
         ];
+        metrics.extend(STATES.map(Metric::state));
         let path = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute());
         let writer = path.map(|path| Writer::open(path.as_ref(), &metrics));
         let writer = writer.and_then(|writer| {
@@ -44,22 +45,30 @@ impl OwnMetrics {
         });
         OwnMetrics {
             writer,
-            schedule: None,
+            states: Default::default(),
         }
     }
 
     /// Why the schedule is not applied, if it is not: roles that fail, or a scheduler that does. `now`: ms since the epoch.
     pub fn set_schedule(&mut self, failed: &[&str], has_no_new_one: bool, is_settled: bool, now: u64) {
-        let Some(writer) = &self.writer else { return };
         let text = match (failed, has_no_new_one, is_settled) {
             ([_, ..], ..) => format!("failed: {}", failed.join(" ")),
             (_, true, _) => "the scheduler fails".into(),
             (_, _, false) => schedule::UNDER_WAY.into(),
             _ => String::new(),
         };
-        if self.schedule.as_ref() != Some(&text) {
-            writer.set_state(NUMBERS, 0, if text.is_empty() { 0 } else { now }, &text);
-            self.schedule = Some(text);
+        self.set_state(schedule::NAME, text, now);
+    }
+
+    /// Publishes one of [`STATES`]. An empty text means that nothing is wrong. `now` is in milliseconds since the epoch.
+    pub fn set_state(&mut self, name: &str, text: String, now: u64) {
+        let index = STATES.iter().position(|state| *state == name);
+        let (Some(writer), Some(index)) = (&self.writer, index) else {
+            return;
+        };
+        if self.states[index].as_ref() != Some(&text) {
+            writer.set_state(NUMBERS, index, if text.is_empty() { 0 } else { now }, &text);
+            self.states[index] = Some(text);
         }
     }
 

@@ -1,0 +1,61 @@
+//! Compares the instances that the schedule assigns to this node with those that lithos reports.
+
+use serde_json::{Map, Value};
+
+use crate::verwalter::instances::{Services, UNKNOWN};
+
+/// Returns the roles that should have instances on `node` but have none under the supervision of lithos.
+///
+/// Templates may start a role by other means than lithos, so only roles for which `has_sandbox` is true count.
+pub fn roles<'a>(
+    schedule: &'a Map<String, Value>,
+    node: &str,
+    reported: &Services,
+    has_sandbox: impl Fn(&str) -> bool,
+) -> Vec<&'a str> {
+    let roles = schedule
+        .get("nodes")
+        .and_then(|nodes| nodes[node]["roles"].as_object());
+    let wants_instances = |role: &Value| {
+        let mut daemons = role["daemons"].as_object().into_iter().flat_map(Map::values);
+        daemons.any(|daemon| daemon["instances"].as_u64() > Some(0))
+    };
+    let is_supervised = |name: &str| {
+        let daemons = reported
+            .get(name)
+            .into_iter()
+            .flat_map(|daemons| daemons.values());
+        daemons.flatten().any(|instance| instance.state != UNKNOWN)
+    };
+    roles
+        .into_iter()
+        .flatten()
+        .filter(|(name, role)| wants_instances(role) && !is_supervised(name) && has_sandbox(name))
+        .map(|(name, _)| name.as_str())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn roles_without_supervised_instances_are_missing() {
+        let role = |instances: u32| json!({"daemons": {"web": {"instances": instances}}});
+        let schedule = json!({"nodes": {"alpha": {"roles": {
+            "running": role(2), "stopped": role(2), "never-started": role(1), "idle": role(0), "systemd": role(1), "files": [],
+        }}}});
+        let reported =
+            json!({"running": {"web": [{"state": "ready"}]}, "stopped": {"web": [{"state": UNKNOWN}]}});
+        let reported = serde_json::from_value(reported).unwrap();
+        let missing = |node| {
+            roles(schedule.as_object().unwrap(), node, &reported, |role| {
+                role != "systemd"
+            })
+        };
+        assert_eq!(missing("alpha"), ["never-started", "stopped"]);
+        assert!(missing("beta").is_empty());
+    }
+}
