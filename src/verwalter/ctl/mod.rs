@@ -133,7 +133,13 @@ impl Node {
                 }
                 _ => Ok(self.address),
             },
-            _ => Err("there is no leader now: try again in some seconds".into()),
+            _ => {
+                let reason = status["errors"]["leader"]
+                    .as_str()
+                    .or(status["warnings"]["election"].as_str());
+                let reason = reason.map_or("try again in a few seconds".into(), plain);
+                Err(format!("there is no leader now: {reason}"))
+            }
         }
     }
 

@@ -226,6 +226,21 @@ impl Network {
         Some(silent.map(|(_, peer)| &*peer.hostname).collect())
     }
 
+    /// Describes the election while it is too recent for [`Network::lacks_leader`] to report an error.
+    pub fn election_progress(&self, now: u64) -> Option<String> {
+        let since = self.lost.filter(|since| now < since + ELECTION)?;
+        let known = self.election.known();
+        let quorum = known / 2 + 1;
+        let mut text = format!("no leader has been elected yet; a majority is {quorum} of {known} nodes");
+        let is_silent = |id: &MachineId| self.heard_at.get(id).is_none_or(|at| *at < since);
+        let silent = self.peers().iter().filter(|(id, _)| is_silent(id));
+        let silent: Vec<&str> = silent.map(|(_, peer)| &*peer.hostname).collect();
+        if !silent.is_empty() {
+            text += &format!(", and there is no response from {}", silent.join(", "));
+        }
+        Some(text)
+    }
+
     /// Why no machine leads, if that has lasted for longer than an election.
     pub fn lacks_leader(&self, now: u64) -> Option<String> {
         let silent = self.unheard(now)?;

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use serde_derive::Deserialize;
 use serde_json::Value;
 
+use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 use crate::verwalter::election::timing::REMEMBERED;
 
@@ -145,6 +146,22 @@ pub fn one_name(peers: &BTreeMap<MachineId, Peer>, own: (&str, SocketAddr), now:
     None
 }
 
+/// Returns a warning if this node communicates with a peer at a public address.
+pub fn public_address_warning(peers: &BTreeMap<MachineId, Peer>) -> Option<String> {
+    let mut public = peers.values().filter_map(|peer| {
+        let ip = peer.address?.ip();
+        is_public(ip).then_some((&peer.hostname, ip))
+    });
+    let (hostname, ip) = public.next()?;
+    let others = match public.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "unencrypted cluster traffic uses a public address: {hostname} ({ip}){others}; use a private network or a VPN, and set --network and --join to it in /etc/default/cantal"
+    ))
+}
+
 #[derive(Deserialize)]
 struct Reply {
     peers: Vec<Value>,
@@ -265,6 +282,21 @@ mod tests {
         let known = r#"{"peers": [{"id": "11111111111111111111111111111111"}], "#;
         assert_eq!(alone(&format!("{known}{pending}}}")), None);
         assert_eq!(alone(r#"{"peers": [], "pending": []}"#), None);
+    }
+
+    #[test]
+    fn only_public_peer_addresses_cause_a_warning() {
+        let warning = |address: &str| {
+            let peer = format!(
+                r#"{{"id": "{:032x}", "hostname": "beta", "primary_addr": "{address}:22682"}}"#,
+                1
+            );
+            public_address_warning(&list(&format!(r#"{{"peers": [{peer}]}}"#)).peers)
+        };
+        assert_eq!(warning("10.1.0.2"), None);
+        assert!(warning("203.0.113.2")
+            .unwrap()
+            .contains("public address: beta (203.0.113.2);"));
     }
 
     #[test]

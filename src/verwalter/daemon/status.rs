@@ -55,7 +55,7 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
         "last_stable_timestamp": election.last_stable_timestamp.map(|at| now.date(at)),
         "num_errors": errors.len() + failed.len(),
         "errors": errors,
-        "warnings": warnings(daemon),
+        "warnings": warnings(daemon, now),
         "failed_roles": failed,
         "own_roles": in_force.status(now.steady),
         "problems": problems,
@@ -76,13 +76,18 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
 }
 
 /// What works, but not as well as an operator may think; by subject.
-fn warnings(daemon: &Daemon) -> BTreeMap<&'static str, String> {
+fn warnings(daemon: &Daemon, now: Now) -> BTreeMap<&'static str, String> {
     let all = [
         ("cluster-key", access::forgotten(daemon)),
+        ("election", daemon.network.election_progress(now.steady)),
         ("lithos", daemon.instances.unseen()),
         ("image-dir", daemon.carrier.image_dir_warning()),
         ("release-variables", daemon.carrier.release_warning()),
         ("rollout-state", invalid_rollout_states(daemon)),
+        (
+            "network",
+            super::peers::public_address_warning(daemon.network.peers()),
+        ),
     ];
     all.into_iter()
         .filter_map(|(subject, why)| Some((subject, why?)))
