@@ -48,6 +48,8 @@ pub enum Opt {
     Owner,
     /// `--zone`
     Zone,
+    /// `--network`
+    Network,
     /// `--no-accept`
     NoAccept,
 }
@@ -150,6 +152,12 @@ const ZONE: Flag<Opt> = Flag::new(
     "Place of this machine, such as a room or a data centre",
 )
 .takes("NAME");
+const NETWORK: Flag<Opt> = Flag::new(
+    Opt::Network,
+    &["--network"],
+    "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated. join inherits it by default",
+)
+.takes("CIDR");
 const NO_ACCEPT: Flag<Opt> = Flag::new(
     Opt::NoAccept,
     &["--no-accept"],
@@ -217,13 +225,13 @@ pub const TOOL: Tool<Opt> = Tool {
         Command {
             name: "init",
             about: "Make this machine the first one of a cluster: write its key and options, and start the daemons",
-            flags: &[OWNER, ZONE],
+            flags: &[OWNER, NETWORK, ZONE],
             positionals: &[],
         },
         Command {
             name: "join",
             about: "Make this machine one of the cluster whose key it has in /etc/orchestration.key, and start the daemons",
-            flags: &[ZONE, NO_ACCEPT],
+            flags: &[NETWORK, ZONE, NO_ACCEPT],
             positionals: &[Positional { name: "ADDRESS", help: "Any machine of it", ..ROLE }],
         },
         Command {

@@ -1,10 +1,12 @@
 //! `init` and `join`: the files that make a machine one of a cluster. Nothing is overwritten, so both can be typed twice.
 
+mod network;
+mod services;
+
 use std::fs;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustc_serialize::hex::ToHex;
@@ -17,9 +19,10 @@ use crate::carrier::{accept, pass, PORT_AFTER};
 use crate::cli::output::print;
 use crate::cli::Parsed;
 use crate::cluster::remote::{refusal, Remote};
+use crate::cluster::subnet::{is_public, Subnet};
 use crate::cluster::{Key, KEY_FILE};
 use crate::sys::fs::replace;
-use crate::sys::{interfaces, random};
+use crate::sys::random;
 use crate::verwalter::facts::LONGEST_ZONE;
 use crate::verwalter::remote::{PATIENCE, PORT};
 
@@ -54,14 +57,11 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
         accept::owner(line.trim()).map_err(|why| format!("{path}: {why}"))?;
         rules += &format!("- {}\n", Value::from(line.trim()));
     }
-    let all = interfaces::addresses().map_err(|e| format!("addresses of this machine: {e}"))?;
-    let is_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let own = all
-        .into_iter()
-        .filter(|ip| !ip.is_loopback() && !is_local(ip))
-        .min_by_key(IpAddr::is_ipv6);
+    let networks = Subnet::parse_options(&parsed.values(Opt::Network))?;
+    let own = network::own_address(&networks)?;
     let mut files = options(
         parsed,
+        &networks,
         own.is_some_and(|ip| ip.is_ipv6()),
         &format!("--cluster-name {CLUSTER}"),
         "",
@@ -71,14 +71,19 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
         let secret = random::bytes::<32>().map_err(|e| format!("random numbers: {e}"))?;
         files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
     }
-    if start(write(&files)?)? {
+    if install(&files)? {
         let mut remote = Remote::new(None, PATIENCE)?;
         wait("verwalter does not answer", || {
             remote.get(local(), "/v1/status").ok()
         })?;
     }
+    if let Some(warning) = own.and_then(network::public_address_warning) {
+        say(&warning)?;
+    }
     let own = own.map_or("ADDRESS".into(), |ip| ip.to_string());
-    say(&format!("For another machine: install the package, copy {KEY_FILE} there, and say there: verwalter_ctl join {own}"))?;
+    say(&format!(
+        "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter_ctl join {own}"
+    ))?;
     Ok(0)
 }
 
@@ -91,30 +96,47 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     }
     let key = Key::read(KEY_FILE.as_ref())?;
     let mut remote = Remote::new(Some(key.clone()), PATIENCE)?;
+    let requested = Subnet::parse_options(&parsed.values(Opt::Network))?;
+    let mut candidates = addresses(other)?;
+    candidates.sort_by_key(|address| is_public(address.ip()));
     let mut found = Err(format!("{other} has no address"));
-    for carrier in addresses(other)? {
-        found = found.or_else(|_| welcome(&mut remote, &key, carrier).map(|welcome| (carrier, welcome)));
+    for address in candidates {
+        found = found.or_else(|_| contact(&mut remote, &key, address, &requested));
     }
-    let (carrier, welcome) = found?;
+    let Member {
+        carrier,
+        welcome,
+        cluster_name,
+        networks: inherited,
+    } = found?;
+    // The cluster ignores a node outside its networks, whatever that node's own options are.
+    network::own_address(&inherited)?;
+    network::own_address(&requested)?;
+    let networks = if requested.is_empty() {
+        inherited
+    } else {
+        requested
+    };
     let agent = SocketAddr::new(carrier.ip(), CANTAL);
-    let status = remote
-        .get(agent, "/status.json")
-        .map_err(|why| format!("cantal of {other}: {why}"))?;
-    let cluster = word(
-        "the name of the cluster",
-        status["cluster_name"].as_str().unwrap_or_default(),
-    )?;
+    let cluster = word("the name of the cluster", &cluster_name)?;
     let named = match &*welcome.cluster {
         "" => String::new(),
         name => format!(" --cluster-name {}", word("the name of the cluster", name)?),
     };
     let mut files = options(
         parsed,
+        &networks,
         carrier.is_ipv6(),
         &format!("--cluster-name {cluster} --join {agent}"),
         &named,
     )?;
     say(&format!("{} has the same key", welcome.machine))?;
+    if !networks.is_empty() {
+        say(&format!("cluster network: {}", Subnet::list(&networks)))?;
+    }
+    if let Some(warning) = network::public_address_warning(carrier.ip()) {
+        say(&warning)?;
+    }
     if !parsed.has(Opt::NoAccept) {
         let lines = welcome.accept.lines().filter(|line| !line.starts_with('#'));
         say(
@@ -124,7 +146,7 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
         )?;
         files.push((ACCEPT, welcome.accept, 0o644));
     }
-    if start(write(&files)?)? {
+    if install(&files)? {
         let there = SocketAddr::new(carrier.ip(), carrier.port().saturating_sub(PORT_AFTER));
         let names = wait(
             "the machines do not find each other (are 22682 and 8379 open, TCP and UDP?)",
@@ -151,6 +173,55 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
         ))?;
     }
     Ok(0)
+}
+
+/// The node that `join` has contacted, and the settings that it passes on.
+struct Member {
+    /// The address of its image distribution service.
+    carrier: SocketAddr,
+    welcome: Welcome,
+    cluster_name: String,
+    networks: Vec<Subnet>,
+}
+
+/// Fetches the cluster's settings from the node at `carrier`, which must be in both the `requested` networks and its own.
+fn contact(
+    remote: &mut Remote,
+    key: &Key,
+    carrier: SocketAddr,
+    requested: &[Subnet],
+) -> Result<Member, String> {
+    let ip = carrier.ip();
+    let require_within = |networks: &[Subnet]| match Subnet::allow(networks, ip) {
+        true => Ok(()),
+        false => Err(format!(
+            "cannot join {ip}: it is outside the cluster network {}; use that node's address in the network",
+            Subnet::list(networks)
+        )),
+    };
+    require_within(requested)?;
+    let welcome = welcome(remote, key, carrier)?;
+    let status = remote
+        .get(SocketAddr::new(ip, CANTAL), "/status.json")
+        .map_err(|reason| format!("cannot query cantal on {}: {reason}", welcome.machine))?;
+    // Version 0.10 does not report networks.
+    let reported = status["networks"].as_array().into_iter().flatten();
+    let networks: Vec<Subnet> = reported
+        .map(|network| network.as_str().unwrap_or_default().parse())
+        .collect::<Result<_, String>>()
+        .map_err(|reason| {
+            format!(
+                "cantal on {} reports an invalid network {reason}",
+                welcome.machine
+            )
+        })?;
+    require_within(&networks)?;
+    Ok(Member {
+        carrier,
+        welcome,
+        cluster_name: status["cluster_name"].as_str().unwrap_or_default().into(),
+        networks,
+    })
 }
 
 /// What the other machine says, with the proof that it has the key: it names who may deploy to this one.
@@ -188,7 +259,13 @@ fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
 }
 
 /// The options of both daemons, with those that are given for each.
-fn options(parsed: &Parsed<Opt>, is_v6: bool, cantal: &str, verwalter: &str) -> Result<Vec<File>, String> {
+fn options(
+    parsed: &Parsed<Opt>,
+    networks: &[Subnet],
+    is_v6: bool,
+    cantal: &str,
+    verwalter: &str,
+) -> Result<Vec<File>, String> {
     let zone = match parsed.last(Opt::Zone) {
         Some(zone) if zone.len() > LONGEST_ZONE => {
             return Err(format!("--zone has more than {LONGEST_ZONE} bytes"))
@@ -196,11 +273,19 @@ fn options(parsed: &Parsed<Opt>, is_v6: bool, cantal: &str, verwalter: &str) -> 
         Some(zone) => format!(" --zone {}", word("--zone", zone)?),
         None => String::new(),
     };
-    let host = if is_v6 { "::" } else { "0.0.0.0" };
+    let host = if is_v6 || networks.iter().any(Subnet::is_ipv6) {
+        "::"
+    } else {
+        "0.0.0.0"
+    };
+    let networks: String = networks
+        .iter()
+        .map(|network| format!(" --network {network}"))
+        .collect();
     Ok(vec![
         (
             "/etc/default/cantal",
-            format!("CANTAL_OPTIONS=\"--host {host} {cantal}\"\n"),
+            format!("CANTAL_OPTIONS=\"--host {host} {cantal}{networks}\"\n"),
             0o644,
         ),
         (
@@ -235,30 +320,11 @@ fn write(files: &[File]) -> Result<bool, String> {
     Ok(!missing.is_empty())
 }
 
-/// False: systemd is not what starts programs here.
-fn start(has_written: bool) -> Result<bool, String> {
-    let again = has_written.then_some(&["try-restart", "cantal", "verwalter"][..]);
-    for words in again
-        .into_iter()
-        .chain([&["enable", "--now", "cantal", "lithos", "verwalter"][..]])
-    {
-        match Command::new("systemctl").args(words).status() {
-            Ok(status) if status.success() => {}
-            Ok(status) => {
-                return Err(format!(
-                    "systemctl {} has failed ({status}): the files stay",
-                    words.join(" ")
-                ))
-            }
-            Err(_) => {
-                return say(
-                    "There is no systemctl: start cantal, lithos and verwalter as this system does it",
-                )
-                .map(|()| false)
-            }
-        }
-    }
-    say("started cantal, lithos, verwalter").map(|()| true)
+/// Writes the configuration and starts the daemons. Returns false if the system has no systemd.
+fn install(files: &[File]) -> Result<bool, String> {
+    let options_changed = write(files)?;
+    services::prepare_lithos()?;
+    services::start(options_changed)
 }
 
 fn wait<T>(otherwise: &str, mut ask: impl FnMut() -> Option<T>) -> Result<T, String> {

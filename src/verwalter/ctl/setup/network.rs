@@ -1,0 +1,71 @@
+//! Checks `--network` against this node's addresses, and picks the address that other nodes should join.
+
+use std::net::IpAddr;
+
+use crate::cluster::subnet::{is_public, Subnet};
+use crate::sys::interfaces;
+
+/// Name prefixes of the bridges that container and VM managers create. Other nodes cannot reach their private addresses.
+const HOST_ONLY_INTERFACES: [&str; 8] = [
+    "docker", "br-", "podman", "cni", "lxcbr", "lxdbr", "incusbr", "virbr",
+];
+
+/// Returns the address at which other nodes should reach this one, if it has any. Fails if it has none in `networks`.
+pub fn own_address(networks: &[Subnet]) -> Result<Option<IpAddr>, String> {
+    let all =
+        interfaces::named_addresses().map_err(|e| format!("cannot list the addresses of this node: {e}"))?;
+    match preferred_address(&all, networks) {
+        None if !networks.is_empty() => Err(format!(
+            "this node has no address in the cluster network {}; connect it to that network first",
+            Subnet::list(networks)
+        )),
+        address => Ok(address),
+    }
+}
+
+/// Prefers real interfaces to container bridges, then private to public addresses, then IPv4 to IPv6.
+fn preferred_address(all: &[(String, IpAddr)], networks: &[Subnet]) -> Option<IpAddr> {
+    let is_link_local = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    let is_host_only = |name: &str| HOST_ONLY_INTERFACES.iter().any(|prefix| name.starts_with(prefix));
+    all.iter()
+        .filter(|(_, ip)| !ip.is_loopback() && !is_link_local(ip) && Subnet::allow(networks, *ip))
+        .min_by_key(|(name, ip)| (is_host_only(name), is_public(*ip), ip.is_ipv6()))
+        .map(|(_, ip)| *ip)
+}
+
+/// Returns a warning if the cluster is going to communicate at `address` and that is public.
+pub fn public_address_warning(address: IpAddr) -> Option<String> {
+    is_public(address).then(|| {
+        format!("Warning: {address} is a public address, and cluster traffic is not encrypted. Use a private network or a VPN, with --network CIDR")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_address_of_a_real_interface_is_preferred() {
+        let all = [
+            ("lo", "127.0.0.1"),
+            ("eth0", "fe80::1"),
+            ("eth0", "203.0.113.5"),
+            ("docker0", "172.17.0.1"),
+            ("wg0", "fd00::5"),
+            ("eth1", "10.1.0.5"),
+        ]
+        .map(|(name, ip)| (name.to_string(), ip.parse().unwrap()));
+        let preferred = |count: usize, networks: &[&str]| {
+            let networks: Vec<Subnet> = networks.iter().map(|text| text.parse().unwrap()).collect();
+            preferred_address(&all[..count], &networks).map(|ip| ip.to_string())
+        };
+        assert_eq!(preferred(6, &[]).unwrap(), "10.1.0.5");
+        assert_eq!(preferred(4, &[]).unwrap(), "203.0.113.5");
+        assert_eq!(preferred(6, &["fd00::/64"]).unwrap(), "fd00::5");
+        assert_eq!(preferred(6, &["10.2.0.0/16"]), None);
+        assert_eq!(preferred(2, &[]), None);
+    }
+}

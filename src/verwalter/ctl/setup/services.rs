@@ -1,0 +1,92 @@
+//! Prepares the files that lithos needs, starts the three systemd units and verifies that they run.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::say;
+use crate::sys::fs::replace;
+
+const UNITS: [&str; 3] = ["cantal", "lithos", "verwalter"];
+const LITHOS_CONFIG: &str = "/etc/lithos/master.yaml";
+const LITHOS_DIRECTORIES: [&str; 2] = ["/etc/lithos/sandboxes", "/etc/lithos/processes"];
+const LITHOS_DEVICES: &str = "/var/lib/lithos/dev";
+/// systemd reports a unit as active as soon as it has forked. A daemon that rejects its configuration exits within this time.
+const STARTUP_TIME: Duration = Duration::from_millis(500);
+
+/// Creates what the Debian package installs for lithos, and what other installation methods leave out.
+pub fn prepare_lithos() -> Result<(), String> {
+    for directory in LITHOS_DIRECTORIES {
+        fs::create_dir_all(directory).map_err(|e| format!("cannot create {directory}: {e}"))?;
+    }
+    if !Path::new(LITHOS_CONFIG).exists() {
+        let defaults = include_bytes!("../../../../packaging/master.yaml");
+        replace(LITHOS_CONFIG.as_ref(), defaults, 0o644)
+            .map_err(|e| format!("cannot write {LITHOS_CONFIG}: {e}"))?;
+        say(&format!("wrote {LITHOS_CONFIG}"))?;
+    }
+    // An operator who has chosen another `devfs-dir` also provides its contents.
+    let config = fs::read_to_string(LITHOS_CONFIG).unwrap_or_default();
+    let has_own_devices = config
+        .lines()
+        .any(|line| line.starts_with("devfs") && !line.contains(LITHOS_DEVICES));
+    if !has_own_devices && !Path::new(LITHOS_DEVICES).join("null").exists() {
+        create_devices().map_err(|reason| {
+            format!("cannot create the devices that lithos needs: {reason}; run \"lithos_mkdev {LITHOS_DEVICES}\" as root, then repeat this command")
+        })?;
+        say(&format!("created {LITHOS_DEVICES}"))?;
+    }
+    Ok(())
+}
+
+fn create_devices() -> Result<(), String> {
+    // The PATH of sudo may lack the directory that the tools were installed in.
+    let sibling = std::env::current_exe().map(|path| path.with_file_name("lithos_mkdev"));
+    let program = sibling.ok().filter(|path| path.exists());
+    let output = Command::new(program.unwrap_or_else(|| PathBuf::from("lithos_mkdev")))
+        .arg(LITHOS_DEVICES)
+        .output()
+        .map_err(|e| format!("lithos_mkdev: {e}"))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(String::from_utf8_lossy(&output.stderr).trim().into()),
+    }
+}
+
+/// Enables and starts the units. Returns false if the system has no systemctl.
+pub fn start(options_changed: bool) -> Result<bool, String> {
+    let restart = options_changed.then(|| vec!["try-restart", "cantal", "verwalter"]);
+    let enable = [&["enable", "--now"][..], &UNITS].concat();
+    for arguments in restart.into_iter().chain([enable]) {
+        let Ok(status) = Command::new("systemctl").args(&arguments).status() else {
+            say("systemctl was not found: start cantal, lithos and verwalter with this system's service manager")?;
+            return Ok(false);
+        };
+        if !status.success() {
+            let command = arguments.join(" ");
+            return Err(format!(
+                "systemctl {command} failed ({status}); the configuration files were kept"
+            ));
+        }
+    }
+    // `enable --now` also succeeds for a unit that systemd skips because of an unmet condition.
+    std::thread::sleep(STARTUP_TIME);
+    let inactive: Vec<&str> = UNITS.into_iter().filter(|unit| !is_active(unit)).collect();
+    if !inactive.is_empty() {
+        return Err(format!(
+            "{} did not start; see \"systemctl status {}\", then repeat this command",
+            inactive.join(" and "),
+            inactive.join(" ")
+        ));
+    }
+    say(&format!("started {}", UNITS.join(", ")))?;
+    Ok(true)
+}
+
+fn is_active(unit: &str) -> bool {
+    let status = Command::new("systemctl")
+        .args(["is-active", "--quiet", unit])
+        .status();
+    status.is_ok_and(|status| status.success())
+}
