@@ -203,7 +203,7 @@ mod tests {
             lifecycle.handle("app/web.0", Event::Ready(false), 21_000);
             assert!(text(&lifecycle).0.starts_with("not ready"));
             lifecycle.handle("app/web.0", Event::Ended(exit(1, false, 1500)), 22_000);
-            assert_eq!(text(&lifecycle).0, "restarting, exit code 1, 1 restart");
+            assert_eq!(text(&lifecycle).0, "starting, exit code 1, 1 restart");
         }
     }
 
