@@ -76,3 +76,7 @@ pub mod programs {
     #[cfg(feature = "verwalter")]
     pub use crate::verwalter::main as verwalter;
 }
+
+#[path = "../tests/skip/mod.rs"]
+#[cfg(test)]
+mod skip;

@@ -2,6 +2,8 @@
 
 #![cfg(feature = "cluster")]
 
+mod skip;
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -164,8 +166,7 @@ fn a_request_costs_three_calls_on_either_side() {
     let text = std::fs::read_to_string(&trace);
     let _ = std::fs::remove_file(&trace);
     let (Ok(run), Ok(text)) = (run, text) else {
-        eprintln!("not tested: there is no strace");
-        return;
+        return skip::skip("strace is not installed");
     };
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout));
     let mut parts = text.split("getppid()");

@@ -360,7 +360,7 @@ fn said(world: &mut World, program: &str, arguments: &[&str]) -> Option<String> 
         .stderr(std::process::Stdio::piped())
         .spawn();
     let Ok(mut child) = child else {
-        eprintln!("not tested: there is no {program}");
+        crate::skip::skip(&format!("{program} is not installed"));
         return None;
     };
     let ready = Ready::new("text/plain", "abc".repeat(999).into_bytes()).packed();
@@ -416,7 +416,7 @@ fn browsers_get_their_messages_back() {
         return;
     };
     if said.contains("bad option") || said.contains("WebSocket is not defined") {
-        return eprintln!("not tested: this node has no WebSocket");
+        return crate::skip::skip("needs Node.js 20.10 or newer for WebSocket");
     }
     assert!(said.starts_with("echo 3001 true"), "{said}");
 }

@@ -176,8 +176,9 @@ mod tests {
         let path = t.0.join("file");
         fs::write(&path, [b'x'; 4096]).unwrap();
         let file = File::open(&path).unwrap();
-        // Needs root, and a machine that has them.
-        let Ok(first) = LoopDevice::of(&file) else { return };
+        let Ok(first) = LoopDevice::of(&file) else {
+            return crate::skip::skip("needs root and loop devices");
+        };
         let second = LoopDevice::of(&file).unwrap();
         assert_eq!(first.path(), second.path());
         let mut read = [0; 8];

@@ -87,7 +87,7 @@ mod tests {
         let length = nix::unistd::read(&read, &mut hours).unwrap();
         wait(Some(child.pid), WaitOptions::default()).unwrap();
         match length {
-            0 => eprintln!("NOT RUN: there are no time namespaces here"),
+            0 => crate::skip::skip("needs root and time namespaces"),
             _ => assert_eq!(hours, [0, 10]),
         }
     }

@@ -1,7 +1,7 @@
 //! Public configurations: what vagga 0.8 accepted is accepted, and lists the same commands.
 //!
 //! The files are not part of the repository. They are looked for in `$SHARED_DIR/corpus`, by default
-//! `../shared/corpus` beside the repository; without them the test says that it was not run.
+//! `../shared/corpus` beside the repository; without them the test is skipped.
 
 use std::path::{Path, PathBuf};
 
@@ -19,10 +19,7 @@ fn corpus() -> Option<PathBuf> {
     if dir.join("oracle.json").is_file() {
         return Some(dir);
     }
-    eprintln!(
-        "NOT RUN: there is no corpus in {} (set SHARED_DIR)",
-        dir.display()
-    );
+    crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     None
 }
 

@@ -6,3 +6,5 @@ mod corpus;
 mod hostile;
 mod project;
 mod schema;
+#[path = "../skip/mod.rs"]
+mod skip;

@@ -1,6 +1,6 @@
 //! The JSON schema of the configuration: valid itself, and no stricter than the reader.
 //!
-//! Python's `jsonschema` is the judge; without it the test says that it was not run. The corpus is looked for
+//! Python's `jsonschema` is the judge; without it the test is skipped. The corpus is looked for
 //! as in `corpus`.
 
 use std::fs;
@@ -28,17 +28,19 @@ for name, view in given["views"].items():
 
 /// For each view the paths of what does not fit; nothing when there is no judge on this machine.
 fn judge(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
-    let found = Command::new("python3")
-        .args(["-c", "import jsonschema"])
-        .stderr(Stdio::null())
-        .status();
-    if !found.is_ok_and(|status| status.success()) {
-        eprintln!("NOT RUN: there is no python3 with jsonschema here");
+    // A Python from a version manager does not see the distribution's packages.
+    let has_jsonschema = |python: &&str| {
+        let mut import = Command::new(python);
+        import.args(["-c", "import jsonschema"]).stderr(Stdio::null());
+        import.status().is_ok_and(|status| status.success())
+    };
+    let Some(python) = ["python3", "/usr/bin/python3"].into_iter().find(has_jsonschema) else {
+        crate::skip::skip("python3-jsonschema is not installed");
         return None;
-    }
+    };
     let views: serde_json::Map<String, Value> = views.iter().cloned().collect();
     let given = json!({ "schema": json_schema("urn:test", "vagga.yaml", &CONFIG), "views": views });
-    let mut child = Command::new("python3")
+    let mut child = Command::new(python)
         .args(["-W", "ignore", "-c", JUDGE])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -1,15 +1,13 @@
 //! Checks a text by the rules of OpenMetrics 1.0, as far as ours needs them: counters, gauges, and what has
 //! no type.
 //!
-//! The checker itself is tested with the texts of the OpenMetrics project, `$SHARED_DIR/corpus/openmetrics`,
-//! which are no part of the repository. Without them that test says that it was not run.
+//! The checker itself is tested with the texts of the OpenMetrics project, in `tests/data/openmetrics`.
 
 use std::collections::BTreeSet;
 
 use regex::Regex;
 
 use super::{dashboard, Format};
-use crate::cantal::scan::corpus;
 
 const NAME: &str = "[a-zA-Z_:][a-zA-Z0-9_:]*";
 const LABEL: &str = r#"([a-zA-Z_][a-zA-Z0-9_]*)="(?:[^"\\]|\\.)*""#;
@@ -139,9 +137,7 @@ fn our_text_keeps_the_rules() {
 
 #[test]
 fn the_checker_agrees_with_the_openmetrics_project() {
-    let Some(dir) = corpus::folder("openmetrics") else {
-        return eprintln!("NOT RUN: there is no corpus of OpenMetrics (set SHARED_DIR)");
-    };
+    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/openmetrics");
     // What we never print.
     let others = ["histogram", "summary", "info", "stateset", " # {", "exemplar"];
     for (folder, is_valid, least) in [("valid", true, 20), ("invalid", false, 80)] {

@@ -1,7 +1,7 @@
 //! Files of many kernels, from 2.6 to 6.18, read as those of this machine are.
 //!
 //! They are not part of the repository: `$SHARED_DIR/corpus/proc`, by default `../shared/corpus/proc` beside
-//! it, with a table of what a correct reader gets. Without them the test says that it was not run.
+//! it, with a table of what a correct reader gets. Without them the tests are skipped.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use crate::sys::fs::tests::Temp;
 use crate::sys::proc::{field as line, kilobytes, numbers, Stat};
 
 /// A folder of the files that are no part of the repository.
-pub fn folder(name: &str) -> Option<PathBuf> {
+fn folder(name: &str) -> Option<PathBuf> {
     let beside = || {
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .parent()
@@ -174,7 +174,7 @@ fn read(file: &str, field: &str, text: &[u8]) -> Option<String> {
 #[test]
 fn files_of_many_kernels_are_read_right() {
     let Some(dir) = folder("proc") else {
-        return eprintln!("NOT RUN: there is no corpus of /proc (set SHARED_DIR)");
+        return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let table = std::fs::read_to_string(dir.join("expected.tsv")).unwrap();
     let mut right = 0;
@@ -196,7 +196,7 @@ fn files_of_many_kernels_are_read_right() {
 #[test]
 fn chips_of_many_machines_are_read_right() {
     let Some(dir) = folder("proc") else {
-        return eprintln!("NOT RUN: there is no corpus of /proc (set SHARED_DIR)");
+        return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let root = Temp::new();
     let class = root.0.join("sys/class/hwmon");

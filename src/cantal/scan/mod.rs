@@ -24,7 +24,7 @@ mod attributes;
 mod clock;
 mod connections;
 #[cfg(test)]
-pub mod corpus;
+mod corpus;
 mod estimates;
 mod filesystems;
 mod groups;

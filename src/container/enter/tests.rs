@@ -7,13 +7,17 @@ use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 use nix::sched::{unshare, CloneFlags};
 
 use super::*;
+use crate::skip::skip;
 use crate::sys::fs::tests::{isolated, Temp};
 use crate::sys::seccomp;
 
 /// A tree for a root, with `dev proc tmp mnt etc work`, beside a directory `host` with a file; kept, since
 /// it cannot be removed from inside.
 fn stage() -> Option<PathBuf> {
-    unshare(CloneFlags::CLONE_NEWNS).ok()?;
+    if unshare(CloneFlags::CLONE_NEWNS).is_err() {
+        skip("needs root");
+        return None;
+    }
     let t = std::mem::ManuallyDrop::new(Temp::new());
     for dir in ["dev", "proc", "tmp", "mnt", "etc", "work", "snap/d"] {
         fs::create_dir_all(t.0.join("root").join(dir)).unwrap();
@@ -119,11 +123,12 @@ fn every_operation_does_its_work() {
 #[test]
 fn every_operation_does_its_work_by_mount_2() {
     isolated(module_path!(), "every_operation_does_its_work_by_mount_2", || {
-        if nix::unistd::geteuid().is_root() {
-            let calls: Vec<i64> = seccomp::YOUNG_CALLS.iter().map(|(_, n)| *n).collect();
-            seccomp::refuse(&calls, libc::ENOSYS).unwrap();
-            every_operation();
+        if !nix::unistd::geteuid().is_root() {
+            return skip("needs root");
         }
+        let calls: Vec<i64> = seccomp::YOUNG_CALLS.iter().map(|(_, n)| *n).collect();
+        seccomp::refuse(&calls, libc::ENOSYS).unwrap();
+        every_operation();
     });
 }
 
@@ -246,7 +251,9 @@ fn prepared() {
         plan(&dir, vec![proc, volume("/into-proc", Flags::empty())]),
     ];
     let base = || mount::detach(Root::open(&root).unwrap().as_fd(), Flags::empty());
-    let Ok(tree) = base() else { return };
+    let Ok(tree) = base() else {
+        return skip("the kernel has no open_tree");
+    };
     let good = good.prepare(tree).unwrap();
     let bad: Vec<_> = bad
         .iter()
@@ -293,9 +300,10 @@ fn prepared_plan_is_entered_without_rights_on_the_host() {
         module_path!(),
         "prepared_plan_is_entered_without_rights_on_the_host",
         || {
-            if nix::unistd::geteuid().is_root() {
-                prepared();
+            if !nix::unistd::geteuid().is_root() {
+                return skip("needs root");
             }
+            prepared();
         },
     );
 }

@@ -203,7 +203,7 @@ mod tests {
             .output()
         {
             Ok(run) => assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout)),
-            Err(e) => eprintln!("not tested: node: {e}"),
+            Err(_) => crate::skip::skip("node is not installed"),
         }
     }
 }

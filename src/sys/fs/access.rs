@@ -58,7 +58,9 @@ mod tests {
         let t = Temp::new();
         let dir = fs::File::open(&t.0).unwrap();
         match permit(dir.as_fd(), 0o755, &[7, 5, 7]) {
-            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => return,
+            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+                return crate::skip::skip("the file system has no ACLs")
+            }
             done => done.unwrap(),
         }
         assert_eq!(fs::metadata(&t.0).unwrap().mode() & 0o777, 0o775);

@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn nobody_who_has_a_directory_open_can_keep_it() {
         if !nix::unistd::geteuid().is_root() {
-            return;
+            return crate::skip::skip("needs root");
         }
         let t = Temp::new();
         let top = crate::sys::path::Root::open(&t.0).unwrap();

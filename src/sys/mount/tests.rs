@@ -6,12 +6,16 @@ use std::os::unix::fs::{symlink, MetadataExt};
 use nix::sched::{unshare, CloneFlags};
 
 use super::*;
+use crate::skip::skip;
 use crate::sys::fs::tests::{isolated, Temp};
 use crate::sys::seccomp;
 
 /// A directory with a private mount namespace around it; `None` without the right to have one.
 fn stage() -> Option<(Temp, Root)> {
-    unshare(CloneFlags::CLONE_NEWNS).ok()?;
+    if unshare(CloneFlags::CLONE_NEWNS).is_err() {
+        skip("needs root");
+        return None;
+    }
     make_private().unwrap();
     let t = Temp::new();
     for dir in ["source/below", "target", "outside"] {
@@ -72,30 +76,33 @@ fn binds_by_descriptor() {
 #[test]
 fn binds_with_mount_2_only() {
     isolated(module_path!(), "binds_with_mount_2_only", || {
-        if nix::unistd::geteuid().is_root() {
-            refuse_young_calls(libc::ENOSYS);
-            binds();
+        if !nix::unistd::geteuid().is_root() {
+            return skip("needs root");
         }
+        refuse_young_calls(libc::ENOSYS);
+        binds();
     });
 }
 
 #[test]
 fn binds_in_an_old_sandbox() {
     isolated(module_path!(), "binds_in_an_old_sandbox", || {
-        if nix::unistd::geteuid().is_root() {
-            refuse_young_calls(libc::EPERM);
-            binds();
+        if !nix::unistd::geteuid().is_root() {
+            return skip("needs root");
         }
+        refuse_young_calls(libc::EPERM);
+        binds();
     });
 }
 
 #[test]
 fn binds_with_some_young_calls_missing() {
     isolated(module_path!(), "binds_with_some_young_calls_missing", || {
-        if nix::unistd::geteuid().is_root() {
-            seccomp::refuse(&[libc::SYS_mount_setattr, libc::SYS_openat2], libc::ENOSYS).unwrap();
-            binds();
+        if !nix::unistd::geteuid().is_root() {
+            return skip("needs root");
         }
+        seccomp::refuse(&[libc::SYS_mount_setattr, libc::SYS_openat2], libc::ENOSYS).unwrap();
+        binds();
     });
 }
 
@@ -158,10 +165,11 @@ fn locked_flags_stay() {
 #[test]
 fn locked_flags_stay_with_mount_2_only() {
     isolated(module_path!(), "locked_flags_stay_with_mount_2_only", || {
-        if nix::unistd::geteuid().is_root() {
-            refuse_young_calls(libc::ENOSYS);
-            locked_flags();
+        if !nix::unistd::geteuid().is_root() {
+            return skip("needs root");
         }
+        refuse_young_calls(libc::ENOSYS);
+        locked_flags();
     });
 }
 
@@ -276,10 +284,11 @@ fn a_directory_without_what_is_mounted_in_it_by_mount_2() {
         module_path!(),
         "a_directory_without_what_is_mounted_in_it_by_mount_2",
         || {
-            if nix::unistd::geteuid().is_root() {
-                refuse_young_calls(libc::ENOSYS);
-                copies_without_mounts();
+            if !nix::unistd::geteuid().is_root() {
+                return skip("needs root");
             }
+            refuse_young_calls(libc::ENOSYS);
+            copies_without_mounts();
         },
     );
 }

@@ -118,7 +118,9 @@ fn attributes_of_files_and_names_with_nul() {
     root.create("f", 0o644).unwrap();
     let name = OsStr::new("user.test");
     match root.set_xattr("f", name, b"value") {
-        Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => return,
+        Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+            return crate::skip::skip("the file system has no extended attributes")
+        }
         done => done.unwrap(),
     }
     assert_eq!(root.get_xattr("f", name).unwrap().unwrap(), b"value");

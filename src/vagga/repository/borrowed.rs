@@ -166,7 +166,7 @@ mod tests {
         std::thread::sleep(Duration::from_millis(20));
         fs::create_dir(tree.join(".vagga")).unwrap();
         if fs::metadata(tree.join(".vagga")).unwrap().created().is_err() {
-            return;
+            return crate::skip::skip("the file system does not record creation times");
         }
         let found = Borrowed::of(&tree.join(".git"), &tree).unwrap();
         let has_list: Vec<bool> = found.0.iter().map(|store| store.has_list).collect();

@@ -11,11 +11,9 @@ use super::*;
 use crate::vagga::config;
 
 fn corpus() -> Option<PathBuf> {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    ["../shared/corpus", "../../shared/corpus"]
-        .iter()
-        .map(|p| here.join(p))
-        .find(|p| p.join("oracle.json").exists())
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared");
+    let shared = std::env::var_os("SHARED_DIR").map_or_else(default, PathBuf::from);
+    Some(shared.join("corpus")).filter(|dir| dir.join("oracle.json").exists())
 }
 
 /// What we answer in the words of the oracle: the hash, or the exit code.
@@ -34,7 +32,7 @@ fn answer(dir: &Path, container: &str) -> Value {
 #[test]
 fn recorded_hashes_are_equal() {
     let Some(corpus) = corpus() else {
-        return;
+        return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let text = std::fs::read_to_string(corpus.join("oracle.json")).unwrap();
     let oracle: serde_json::Map<String, Value> = serde_json::from_str(&text).unwrap();

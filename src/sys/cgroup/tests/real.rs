@@ -36,7 +36,7 @@ impl Real {
             Err(e) => {
                 let needed = std::env::var_os("ORCHESTRATION_NEEDS_CGROUPS").is_some();
                 assert!(!needed, "{test}: no control groups of our own: {e}");
-                eprintln!("{test}: no control groups of our own here: {e}");
+                crate::skip::skip("needs permission to create cgroups");
                 None
             }
         }
@@ -141,7 +141,9 @@ fn a_real_kill_for_want_of_memory_is_counted() {
 fn a_real_group_gets_a_sibling_at_once() {
     let Some(real) = Real::new("sibling") else { return };
     let scope = real.groups.create("app/sib.0", &Limits::default()).unwrap();
-    let Some(group) = scope.join_fd() else { return };
+    let Some(group) = scope.join_fd() else {
+        return crate::skip::skip("needs controllers in cgroup v2");
+    };
     let (read, write) = crate::sys::process::pipe().unwrap();
     let Fork::Parent(between) = fork(Namespaces::empty()).unwrap() else {
         if scope.join_v1().is_err() {
@@ -234,7 +236,7 @@ fn a_tree_in_a_real_unit_stays_inside() {
     let Some(real) = Real::new("unit") else { return };
     let mounts = layout::mounts(&fs::read("/proc/self/mountinfo").unwrap());
     let Some(mount) = mounts.iter().find(|mount| mount.version == Version::Two) else {
-        return;
+        return crate::skip::skip("cgroup v2 is not mounted");
     };
     let name = format!("orchestration-in-unit-{}.slice", std::process::id());
     let unit = mount

@@ -301,7 +301,7 @@ fn one_id_is_enough_when_owners_are_tolerated() {
         "one_id_is_enough_when_owners_are_tolerated",
         || {
             if !is_root() {
-                return;
+                return crate::skip::skip("needs root");
             }
             let (t, a, b) = roots();
             put(&a, "f", "x", 0o4755);
