@@ -13,7 +13,8 @@ results_begin() {
         : >"$TEST_RESULTS"
         chmod 755 "$TEST_LOGS"
     fi
-    export TEST_LOGS TEST_RESULTS SEED=${SEED:-1} TEST_TIMEOUT_SCALE=${TEST_TIMEOUT_SCALE:-1}
+    # With the default seed, bats/cluster/faults.bats covers a partition, a crash and a total outage in its first round.
+    export TEST_LOGS TEST_RESULTS SEED=${SEED:-25} TEST_TIMEOUT_SCALE=${TEST_TIMEOUT_SCALE:-1}
     [[ $SEED =~ ^[0-9]+$ ]] || results_abort "SEED must be a whole number, not \"$SEED\""
     [[ $TEST_TIMEOUT_SCALE =~ ^[1-9][0-9]*$ ]] ||
         results_abort "TEST_TIMEOUT_SCALE must be a whole number of at least 1, not \"$TEST_TIMEOUT_SCALE\""
@@ -84,7 +85,8 @@ print_summary() {
 # Exits. A nested runner exits with code 0, because its failures are in the results and count in the outer summary.
 results_end() {
     [ -n "$owns_results" ] || exit 0
-    print_summary || exit 1
-    rm -rf "$TEST_LOGS"
-    exit 0
+    local status=0
+    print_summary || status=1
+    [[ $status -ne 0 && -s $TEST_RESULTS ]] || rm -rf "$TEST_LOGS"
+    exit "$status"
 }

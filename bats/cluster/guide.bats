@@ -1,6 +1,7 @@
 # Runs the deployment tutorial and the guides that continue it, in order, on nodes made of namespaces.
 # bats file_tags=root,young,system
 bats_require_minimum_version 1.5.0
+load ../alpine.bash
 load machines.bash
 load servers.bash
 
@@ -28,6 +29,7 @@ at_the_desk() {
 }
 
 @test "the deployment tutorial and the cluster guides work, from empty servers to HTTPS" {
+    needs_alpine
     command -v nginx > /dev/null || skip 'nginx is not installed'
     servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
     servers_boot alpha beta gamma delta

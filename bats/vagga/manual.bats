@@ -2,6 +2,7 @@
 # The examples of the manual: each is run, or read by the parser with a reason why it cannot run, and none is missing.
 # The script beside the fixtures tells how examples are marked. In the mode root only: other files test what the modes change.
 # bats file_tags=root,young
+load ../alpine.bash
 
 manual() {
     local action=$1
@@ -20,6 +21,7 @@ pages() {
 setup() { EXAMPLES=$VAGGA_BATS/vagga/examples; }
 
 @test "examples of build steps" {
+    needs_alpine
     command -v git >/dev/null || skip "git is not installed"
     manual run "$VAGGA_DOCS/reference/build-steps.md" "$EXAMPLES/steps.md"
 }

@@ -4,6 +4,7 @@
 # beside vagga.yaml
 # Everything below $PROJECT is removed after the test, whoever owns it.
 bats_require_minimum_version 1.5.0
+load ../alpine.bash
 load ../wait.bash
 
 setup_project() {
@@ -21,12 +22,6 @@ write_project() {
     cat >"$PROJECT/vagga.yaml"
     ln -f "$VAGGA_FIXTURES/busybox.tar" "$PROJECT/busybox.tar" 2>/dev/null || cp -f "$VAGGA_FIXTURES/busybox.tar" "$PROJECT/"
     cd "$PROJECT" || return 1
-}
-
-# Skips the test if the fixture alpine-repository cannot be created.
-needs_alpine() {
-    command -v openssl >/dev/null || skip "openssl is not installed"
-    [ -e "$VAGGA_FIXTURES/apk-tools.tar" ] || skip "apk is not downloaded yet; run bats/run once with network access"
 }
 
 # A project with the container bb and the commands of standard input; bb is built.

@@ -142,7 +142,7 @@ fn a_real_group_gets_a_sibling_at_once() {
     let Some(real) = Real::new("sibling") else { return };
     let scope = real.groups.create("app/sib.0", &Limits::default()).unwrap();
     let Some(group) = scope.join_fd() else {
-        return crate::skip::skip("needs controllers in cgroup v2");
+        return crate::skip::skip("cgroup v2 is not mounted");
     };
     let (read, write) = crate::sys::process::pipe().unwrap();
     let Fork::Parent(between) = fork(Namespaces::empty()).unwrap() else {
