@@ -2,7 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use crate::verwalter::instances::{Services, UNKNOWN};
+use crate::verwalter::instances::state::InstanceState;
+use crate::verwalter::instances::Services;
 
 /// Returns the roles that should have instances on `node` but have none under the supervision of lithos.
 ///
@@ -25,7 +26,9 @@ pub fn roles<'a>(
             .get(name)
             .into_iter()
             .flat_map(|daemons| daemons.values());
-        daemons.flatten().any(|instance| instance.state != UNKNOWN)
+        daemons
+            .flatten()
+            .any(|instance| instance.state != InstanceState::Unknown)
     };
     roles
         .into_iter()
@@ -48,7 +51,7 @@ mod tests {
             "running": role(2), "stopped": role(2), "never-started": role(1), "idle": role(0), "systemd": role(1), "files": [],
         }}}});
         let reported =
-            json!({"running": {"web": [{"state": "ready"}]}, "stopped": {"web": [{"state": UNKNOWN}]}});
+            json!({"running": {"web": [{"state": "ready"}]}, "stopped": {"web": [{"state": "unknown"}]}});
         let reported = serde_json::from_value(reported).unwrap();
         let missing = |node| {
             roles(schedule.as_object().unwrap(), node, &reported, |role| {
