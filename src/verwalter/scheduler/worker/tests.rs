@@ -393,7 +393,7 @@ fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
         local healthy = { errors = 0, applied = true, instances = { total = 1, ready = 1, crashing = 0 } }
         local function step(seconds, wanted, unreachable, missing_image)
             rollout = upgrade.step(rollout, {
-                role = "shop", wanted = wanted, now = seconds * 1000, pause = 600, healthy = 5,
+                role = "shop", wanted = wanted, now = (1800000000 + seconds) * 1000, pause = 600, healthy = 5,
                 machines = { a = not unreachable and healthy or nil, b = healthy }, silent = { a = unreachable },
                 hosts = function() return { "a", "b" } end, lacks = function() return missing_image, 0 end,
             })
