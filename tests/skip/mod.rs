@@ -8,12 +8,8 @@ use std::io::{stderr, Write};
 
 /// Marks the current test as skipped. The caller must return afterwards: `return skip("needs root")`.
 pub fn skip(reason: &str) {
-    // A test that runs alone in a child process may run on the main thread, which is not named after it.
-    let test = match std::thread::current().name() {
-        Some("main") | None => std::env::args().skip_while(|arg| arg != "--exact").nth(1),
-        Some(name) => Some(name.to_owned()),
-    };
-    let test = test.expect("skip() must be called on the test's own thread");
+    let thread = std::thread::current();
+    let test = thread.name().expect("skip() must run on the test's own thread");
     let written = match std::env::var_os("TEST_SKIPS") {
         Some(path) => OpenOptions::new()
             .append(true)

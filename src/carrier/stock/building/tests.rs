@@ -111,6 +111,7 @@ fn what_another_image_has_is_not_sent_again_and_damage_does_not_spread() {
 
     // Somebody has written to the old image.
     let tool = images.join("shop.1/bin/tool");
+    fs::set_permissions(images.join("shop.2/bin"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::remove_file(images.join("shop.2/bin/tool")).unwrap();
     fs::write(&tool, "#!/bin/no\n").unwrap();
     fs::write(image.join("more"), "x").unwrap();
