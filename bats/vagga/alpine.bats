@@ -115,7 +115,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     alpine_project </dev/null
     for version in v3.3-1 3.20 v3 ../v3.20; do
         printf 'containers:\n  bad:\n    setup:\n    - !Alpine %s\n' "$version" >vagga.yaml
-        refuses bad "Error checking alpine version: \"$version\""
+        refuses bad "invalid Alpine version \"$version\""
     done
     repository --branch edge
     printf 'containers:\n  a:\n    setup:\n    - !Alpine edge\n' >vagga.yaml
@@ -263,7 +263,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     builds e
     [ "$(tail -n 1 .vagga/e/etc/apk/repositories)" = "file:$PROJECT/repo/edge/community" ]
     refuses f "missing repository tags"
-    refuses g "Cannot parse repository string"
+    refuses g "invalid repository name"
 }
 
 @test "a tagged package brings only what the release does not have, and is installed once" {
@@ -302,7 +302,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     repository --repo community --set extra
     repository --branch edge --repo community --set edge
     builds b
-    contains "$output" "/etc/apk/repositories.d/new.list, line 1: repositories in the format of apk v3"
+    contains "$output" "/etc/apk/repositories.d/new.list, line 1: apk v3 repositories are not supported"
     [ "$(vagga _run b calc)" = "calc 1.07.1-r4" ]
 }
 
@@ -345,10 +345,10 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     refuses version "calc-1.07.1-r4: breaks: world[calc>3]"
     refuses both "conflicts: vi-two-1.0-r0"
     refuses conflict "calc-1.07.1-r4: breaks: loud-1.0-r0[!calc]"
-    refuses script "package broken-1-r0 could not be installed" "oops"
-    refuses bad "bad package"
+    refuses script "cannot install package broken-1-r0" "oops"
+    refuses bad "invalid package specification"
     refuses repo "v3.20/nosuch/$(uname -m)/APKINDEX.tar.gz does not exist"
-    refuses base "linux distribution"
+    refuses base "Linux distribution"
     refuses two "Debian trixie" "Alpine v3.20"
     refuses other "Alpine v3.20"
 }
@@ -375,7 +375,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     builds b
     [ "$(vagga _run b file)" = file2 ]
     [ "$(grep -c '^R:file$' .vagga/b/lib/apk/db/installed)" = 1 ]
-    refuses c "etc/motd owned by alpine-baselayout-3.6.5-r0" "package zz-last-1-r0 could not be installed"
+    refuses c "etc/motd owned by alpine-baselayout-3.6.5-r0" "cannot install package zz-last-1-r0"
 }
 
 @test "signatures are demanded" {
@@ -388,15 +388,15 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     repository --damage unsigned
     refuses a "it is not signed" "alpine-keys" "trusted: true"
     repository --damage wrong-signature
-    refuses a "the signature by fixture-5f3c.rsa.pub is wrong"
+    refuses a "the signature by fixture-5f3c.rsa.pub is invalid"
     repository --damage unknown-key
-    refuses a "signed by stranger.rsa.pub, which is not trusted"
+    refuses a "signed by stranger.rsa.pub, which is not a trusted key"
     settings ''
     repository
-    refuses a "signed by fixture-5f3c.rsa.pub, which is not trusted"
+    refuses a "signed by fixture-5f3c.rsa.pub, which is not a trusted key"
     settings 'alpine-keys: repo/fixture-5f3c.rsa.pub'
     repository --repo own --set edge --key own-77
-    refuses c "own-77.rsa.pub, which is not trusted"
+    refuses c "own-77.rsa.pub, which is not a trusted key"
     builds b
     contains "$output" "not verified"
     [ ! -e .vagga/b/etc/apk/keys/own-77.rsa.pub ]
@@ -411,9 +411,9 @@ calls() { cat ".vagga/$1/var/log/calls"; }
 	EOF
     vagga _build a
     local damage
-    for damage in index-lies:"not the one in the index\|says that it is" data:"do not have the digest" \
-        package-signature:"signature by fixture-5f3c.rsa.pub is wrong" truncated:"not what the index promises" \
-        escape:"zz-last-1-r0" no-datahash:"does not have the digest of the data" adb:"apk v3 (ADB)" \
+    for damage in index-lies:"control section does not match the index\|its .PKGINFO describes" data:"data does not match the checksum" \
+        package-signature:"signature by fixture-5f3c.rsa.pub is invalid" truncated:"does not match the repository index" \
+        escape:"zz-last-1-r0" no-datahash:"has no data checksum" adb:"apk v3 (ADB)" \
         entangled:"so:libnone.so.1 (no such package): required by: zz-last-1-r0"; do
         rm -rf repo/v3.20/bad .vagga/.cache
         repository --repo bad --damage "${damage%%:*}"
@@ -427,9 +427,9 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     repository --repo bad
     head -c 400 repo/v3.20/bad/*/APKINDEX.tar.gz >cut
     cp cut repo/v3.20/bad/*/APKINDEX.tar.gz
-    refuses b "APKINDEX.tar.gz cannot be accepted"
+    refuses b "cannot verify the package index" "APKINDEX.tar.gz"
     head -c 40 cut >"$(echo repo/v3.20/bad/*/APKINDEX.tar.gz)"
-    refuses b "APKINDEX.tar.gz cannot be used"
+    refuses b "invalid package index" "APKINDEX.tar.gz"
 }
 
 @test "the cache is used, and not believed" {
@@ -459,7 +459,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
         ".vagga/.cache/alpine-cache/APKINDEX.$(sum http://127.0.0.1:9).tar.gz"
     printf 'alpine-mirror: http://127.0.0.1:9\nalpine-keys: repo\n' >.vagga/settings.yaml
     builds a
-    contains "$output" "using the index from the cache"
+    contains "$output" "using the cached package index"
     [ "$(cat .vagga/a/etc/apk/repositories)" = http://127.0.0.1:9/v3.20/main ]
 }
 

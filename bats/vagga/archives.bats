@@ -44,7 +44,7 @@ YAML
     [ "$(ls .vagga/sub/opt/x | tr '\n' ' ')" = 'hard link run sub ' ]
     run --separate-stderr vagga _build none
     [ "$status" -eq 121 ]
-    contains "$stderr" '"nosuch" is not found in archive'
+    contains "$stderr" '"nosuch" not found in the archive'
 }
 
 # Older kernels: paths are followed by hand.
@@ -96,7 +96,7 @@ YAML
     sed -i "s/DIGEST/$(sha256sum a.tar | cut -d' ' -f1 | tr a-f A-F)/" vagga.yaml
     run --separate-stderr vagga _build wrong
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Hashsum mismatch: expected 0000'
+    contains "$stderr" 'checksum mismatch: expected 0000'
     run vagga _build right
     [ "$status" -eq 0 ]
 }
@@ -143,7 +143,7 @@ YAML
     [ "$(cat .vagga/sub/z/sub/file)" = content ]
     run --separate-stderr vagga _build none
     [ "$status" -eq 121 ]
-    contains "$stderr" 'is not found in archive'
+    contains "$stderr" 'not found in the archive'
     [ ! -e .vagga/.cache/downloads ] || [ -z "$(ls -A .vagga/.cache/downloads)" ]
 }
 
@@ -180,7 +180,7 @@ PY
     wait $SERVER 2>/dev/null || true
     run vagga _build --force c
     [ "$status" -eq 0 ]
-    contains "$output" 'the file that an earlier build has fetched is used'
+    contains "$output" 'using the cached file from an earlier build'
     [ "$(cat .vagga/c/usr/bin/tool)" = newer ]
 }
 
@@ -242,10 +242,10 @@ YAML
     [ "$(ls .vagga/excluded/dir)" = hello ]
     run --separate-stderr vagga _build nothing
     [ "$status" -eq 0 ]
-    contains "$stderr" "You didn't add any include rules"
+    contains "$stderr" "has no include rule"
     run --separate-stderr vagga _build relative
     [ "$status" -ne 0 ]
-    contains "$stderr" 'allowed only for excluding'
+    contains "$stderr" 'only exclude rules may be relative'
     run --separate-stderr vagga _build mixed
     [ "$status" -ne 0 ]
     run vagga _version_hash missing
@@ -321,7 +321,7 @@ PY
     for container in tar zip oci; do
         VAGGA_SETTINGS='max-unpacked-size: 10Mi' run --separate-stderr vagga _build $container
         [ "$status" -eq 121 ]
-        contains "$stderr" 'larger than the setting `max-unpacked-size` allows'
+        contains "$stderr" 'exceed the `max-unpacked-size` setting'
         [ ! -e .vagga/$container ]
         [ "$(du -sm .vagga | cut -f1)" -le 50 ]
         vagga _build $container 2>/dev/null

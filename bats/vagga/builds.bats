@@ -179,8 +179,8 @@ containers:
   v: { setup: [ !EnsureDir /m , !EnsureDir /m/s ], volumes: { /m: !Tmpfs {} } }
 YAML
     run --separate-stderr vagga _build v
-    contains "$stderr" '"/m/s" directory is in the volume: "/m"'
-    lacks "$stderr" '"/m" directory is in'
+    contains "$stderr" 'directory "/m/s" is inside the volume "/m"'
+    lacks "$stderr" 'directory "/m" is inside'
 }
 
 @test "cache directories are kept between builds and empty in the image" {
@@ -362,8 +362,8 @@ YAML
     eventually test -e started
     run --separate-stderr vagga _build slow
     [ "$status" -eq 121 ]
-    contains "$stderr" "Can't lock container build"
-    contains "$stderr" 'Aborting'
+    contains "$stderr" "cannot acquire the build lock"
+    contains "$stderr" 'another process is building'
     wait $!
     vagga _clean --everything
     rm -f started
@@ -492,7 +492,7 @@ commands:
 YAML
     run --separate-stderr vagga --no-build x
     [ "$status" -eq 29 ]
-    contains "$stderr" 'Container "bb" is not built, and --no-build forbids'
+    contains "$stderr" 'container "bb" is not built; run without --no-build'
     [ ! -e .vagga/bb ]
     run --separate-stderr vagga --containers-only x
     [ "$status" -eq 0 ]
@@ -503,7 +503,7 @@ YAML
     sed -i 's/one/two/' vagga.yaml
     run --separate-stderr vagga --no-build x
     [ "$status" -eq 29 ]
-    contains "$stderr" 'Container "bb" is not up to date'
+    contains "$stderr" 'container "bb" is not up to date'
     run --separate-stderr vagga --no-version-check x
     [ "$output" = one ]
     run --separate-stderr vagga _run --no-version-check bb cat /v
@@ -520,10 +520,10 @@ containers:
 YAML
     run --separate-stderr vagga _build none
     [ "$status" -eq 121 ]
-    contains "$stderr" 'linux distribution'
+    contains "$stderr" 'Linux distribution'
     run --separate-stderr vagga _build shell
     [ "$status" -eq 121 ]
-    contains "$stderr" 'hint: begin the setup with a base system'
+    contains "$stderr" 'hint: start `setup` with a base system'
 }
 
 @test "an id map that changed since the build: warning and rebuild" {

@@ -60,7 +60,7 @@ YAML
     [ "$output" = /work/script.sh ]
     run --separate-stderr vagga vagga _capsule download --sha256 0123456789 ./script.sh
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Hashsum mismatch'
+    contains "$stderr" 'checksum mismatch'
 }
 
 # Real root is kept from the host.
@@ -123,7 +123,7 @@ cached() {
     [ "$status" -eq 0 ]
     run --separate-stderr vagga vagga _capsule download --sha256 0123456789 "$url/data.txt"
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Hashsum mismatch'
+    contains "$stderr" 'checksum mismatch'
     [ ! -e ".vagga/.cache/downloads/01234567-data.txt" ]
     run --separate-stderr vagga vagga _capsule download "$url/missing"
     [ "$status" -eq 121 ]

@@ -224,7 +224,7 @@ EOF
     echo more >> web/src/a
     [ "$(vagga _version_hash web)" != "$before" ]
     run vagga _build web
-    contains "$output" 'as before'
+    contains "$output" '] cached'
     [ "$(cat .vagga/web/srv/runs)" = 1 ]
     [ "$(cat .vagga/web/srv/a)" = $'a\nmore' ]
 }
@@ -243,24 +243,24 @@ YAML
         [ "$status" -eq 121 ] || { echo "$text: $status $stderr"; false; }
         contains "$stderr" "$part"
     done <<'CASES'
-FROBNICATE x|Dockerfile:2: FROBNICATE is not an instruction
+FROBNICATE x|Dockerfile:2: unknown Dockerfile instruction FROBNICATE
 RUN --frob x|Dockerfile:2: RUN: --frob=true is not known
-COPY nosuch /x|Dockerfile:2: "nosuch" is not in the context "."
-COPY ../x /x|leads out of the context
-COPY leads-out /x|leads out of the project
-COPY $HOME_OF_IMAGE/x /x|set HOME_OF_IMAGE by ARG or ENV
-RUN <<END\nx|Dockerfile:2: the here-document has no end
-RUN --security=insecure x|a build gets no rights
-WORKDIR /work|/work is where vagga has the project
+COPY nosuch /x|Dockerfile:2: "nosuch" is not in the build context "."
+COPY ../x /x|points outside the build context
+COPY leads-out /x|points outside the project
+COPY $HOME_OF_IMAGE/x /x|set HOME_OF_IMAGE with an earlier ARG or ENV
+RUN <<END\nx|Dockerfile:2: unterminated here-document
+RUN --security=insecure x|builds run without privileges
+WORKDIR /work|/work is reserved
 ENV A=${A|has no end
 FROM scratch AS x/../../../../pictures|Dockerfile:2: FROM: invalid stage name
 CASES
     printf 'FROM scratch AS first\n' > Dockerfile
     run --separate-stderr vagga _build web
-    contains "$stderr" 'there is no stage "last"; its stages are: first'
+    contains "$stderr" 'stage "last" not found; available stages: first'
     rm Dockerfile
     run --separate-stderr vagga _build web
-    contains "$stderr" "can't read \"Dockerfile\""
+    contains "$stderr" "cannot read \"Dockerfile\""
     run --separate-stderr vagga _build late
     [ "$status" -eq 121 ]
     vagga _build bb

@@ -104,7 +104,7 @@ YAML
     for c in regex rules fewer; do vagga _build $c; done
     run vagga _build none
     [ "$status" -eq 0 ]
-    contains "$output" "You didn't add any include rules"
+    contains "$output" "has no include rule"
     cd .vagga
     for c in regex rules; do [ "$(cd $c/dir && find . -type f | sort | tr '\n' ' ')" = './hello ./subdir/file ' ]; done
     [ "$(ls fewer/dir)" = hello ]
@@ -114,7 +114,7 @@ YAML
     [ "$(vagga _version_hash regex)" = "$(vagga _version_hash rules)" ]
     run vagga _build relative
     [ "$status" -eq 121 ]
-    contains "$output" 'only for excluding'
+    contains "$output" 'only exclude rules may be relative'
     run vagga _build both
     [ "$status" -ne 0 ]
     contains "$output" 'not both'
@@ -278,5 +278,5 @@ YAML
     touch conf
     run vagga _build c
     [ "$status" -eq 121 ]
-    contains "$output" 'hint: the project is at /work: write `source: /work/conf`'
+    contains "$output" 'hint: the project is mounted at /work; use `source: /work/conf`'
 }

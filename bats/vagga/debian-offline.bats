@@ -91,7 +91,7 @@ teardown() {
 @test "an unknown key is refused, trusted: true accepts it with a warning" {
     debian_project "" </dev/null
     repository fix
-    refuses "not in the keyring" "option \`keyring\`"
+    refuses "not in the keyring" "set \`keyring\`"
     debian_project ", trusted: true" </dev/null
     run vagga _build d
     [ "$status" -eq 0 ]
@@ -103,11 +103,11 @@ teardown() {
     debian_project </dev/null
     repository fix
     sed -i 's/^Origin: Fixture/Origin: Fixturf/' repo/dists/fix/InRelease
-    refuses "InRelease" "BAD signature"
+    refuses "InRelease" "bad signature"
     printf 'Origin: Fixture\nSuite: fix\n' > repo/dists/fix/InRelease
-    refuses "InRelease" "there is none" "trusted: true"
+    refuses "InRelease" "the file is not signed" "trusted: true"
     cat repo/dists/fix-updates/InRelease > repo/dists/fix/InRelease
-    refuses 'asked for suite "fix"' '"fix-updates"'
+    refuses 'requested suite "fix"' '"fix-updates"'
 }
 
 @test "no verifier: says what to install" {
@@ -126,14 +126,14 @@ teardown() {
 @test "stale and replayed release files" {
     debian_project </dev/null
     repository fix --date 1700000000 --valid 1700600000
-    refuses "out of date since 2023-11-21"
+    refuses "expired on 2023-11-21"
     repository fix
     vagga _build d
     cp -r repo/dists good
     repository fix --date 1700000000
     run vagga _build --force d
     [ "$status" -eq 0 ]
-    contains "$output" "older than the one of"
+    contains "$output" "older than the previously downloaded one"
 }
 
 @test "index and package files with a wrong digest are refused and not kept" {
@@ -160,7 +160,7 @@ teardown() {
     rm -r repo/dists/fix-security
     run vagga _build d
     [ "$status" -eq 0 ] || { echo "$output"; false; }
-    contains "$output" '"fix-security": going on without'
+    contains "$output" '"fix-security"; continuing without'
     rm -r repo/dists/fix
     rm -r .vagga/d .vagga/.roots
     refuses 'has no suite "fix"' debian-mirror
@@ -198,7 +198,7 @@ teardown() {
     echo damaged > "$system"
     run vagga _build --force d
     [ "$status" -eq 0 ] || { echo "$output"; false; }
-    contains "$output" 'is damaged and not used'
+    contains "$output" 'ignoring the corrupt cached base system'
     [ "$(cat .vagga/d/etc/issue)" = fixture ]
     # Who does not share has nothing of it.
     VAGGA_SETTINGS='shared-cache: false' run vagga _build --force d
@@ -238,7 +238,7 @@ teardown() {
     repository fix
     refuses 'unknown variant "huge"' minbase
     debian_project ", keyring: repo/key.asc, components: [main, extra]" </dev/null
-    refuses 'no packages of component "extra"'
+    refuses 'no packages in component "extra"'
 }
 
 @test "a key is a file of the project, not what a link leads to, nor one of the machine" {
@@ -349,17 +349,17 @@ YAML
     - !UbuntuUniverse
 YAML
     repository fix
-    refuses "needs Ubuntu" "Debian fix"
+    refuses "requires Ubuntu" "Debian fix"
     debian_project <<'YAML'
     - !DebianRelease { codename: other }
 YAML
-    refuses "Debian other" "Debian fix" "already initialised"
+    refuses "Debian other" "Debian fix" "already based on"
     rm busybox.tar
     write_project <<<'containers: { d: { setup: [ !Install [x] ] } }'
-    refuses "linux distribution"
+    refuses "Linux distribution"
     rm busybox.tar
     write_project <<<'containers: { d: { setup: [ !Debian ../x ] } }'
-    refuses "bad codename"
+    refuses "invalid codename"
 }
 
 # The host's keyring directory is covered in a private mount namespace.
@@ -381,7 +381,7 @@ YAML
     run unshare --mount --propagation private sh -c \
         'mount --bind keyrings /usr/share/keyrings && RUST_LOG=info vagga _build d'
     [ "$status" -eq 0 ] || { echo "$output"; false; }
-    contains "$output" "Eatmydata activated"
+    contains "$output" "eatmydata is enabled"
     cd .vagga/d
     [ -d usr/lib/locale/en_US.utf8 ]
     [ "$(ls var/lib/apt/lists)" = partial ]
@@ -525,7 +525,7 @@ Acquire::https::Proxy::local.example \"DIRECT\";" ]
     cd "$PROJECT"
     rm -r .vagga
     debian_project ", keyring: repo/key.asc, variant: essential" <<<'    - !Install [tool]'
-    refuses "has no apt-get" "minbase"
+    refuses "apt-get is not installed" "minbase"
 }
 
 @test "a foreign architecture: works if its programs run, says what to install if not" {
@@ -536,7 +536,7 @@ Acquire::https::Proxy::local.example \"DIRECT\";" ]
     grep -q '^Architecture: s390x' .vagga/d/var/lib/dpkg/status
     rm -r .vagga/d repo/pool
     repository fix --arch s390x --foreign
-    refuses "programs of architecture s390x do not run on this machine" "Exec format error" "qemu-user-static"
+    refuses "cannot run s390x programs on this host" "Exec format error" "qemu-user-static"
 }
 
 # Makes root.tar.gz, a root like Ubuntu's, from the repository; sets the mirror.
@@ -608,16 +608,16 @@ YAML
     rm "hosts/keys.example/pks/$lookup$id"
     run vagga _build --force d
     [ "$status" -eq 0 ]
-    contains "$output" "using the key from the cache"
+    contains "$output" "using the cached key"
     rm -r .vagga/.cache/debian/keys .vagga/d .vagga/.roots
-    refuses "$id" "404" "is the key server reachable?"
+    refuses "$id" "404" "check that the key server is reachable"
     # Another key than the one asked for.
     other=$(tr 0-9A-F 1-9A-F0 <<<"$id")
     cp repo/key.asc "hosts/keys.example/pks/$lookup$other"
     sed -i "s/$id/$other/" vagga.yaml
-    refuses "did not send key $other (but $id)"
+    refuses "did not return key $other (it returned $id)"
     sed -i "s/$other/nonsense/" vagga.yaml
-    refuses 'bad key "nonsense"'
+    refuses 'invalid key "nonsense"'
 }
 
 @test "a PPA comes with the key that its description names" {
@@ -634,7 +634,7 @@ YAML
     grep -h '^deb' .vagga/d/etc/apt/sources.list.d/*noble.list | grep -Fx 'deb https://ppa.launchpadcontent.net/some/tools/ubuntu noble main'
     rm .vagga/d
     sed -i 's#some/tools#some/none#' vagga.yaml
-    refuses "some/+archive/ubuntu/none" "does the PPA exist?"
+    refuses "some/+archive/ubuntu/none" "check that the PPA exists"
     sed -i 's#some/none#none#' vagga.yaml
-    refuses 'bad PPA "none"'
+    refuses 'invalid PPA name "none"'
 }

@@ -102,12 +102,12 @@ YAML
     sed -i 's/^Origin: Fixture/Origin: Fixturf/' repo/dists/fix/Release
     run vagga _build --force d
     [ "$status" -eq 121 ]
-    contains "$output" "BAD signature"
+    contains "$output" "bad signature"
     # Without any signature only if that is asked for.
     rm repo/dists/fix/Release.gpg
     run vagga _build --force d
     [ "$status" -eq 121 ]
-    contains "$output" "there is none"
+    contains "$output" "the file is not signed"
     contains "$output" "trusted: true"
     debian_project fix repo "trusted: true"
     builds d
@@ -122,7 +122,7 @@ YAML
     debian_project buster
     repository buster --updates-path
     builds d
-    lacks "$output" "going on without"
+    lacks "$output" "continuing without"
     grep -qx 'Suites: buster buster-updates buster/updates' .vagga/d/etc/apt/sources.list.d/debian.sources
     grep -A1 '^Package: libapt' .vagga/d/var/lib/dpkg/status
     grep -q '^Version: 1.0' .vagga/d/var/lib/dpkg/status
@@ -171,7 +171,7 @@ YAML
     sed -i 's/ \[.*\]//' apt/sources.list.d/b.list
     with_apt vagga _build --force d
     [ "$status" -eq 121 ]
-    contains "$output" "out of date since 2023-11-21"
+    contains "$output" "expired on 2023-11-21"
     echo 'Acquire::Check-Valid-Until "false";' > apt/apt.conf.d/99snapshot
     with_apt vagga _build --force d
     [ "$status" -eq 0 ] || { echo "$output"; false; }

@@ -42,7 +42,7 @@ PY
     serve_file 127.0.0.1 4
     run vagga _build a
     [ "$status" -eq 0 ]
-    contains "$output" "the server answered 503 Service Unavailable; trying again in 5 s"
+    contains "$output" "the server returned HTTP 503 Service Unavailable; retrying in 5 s"
     [ "$(cat .vagga/a/file)" = direct ]
 }
 
@@ -88,7 +88,7 @@ PY
     [ "$(cat .vagga/.cache/downloads/*-file)" = brought ]
     run vagga _build a
     [ "$status" -eq 0 ]
-    contains "$output" 'which vagga has not made'
+    contains "$output" 'was not created by vagga'
     [ "$(cat .vagga/a/file)" = direct ]
     run vagga _capsule download "http://127.0.0.1:$port/file"
     [ "$(cat "${lines[-1]}")" = direct ]
@@ -97,7 +97,7 @@ PY
     cd ../restored
     run vagga _build a
     [ "$(cat .vagga/a/file)" = brought ]
-    lacks "$output" 'which vagga has not made'
+    lacks "$output" 'was not created by vagga'
 }
 
 @test "an archive in the cache that cannot be unpacked is fetched again; its password is not printed" {
@@ -117,6 +117,6 @@ PY
     rm -rf .vagga/.layers .vagga/.roots
     run vagga _build a
     [ "$status" -eq 0 ] || { echo "$output"; false; }
-    contains "$output" 'is from the cache, fetching it again'
+    contains "$output" 'the cached file may be corrupt, downloading it again'
     [ "$(cat .vagga/a/file)" = new ]
 }

@@ -88,7 +88,7 @@ YAML
     [ ! -e .vagga/c/opt/r/lib/inner/.git ]
     run --separate-stderr vagga _build leaving
     [ "$status" -eq 121 ]
-    contains "$stderr" 'outside of what this build may read'
+    contains "$stderr" 'outside the directories that this build may read'
 }
 
 @test "GitInstall runs its script in the tree" {
@@ -139,7 +139,7 @@ YAML
         echo "containers: { c: { setup: [ !Git { url: '$name', path: /opt/r } ] } }" > vagga.yaml
         run --separate-stderr vagga _build c
         [ "$status" -eq 121 ] || { echo "$name: $output"; false; }
-        grep -Eq 'outside of the project|leads out of' <<<"$stderr" || { echo "$name: $stderr"; false; }
+        grep -Eq 'outside the project|leads out of' <<<"$stderr" || { echo "$name: $stderr"; false; }
     done
 }
 
@@ -219,7 +219,7 @@ YAML
     [ "$status" -ne 0 ]
     run --separate-stderr vagga word
     [ "$output" = built ]
-    contains "$stderr" 'git has brought it'
+    contains "$stderr" 'was checked out by git'
     run --separate-stderr vagga word
     [ "$output" = built ]
     [ "$stderr" = '' ]
@@ -244,6 +244,6 @@ YAML
     repository "$BATS_TEST_TMPDIR/novel"
     echo "$BATS_TEST_TMPDIR/novel/.git/objects" > .git/objects/info/alternates
     run vagga objects
-    contains "$output" 'younger than the first container'
+    contains "$output" 'newer than the project'
     lacks "$output" pack$'\n'
 }

@@ -68,7 +68,7 @@ YAML
     vagga _build both
     run vagga _hardlink
     contains "$output" 'Found and linked 2 (0B)'
-    contains "$output" 'Mismatch file hash'
+    contains "$output" 'its checksum does not match'
     [ "$(cat .vagga/hello/etc/hello.txt)" = 'Hello mould!' ]
     [ "$(cat .vagga/both/etc/hello.txt)" = 'Hello world!' ]
 }
@@ -332,14 +332,14 @@ stop() { kill "$SERVER"; wait "$SERVER" 2>/dev/null || true; }
     run vagga _build c
     [ "$status" -eq 0 ]
     [ -e log ]
-    contains "$output" 'Error when unpacking image'
-    contains "$output" 'Will clean and build it locally'
+    contains "$output" 'cannot use the prebuilt image'
+    contains "$output" 'building the container locally'
     vagga _clean --everything; rm log
     rm -r img
     run vagga _build c
     [ "$status" -eq 0 ]
     [ -e log ]
-    contains "$output" 'Will clean and build it locally'
+    contains "$output" 'building the container locally'
 }
 
 # Older kernels: paths are followed by hand.
@@ -352,7 +352,7 @@ stop() { kill "$SERVER"; wait "$SERVER" 2>/dev/null || true; }
     run vagga _build c
     [ "$status" -eq 0 ]
     [ -e log ]
-    contains "$output" 'leaves the archive'
+    contains "$output" 'points outside the archive'
     [ ! -e "$BATS_TEST_TMPDIR/escaped" ]
     [ -e .vagga/c/bin/busybox ]
 }
@@ -362,7 +362,7 @@ stop() { kill "$SERVER"; wait "$SERVER" 2>/dev/null || true; }
     serve img
     sed -i "s,127.0.0.1:1/,127.0.0.1:$PORT/," vagga.yaml
     run vagga _build c
-    contains "$output" 'plain http'
+    contains "$output" 'plain HTTP'
     [ -e log ]
     vagga _clean --everything; rm log
     VAGGA_SETTINGS='image-cache-unsigned: always' run vagga _build c
@@ -378,12 +378,12 @@ stop() { kill "$SERVER"; wait "$SERVER" 2>/dev/null || true; }
     vagga _clean --everything
     echo >> "img/$name.tar.xz"
     run vagga _build c
-    contains "$output" 'Hashsum mismatch: expected'
+    contains "$output" 'checksum mismatch: expected'
     [ -e log ]
     vagga _clean --everything; rm log
     stop
     run vagga _build c
-    contains "$output" 'Will clean and build it locally'
+    contains "$output" 'building the container locally'
     [ "$status" -eq 0 ]
     [ -e log ]
 }
@@ -427,13 +427,13 @@ YAML
     c=$(echo img/c.*.xz) d=$(echo img/d.*.xz)
     cp "$c" kept && cp "$c.asc" kept.asc
     cp "$d" "$c" && cp "$d.asc" "$c.asc"
-    refused 'the signed manifest is that of d.'
+    refused 'the signed manifest is for d.'
     cp kept.asc "$c.asc"
-    refused 'Hashsum mismatch'
+    refused 'checksum mismatch'
     cp kept "$c" && sed -i 's/^size: ./size: 9/' "$c.asc"
-    refused 'not accepted'
+    refused 'cannot verify the signed manifest'
     rm "$c.asc"
-    refused "can't read"
+    refused "cannot read"
     cp kept.asc "$c.asc" && mv team.gpg other.gpg
     refused 'the keyring'
 }
@@ -452,7 +452,7 @@ YAML
     vagga _clean --everything
     run vagga _build c
     contains "$output" 'Unpacking image'
-    lacks "$output" 'Error'
+    lacks "$output" 'cannot use the prebuilt image'
     run --separate-stderr vagga _verify --against one.ds1 c
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     [ "$(vagga _pack_image c | sha256sum)" = "$(sha256sum < i.tar)" ]

@@ -30,9 +30,9 @@ send("\x03")
 assert end() == 130
 while read(0.2): pass
 PY
-        once 'vagga: Container "c" could not be built: interrupted'
+        once 'vagga: cannot build container "c": interrupted'
         lacks "$output" "failed"
-        contains "$output" "the files of the unfinished container are in"
+        contains "$output" "you can inspect the files of the unfinished build in"
         nothing_left
         [ -d .vagga/.roots/.tmp.c/root ]
     done
@@ -98,7 +98,7 @@ send("\x03")
 assert end() == 130
 while read(0.2): pass
 PY
-        once 'could not be built: interrupted'
+        once 'cannot build container "[^"]*": interrupted'
         lacks "$output" "exited with code"
         nothing_left
     done
@@ -107,7 +107,7 @@ PY
     kill -TERM $pid
     status=0; wait $pid || status=$?
     [ "$status" -eq 143 ]
-    [ "$(grep -c 'could not be built: interrupted by signal 15' err)" = 1 ]
+    [ "$(grep -c 'cannot build container "[^"]*": interrupted by signal 15' err)" = 1 ]
     nothing_left
 }
 
@@ -155,7 +155,7 @@ send("\x03")
 assert end() == 130
 while read(0.2): pass
 PY
-    once 'could not be built: interrupted'
+    once 'cannot build container "[^"]*": interrupted'
     nothing_left
     touch go
     run vagga _build c

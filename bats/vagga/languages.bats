@@ -94,18 +94,18 @@ called() { cat ".vagga/$1/called"; }
     run vagga _build python
     # Nothing here can install git.
     [ "$status" -eq 121 ]
-    contains "$output" 'requires some linux distribution'
+    contains "$output" 'requires a Linux distribution'
 }
 
 @test "packages that pip was not asked to install are named, with the remedy" {
     setup_project package-tools
     run vagga _build incomplete
     [ "$status" -eq 0 ] || { echo "$output"; false; }
-    contains "$output" 'warning: Python packages need others, which were not installed: flask needs click'
+    contains "$output" 'warning: dependencies of Python packages are not installed: flask needs click'
     contains "$output" '!PipConfig { dependencies: true }'
     run vagga _build complete
     [ "$status" -eq 0 ]
-    lacks "$output" 'need others'
+    lacks "$output" 'dependencies of Python packages'
 }
 
 @test "what is wrong is said in one line" {
@@ -125,13 +125,13 @@ YAML
         [ "$status" -eq 121 ] || { echo "$1: $status $stderr"; return 1; }
         contains "$stderr" "$2"
     }
-    fails policy "Value of 'GemBundle.trust_policy' must be 'LowSecurity', 'MediumSecurity' or 'HighSecurity', 'invalid' given"
-    fails prefer "Value of 'ComposerDependencies.prefer' must be either 'source' or 'dist', 'wrong' given"
-    fails yarn 'yarn-version "4.1.0" is not a release of yarn 1'
-    fails base 'requires some linux distribution'
+    fails policy '`trust-policy` of !GemBundle must be `LowSecurity`, `MediumSecurity` or `HighSecurity`, not "invalid"'
+    fails prefer '`prefer` of !ComposerDependencies must be `source` or `dist`, not "wrong"'
+    fails yarn 'yarn-version "4.1.0" is not a Yarn 1 release'
+    fails base 'requires a Linux distribution'
     fails npm 'npm-exe'
     fails composer 'put composer.phar at /usr/local/bin/composer'
-    fails gemfile 'Error versioning command GemBundle'
+    fails gemfile 'cannot compute the version hash of step !GemBundle'
     rm yarn.lock
     run vagga _version_hash yarn
     [ "$status" -eq 29 ]

@@ -448,7 +448,7 @@ YAML
     echo 'containers: { b: { setup: [ !Tar { url: ./busybox.tar }, !Sh "true" ] } }' > vagga.local.yaml
     run vagga _build b
     contains "$output" 'Removed 2 layers ('
-    contains "$output" 'that no build has used for a week'
+    contains "$output" 'that were unused for a week'
     [ -d .vagga/.roots/$old/root ]
     [ "$(vagga _layers c | grep -c "part of.*$old")" -ge 1 ]
     # Nothing is removed while others build, nor where the settings forbid it.
@@ -544,7 +544,7 @@ SH
     run unshare --mount --propagation private sh inner
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     [ "$(ran)" = 'one two last one two last ' ]
-    contains "$output" 'building without layers'
+    contains "$output" 'building without the layer cache'
     contains "$output" v2
 }
 
@@ -560,7 +560,7 @@ SH
     build
     [ "$(cat .vagga/c/file)" = 70 ]
     [ "$(ls .vagga/c/d)" = 70 ]
-    contains "$(vagga _layers c)" 'layers made into one'
+    contains "$(vagga _layers c)" 'merged layers'
     sed -i 's/v1/v2/' vagga.yaml
     build
     lacks "$(cat build.log)" '[71/72]'
@@ -582,7 +582,7 @@ YAML
     vagga _build --force a 2>/dev/null
     sed -i 's/v1/v2/' vagga.yaml
     build b
-    contains "$(cat build.log)" 'b [1/2] as before'
+    contains "$(cat build.log)" 'b [1/2] cached'
 }
 
 @test "a layer that was made anew is another one, even if it looks the same" {
@@ -615,6 +615,6 @@ YAML
     build
     sed -i 's/v1/v2/' vagga.yaml
     build
-    contains "$(cat build.log)" 'c [1-2/3] as before'
+    contains "$(cat build.log)" 'c [1-2/3] cached'
     [ "$(cd .vagga/c/deep && find . -name bottom | wc -l)" = 1 ]
 }

@@ -92,7 +92,7 @@ PY
     for c in oci gz; do vagga _build $c; check_two_layers $c; done
     vagga _build docker
     [ "$(vagga _run docker cat /saved)" = yes ]
-    for case in 'wrong|Hashsum mismatch' 'notag|no image with the tag "two", only: "one"' 'none|neither an OCI layout'; do
+    for case in 'wrong|checksum mismatch' 'notag|no image has the tag "two"; available: "one"' 'none|not an OCI layout'; do
         run --separate-stderr vagga _build "${case%%|*}"
         [ "$status" -eq 121 ]
         contains "$stderr" "${case#*|}"
@@ -141,7 +141,7 @@ YAML
     registries=$BATS_TEST_TMPDIR/user/.config/containers/registries.conf
     mkdir -p "${registries%/*}"; touch "$registries"
     export HOME=$BATS_TEST_TMPDIR/user
-    for case in 's390|there is no image for linux/s390x, only for: linux/arm64/v8' 'missing|the registry does not have it' 'unnamed|the registry is missing'; do
+    for case in 's390|the image is not available for linux/s390x; available platforms: linux/arm64/v8' 'missing|not found in the registry' 'unnamed|no registry specified'; do
         run --separate-stderr vagga _build "${case%%|*}"
         [ "$status" -eq 121 ]
         contains "$stderr" "${case#*|}"
@@ -176,7 +176,7 @@ YAML
     printf 'containers:\n  b: { setup: [ !FromImage "127.0.0.1:%s/app:one" ] }\n' "$port" > vagga.yaml
     run --separate-stderr vagga _build b
     [ "$status" -eq 121 ]
-    contains "$stderr" "denies access to it"
+    contains "$stderr" "the registry denied access"
     contains "$stderr" "skopeo login 127.0.0.1:$port"
     printf '{"auths":{"127.0.0.1:%s":{"auth":"%s"}}}' "$port" "$(printf bob:secret | base64)" > auth.json
     REGISTRY_AUTH_FILE=$PWD/auth.json vagga _build b
@@ -225,8 +225,8 @@ SH
     sed -i s/fix/missing/ config/config.json
     run --separate-stderr vagga _build --force a
     [ "$status" -eq 121 ]
-    contains "$stderr" "docker-credential-missing gave no login"
-    contains "$stderr" "denies access to it"
+    contains "$stderr" "docker-credential-missing returned no credentials"
+    contains "$stderr" "the registry denied access"
 }
 
 @test "an image that has moved: to another repository, and its tag to another image" {
@@ -291,7 +291,7 @@ PY
     vagga _build short; [ -e .vagga/short/two ]
     run vagga _build unclear
     [ "$status" -eq 121 ]
-    contains "$output" 'there are several images: "hub.example/library/app:same", "hub.example/library/other:same"'
+    contains "$output" 'found several images: "hub.example/library/app:same", "hub.example/library/other:same"'
 }
 
 @test "a registry that lies, a cache that somebody changed" {
@@ -318,7 +318,7 @@ PY
     serve
     { echo containers:; for t in good diffid count blob config path deep large; do echo "  $t: { setup: [ !FromImage '127.0.0.1:$port/app:$t' ] }"; done; } > vagga.yaml
     for case in 'diffid|layer 1: digest mismatch' 'count|has 2 layers, but its configuration lists 1' 'blob|larger than' \
-        'config|digest mismatch' 'path|64 lower-case' 'deep|manifest cannot be read' 'large|larger than'; do
+        'config|digest mismatch' 'path|64 lower-case' 'deep|cannot parse the image manifest' 'large|larger than'; do
         run --separate-stderr vagga _build "${case%%|*}"
         [ "$status" -eq 121 ] || { echo "$case: $stderr"; false; }
         contains "$stderr" "${case#*|}"
@@ -328,7 +328,7 @@ PY
     for blob in .vagga/.cache/oci/sha256/*; do printf 'damage' | dd of="$blob" bs=1 seek=100 conv=notrunc 2>/dev/null; done
     run --separate-stderr vagga _build --force good
     [ "$status" -eq 0 ]
-    contains "$stderr" "is damaged, fetching it again"
+    contains "$stderr" "is corrupt; downloading it again"
 }
 
 # Older kernels: paths are followed by hand.
@@ -353,7 +353,7 @@ l.image([layer([work, up], base="busybox.tar"),
 l.image([base, layer([entry("x/.wh...")])], tag="names")
 open("evil.tar", "wb").write(layer([work, entry("work/evil3", b"x"), entry("w/evil4", b"x")], base="busybox.tar"))
 PY
-    for case in 'dots|leaves the archive' 'names|a whiteout of nothing'; do
+    for case in 'dots|points outside the archive' 'names|invalid whiteout entry'; do
         run --separate-stderr vagga _build "${case%%|*}"
         [ "$status" -eq 121 ]
         contains "$stderr" "${case#*|}"
@@ -403,7 +403,7 @@ YAML
     done
     run --separate-stderr vagga _export_oci a
     [ "$status" -eq 121 ]
-    contains "$stderr" "a.oci exists already"
+    contains "$stderr" "a.oci already exists"
     # Without the layers it is one layer, and the same tree.
     rm -rf .vagga/.layers 2>/dev/null || vagga _clean --layers --at-least 0s
     vagga _export_oci -o flat a

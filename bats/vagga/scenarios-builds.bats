@@ -248,7 +248,7 @@ PY
     [ "$name" -ef "hard-$name" ]
     [ "$(readlink far)" = "/x/$(printf 'y%.0s' $(seq 300))" ]
     cd "$PROJECT"
-    fails evil ../../evil 'leaves'
+    fails evil ../../evil 'points outside the archive'
     [ ! -e evil ]
     [ -z "$(find .vagga -name evil -type f)" ]
 }
@@ -391,7 +391,7 @@ YAML
     run --separate-stderr vagga _build hello
     [ "$status" -eq 0 ]
     contains "$stderr" 'warning'
-    contains "$stderr" 'was built with other user or group ids'
+    contains "$stderr" 'was built with different user or group IDs'
     contains "$stderr" 'built in'
 }
 
@@ -443,7 +443,7 @@ YAML
     [ "$status" -eq 0 ]
     [ "$(cat .vagga/c/x)" = x ]
     contains "$output" 404
-    contains "$output" 'Will clean and build it locally'
+    contains "$output" 'building the container locally'
 }
 
 @test "builds and commands share a cache directory" {
@@ -489,7 +489,7 @@ YAML
     for branch in v3.8 v3.23; do "$VAGGA_BATS/fixtures/alpine-repository" "$PROJECT/repo" --branch $branch; done
     mkdir -p .vagga
     printf 'alpine-mirror: "file:%s/repo"\nalpine-keys: repo/fixture-5f3c.rsa.pub\n' "$PROJECT" > .vagga/settings.yaml
-    fails old 'Vagga does not support npm on Alpine v3.8 (use >= v3.9)'
+    fails old 'vagga does not support npm on Alpine v3.8 (use >= v3.9)'
     # The little repository has no node, which shows how far it came.
     fails implicit nodejs
     [ "$(cat .vagga/.roots/.tmp.implicit/root/etc/apk/repositories | head -n 1)" = "file:$PROJECT/repo/v3.23/main" ]

@@ -138,7 +138,7 @@ YAML
     export VAGGA_SETTINGS="{ storage-dir: $storage, storage-subdir-from-env-var: V }"
     run --separate-stderr vagga _build hello
     [ "$status" -eq 121 ]
-    contains "$stderr" "Couldn't determine"
+    contains "$stderr" "cannot choose a subdirectory of storage-dir"
     V='a b/c' run vagga _build hello
     [ "$status" -eq 0 ]
     [ -d "$storage/a-b-c/.roots" ]
@@ -173,12 +173,12 @@ YAML
     vagga -E TO=../downloads link
     run vagga through
     [ "$status" -eq 124 ]
-    contains "$output" 'is a link'
+    contains "$output" 'is a symlink'
     rm "$cache/things/link"
     vagga -E TO="$PROJECT/outside" link
     run vagga _build out
     [ "$status" -ne 0 ]
-    contains "$output" 'is a link'
+    contains "$output" 'is a symlink'
     [ -z "$(ls -A outside)" ]
     [ "$(cat "$cache/downloads/tool")" = yes ]
 }
@@ -203,7 +203,7 @@ YAML
     mkdir elsewhere && ln -s elsewhere .vagga
     run --separate-stderr vagga _build hello
     [ "$status" -eq 121 ]
-    contains "$stderr" 'unlink'
+    contains "$stderr" 'remove it with `rm'
     [ -z "$(ls -A elsewhere)" ]
 }
 

@@ -76,7 +76,7 @@ YAML
     echo '-r r.txt' > more.txt
     run --separate-stderr vagga _version_hash c
     [ "$status" -eq 124 ]
-    contains "$stderr" Cyclic
+    contains "$stderr" 'includes itself'
 }
 
 @test "requirements are read as pip reads them" {
@@ -95,7 +95,7 @@ YAML
     echo '-r none.txt' > r.txt
     run --separate-stderr vagga _version_hash c
     [ "$status" -eq 124 ]
-    contains "$stderr" "r.txt, line 1: can't read \"none.txt\""
+    contains "$stderr" "r.txt, line 1: cannot read \"none.txt\""
 }
 
 @test "a digest replaces the URL" {
@@ -164,7 +164,7 @@ YAML
 }
 
 # bats test_tags=ids
-@test "the copy of an image whose files have lost their owners is built again" {
+@test "the copy of an image whose files without preserving file ownership is built again" {
     write_project <<'YAML'
 containers: { c: { setup: [ !Tar { url: ./busybox.tar }, !Sh "mkdir /db; chown 70:70 /db" ] } }
 YAML
@@ -172,6 +172,6 @@ YAML
     cp -r . ../copy; cd ../copy
     run vagga _run c stat -c %u /db
     PROJECT=$PWD
-    contains "$output" 'have lost their owners'
+    contains "$output" 'without preserving file ownership'
     [ "${lines[-1]}" = 70 ]
 }

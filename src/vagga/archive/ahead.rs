@@ -60,7 +60,7 @@ impl Ahead {
         }
         let message = messages
             .recv()
-            .unwrap_or_else(|_| Err(io::Error::other("the thread that decompresses ended early")));
+            .unwrap_or_else(|_| Err(io::Error::other("the decompression thread exited unexpectedly")));
         if !matches!(&message, Ok((_, filled)) if *filled > 0) {
             self.messages = None;
         }
@@ -173,6 +173,6 @@ mod tests {
         }
         let mut ahead = Ahead::new(Panics).unwrap();
         let error = ahead.read(&mut [0; 8]).unwrap_err();
-        assert!(error.to_string().contains("ended early"));
+        assert!(error.to_string().contains("exited unexpectedly"));
     }
 }

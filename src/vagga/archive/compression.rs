@@ -101,7 +101,7 @@ impl<R: BufRead> Gzip<R> {
                 _ => {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
-                        "there is other data after the end of the gzip data",
+                        "unexpected data after the end of the gzip data",
                     ))
                 }
             }

@@ -53,7 +53,7 @@ pub fn copy(
 fn too_much() -> io::Error {
     io::Error::new(
         ErrorKind::QuotaExceeded,
-        "the unpacked files are larger than the setting `max-unpacked-size` allows",
+        "the unpacked files exceed the `max-unpacked-size` setting; raise it if you trust this archive",
     )
 }
 
@@ -69,7 +69,7 @@ fn fits(file: &mut File, size: u64) -> io::Result<()> {
     }
     Err(io::Error::new(
         ErrorKind::FileTooLarge,
-        format!("its {size} bytes do not fit on the file system"),
+        format!("the file ({size} bytes) does not fit on the file system; free some disk space"),
     ))
 }
 

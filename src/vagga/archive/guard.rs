@@ -89,7 +89,7 @@ impl<R: Read> Guard<R> {
         let byte = |at: usize| self.block.get(at).copied().unwrap_or(0);
         if let At::SparseMap(nth) = self.at {
             if nth >= MAP_LIMIT {
-                return Err(too_large("a sparse file has too many pieces"));
+                return Err(too_large("a sparse file has too many segments"));
             }
             self.at = match byte(504) {
                 1 => At::SparseMap(nth + 1),

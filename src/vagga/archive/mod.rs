@@ -60,7 +60,7 @@ impl std::error::Error for ArchiveError {}
 
 impl From<io::Error> for ArchiveError {
     fn from(error: io::Error) -> ArchiveError {
-        ArchiveError(format!("can't read the archive: {error}"), error.kind())
+        ArchiveError(format!("cannot read the archive: {error}"), error.kind())
     }
 }
 

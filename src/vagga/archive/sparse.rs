@@ -51,7 +51,7 @@ impl SparseRecords {
             (Some(1), Some(name), Some(size)) => Ok(Some(Sparse { name, size })),
             _ if !self.any => Ok(None),
             _ => Err(invalid(
-                "a sparse file in a format that is not supported (make the archive with --sparse-version=1.0)",
+                "unsupported sparse file format; recreate the archive with tar --sparse-version=1.0",
             )),
         }
     }
@@ -76,7 +76,7 @@ impl<R: Read> Expanded<R> {
         };
         let count = map.number()?;
         if count > PIECES {
-            return Err(invalid("a sparse file has too many pieces"));
+            return Err(invalid("a sparse file has too many segments"));
         }
         let (mut pieces, mut last) = (Vec::new(), 0);
         for _ in 0..count {
@@ -84,7 +84,7 @@ impl<R: Read> Expanded<R> {
             let end = start
                 .checked_add(length)
                 .filter(|end| *end <= size && start >= last);
-            last = end.ok_or_else(|| invalid("a sparse file has pieces in wrong places"))?;
+            last = end.ok_or_else(|| invalid("a sparse file has overlapping or out-of-range segments"))?;
             pieces.push((start, last));
         }
         pieces.reverse();
@@ -140,10 +140,10 @@ impl<R: Read> Map<'_, R> {
                 b'\n' => {
                     return digits
                         .parse()
-                        .map_err(|_| invalid("a sparse file has a broken map"))
+                        .map_err(|_| invalid("a sparse file has an invalid segment map"))
                 }
                 digit if digit.is_ascii_digit() && digits.len() < DIGITS => digits.push(char::from(digit)),
-                _ => return Err(invalid("a sparse file has a broken map")),
+                _ => return Err(invalid("a sparse file has an invalid segment map")),
             }
         }
     }

@@ -80,9 +80,11 @@ fn check_header(block: &[u8]) -> Result<(), ArchiveError> {
         });
     match sound {
         true => Ok(()),
-        false if block.starts_with(b"PK") => Err(ArchiveError::new("this is a zip file: use !Unzip")),
+        false if block.starts_with(b"PK") => Err(ArchiveError::new(
+            "this is a zip archive, not a tar archive; use !Unzip",
+        )),
         false => Err(ArchiveError::new(
-            "unexpected compression, or not a tar archive (known are gzip, xz, bzip2, zstd and plain tar)",
+            "not a tar archive, or unsupported compression (supported: gzip, xz, bzip2, zstd and plain tar)",
         )),
     }
 }
@@ -115,7 +117,7 @@ fn one(mut entry: Entry<impl Read>, writer: &mut Writer, clerk: &mut dyn Clerk) 
         (EntryType::Symlink, Some(link)) => writer.symlink(&target, &link, meta),
         (EntryType::Link, Some(link)) => return writer.hard_link(&target, &link),
         (EntryType::Symlink | EntryType::Link, None) => {
-            Err(ArchiveError::entry(&name, &"a link without a target"))
+            Err(ArchiveError::entry(&name, &"the link has no target"))
         }
         (EntryType::Fifo, _) => writer.fifo(&target, meta),
         (EntryType::Char | EntryType::Block, _) => {
@@ -123,7 +125,7 @@ fn one(mut entry: Entry<impl Read>, writer: &mut Writer, clerk: &mut dyn Clerk) 
         }
         _ if kind.as_byte() == CONTINUED => Err(ArchiveError::entry(
             &name,
-            &"begins in another volume of the archive",
+            &"the file is continued from another volume; multi-volume archives are not supported",
         )),
         // POSIX: unknown types are treated as regular files. Old archives mark directories by a trailing
         // slash only.

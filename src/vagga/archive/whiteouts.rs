@@ -46,7 +46,9 @@ impl Whiteouts {
         } else if let Some(hidden) = bytes.strip_prefix(PREFIX) {
             match hidden {
                 b"" | b"." | b".." => {
-                    return Err(ArchiveError::new(format!("{name:?}: a whiteout of nothing")))
+                    return Err(ArchiveError::new(format!(
+                        "{name:?}: invalid whiteout entry: it does not name a file to delete"
+                    )))
                 }
                 // AUFS's own.
                 hidden if hidden.starts_with(PREFIX) => {}
@@ -54,7 +56,9 @@ impl Whiteouts {
             }
         }
         match self.gone.len() + self.emptied.len() > MAX {
-            true => Err(ArchiveError::new("the layer has too many whiteouts")),
+            true => Err(ArchiveError::new(
+                "the layer has too many whiteout (file deletion) entries",
+            )),
             false => Ok(()),
         }
     }

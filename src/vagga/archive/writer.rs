@@ -54,7 +54,7 @@ impl Parent {
         match chown(uid, gid) {
             Err(e) if owners == Owners::KeepWherePossible && is_unmapped(&e) => Ok(()),
             Err(e) if is_unmapped(&e) => Err(io::Error::other(format!(
-                "owner {uid}:{gid} does not exist in this container"
+                "owner {uid}:{gid} is not mapped in this container; check the container's `uids` and `gids`"
             ))),
             result => result,
         }
@@ -113,7 +113,12 @@ impl<'a> Writer<'a> {
         let line = match path.to_str() {
             Some("") => ".",
             Some(line) if !line.contains('\n') => line,
-            _ => return Err(ArchiveError::entry(path, &"the name is not one line of UTF-8")),
+            _ => {
+                return Err(ArchiveError::entry(
+                    path,
+                    &"the file name contains a newline or is not valid UTF-8",
+                ))
+            }
         };
         let list = &mut self.summary.list;
         list.extend(["/", line, "\n"]);
@@ -380,7 +385,7 @@ impl<'a> Writer<'a> {
         match self.options.package {
             Some(_) => Err(ArchiveError::entry(
                 path,
-                &"device nodes and pipes in packages are not supported",
+                &"device nodes and named pipes in packages are not supported",
             )),
             None => Ok(()),
         }
@@ -392,7 +397,9 @@ impl<'a> Writer<'a> {
     pub fn finish(mut self) -> Result<Summary, ArchiveError> {
         let subdir = &self.options.subdir;
         if self.summary.entries == 0 && !normalize(subdir)?.as_os_str().is_empty() {
-            return Err(ArchiveError::new(format!("{subdir:?} is not found in archive")));
+            return Err(ArchiveError::new(format!(
+                "directory {subdir:?} not found in the archive; check `subdir`"
+            )));
         }
         for (path, target) in std::mem::take(&mut self.hard_links) {
             let dest = self.dest.try_clone()?;
@@ -412,7 +419,9 @@ impl<'a> Writer<'a> {
                     _ => dest.hard_link(&target, &path),
                 }
             };
-            make().map_err(|e| ArchiveError::entry(&path, &format!("hard link to {target:?}: {e}")))?;
+            make().map_err(|e| {
+                ArchiveError::entry(&path, &format!("cannot create a hard link to {target:?}: {e}"))
+            })?;
         }
         for (path, mtime) in self.dir_times.iter().rev() {
             // A later entry may have replaced the directory: its time does not matter then.
@@ -435,7 +444,7 @@ pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
             Component::ParentDir | Component::Prefix(_) => {
                 return Err(ArchiveError::entry(
                     name,
-                    &"the name leaves the archive: not unpacked",
+                    &"refusing to unpack a path that points outside the archive",
                 ))
             }
         }
@@ -473,7 +482,7 @@ fn replacing<T>(parent: &Root, name: &OsStr, whole: bool, make: impl Fn() -> io:
             } else if parent.lstat(name)?.kind() == Kind::Dir {
                 parent
                     .rmdir(name)
-                    .map_err(|_| io::Error::other("a directory of that name exists"))?;
+                    .map_err(|_| io::Error::other("a directory with that name already exists"))?;
             } else {
                 parent.unlink(name)?;
             }

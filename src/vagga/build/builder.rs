@@ -82,7 +82,7 @@ impl<'a> Builder<'a> {
             Some(Ok((stack, state, root))) => (Some(stack), state, root),
             other => {
                 if let Some(Err(e)) = other {
-                    log::info!("building without layers: {e}");
+                    log::info!("building without the layer cache: {e}");
                 }
                 (None, None, plain(job)?)
             }
@@ -126,7 +126,7 @@ impl<'a> Builder<'a> {
             // From here on changes of ownership, of this process and of every command, succeed without
             // effect.
             seccomp::fake_ownership()
-                .map_err(|e| Failure::new(format!("can't install the system call filter: {e}")))?;
+                .map_err(|e| Failure::new(format!("cannot install the seccomp filter: {e}")))?;
         }
         Ok(b)
     }
@@ -173,9 +173,7 @@ impl<'a> Builder<'a> {
             let mut show = |done, total| progress.bytes("downloaded", done, total);
             match fetch::refresh(&mut self.client, &request, client, &mut show) {
                 Err(e) if fetch::is_cached(&request) => {
-                    progress.warn(&format!(
-                        "{e}: the file that an earlier build has fetched is used"
-                    ));
+                    progress.warn(&format!("{e}; using the cached file from an earlier build"));
                 }
                 result => return result.map_err(failed),
             }
@@ -252,7 +250,8 @@ impl<'a> Builder<'a> {
         call: impl FnOnce(&mut dyn Distribution, &mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let mut distribution = self.state.distribution.take().ok_or_else(|| {
-            Failure::new("this step requires some linux distribution to be active").with_hint(NO_BASE)
+            Failure::new("this step requires a Linux distribution, but the container has none yet")
+                .with_hint(NO_BASE)
         })?;
         let result = call(distribution.as_mut(), self);
         self.state.distribution = Some(distribution);
@@ -320,4 +319,4 @@ fn on_layers(job: &Job) -> Result<(Stack, Option<Snapshot>, Root), Failure> {
 }
 
 /// What to do where a shell or a package manager is missing.
-pub(super) const NO_BASE: &str = "begin the setup with a base system, e.g. `- !Debian bookworm`";
+pub(super) const NO_BASE: &str = "start `setup` with a base system, for example `- !Debian bookworm`";

@@ -87,7 +87,7 @@ fn ensure(root: &Root, dir: &Path, links: u32) -> Result<(), Failure> {
     for part in dir.ancestors().collect::<Vec<_>>().into_iter().rev() {
         match root.stat(part) {
             Ok(stat) if stat.kind() == Kind::Dir => {}
-            Ok(_) => return Err(Failure::new(format!("{part:?} exists but not a directory"))),
+            Ok(_) => return Err(Failure::new(format!("{part:?} exists but is not a directory"))),
             Err(e) if e.kind() == io::ErrorKind::NotFound => match root.read_link(part) {
                 Ok(target) if links > 0 => {
                     let target = part.parent().unwrap_or(Path::new("/")).join(target);
@@ -125,7 +125,8 @@ fn warn_nested(b: &mut Builder, keep: &[PathBuf]) {
             .find(|(j, other)| path.starts_with(other) && (path != *other || *j < i));
         if let Some((_, outer)) = outer {
             b.progress.warn(&format!(
-                "data dir {path:?} is inside of another data dir: {outer:?}"
+                "data directory {path:?} is inside another data directory, {outer:?}; list only the outer \
+                 one in `data-dirs`"
             ));
         }
     }

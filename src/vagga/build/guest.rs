@@ -124,9 +124,10 @@ impl Guest<'_> {
 
     fn enter_and_start(&self, streams: Streams, errors: &OwnedFd) -> Result<i32, String> {
         let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
-        process::set_parent_death_signal(libc::SIGKILL).map_err(what("can't set the parent death signal"))?;
+        process::set_parent_death_signal(libc::SIGKILL)
+            .map_err(what("cannot set the parent death signal"))?;
         if let Some(fd) = self.network {
-            namespace::setns(fd, Namespaces::NET).map_err(what("can't enter the isolated network"))?;
+            namespace::setns(fd, Namespaces::NET).map_err(what("cannot enter the isolated network"))?;
         }
         let mut plan = self.plan.clone();
         // The descriptors of the repository are mounted: it has to live until then.
@@ -140,8 +141,8 @@ impl Guest<'_> {
         plan.ops.extend(ops);
         plan.ops.extend(repository.iter().flat_map(Repository::ops));
         plan.enter().map_err(|e| e.to_string())?;
-        fix_mounts(self.ids, true).map_err(what("can't keep the command from changing mounts"))?;
-        match command::fork().map_err(what("can't fork"))? {
+        fix_mounts(self.ids, true).map_err(what("cannot lock the mounts for the command"))?;
+        match command::fork().map_err(what("cannot fork"))? {
             Fork::Child => {
                 let reason = self.exec(streams);
                 let _ = errors
@@ -167,16 +168,15 @@ impl Guest<'_> {
             return reason;
         }
         let error = process::exec(&self.program, &self.command.argv, &self.environ);
-        format!("can't run {:?}: {error}", self.program)
+        format!("cannot run {:?}: {error}", self.program)
     }
 
     fn become_command(&self, streams: Streams) -> Result<(), String> {
         let c = self.command;
         if c.skip_sync {
-            seccomp::refuse(&SYNC_CALLS, 0)
-                .map_err(|e| format!("can't install the system call filter: {e}"))?;
+            seccomp::refuse(&SYNC_CALLS, 0).map_err(|e| format!("cannot install the seccomp filter: {e}"))?;
         }
-        let unprepared = |e: io::Error| format!("can't prepare the command: {e}");
+        let unprepared = |e: io::Error| format!("cannot prepare the command: {e}");
         let inherited = io::stderr();
         let errors = streams.errors.unwrap_or(inherited.as_fd());
         let output = streams.output.unwrap_or(errors);
@@ -317,7 +317,7 @@ pub(super) fn find_program(
         })
         .ok_or_else(|| {
             Failure::new(format!(
-                "command {:?} not found in one of {search:?}",
+                "command {:?} not found in the search path {search:?}",
                 name.to_string_lossy()
             ))
         })

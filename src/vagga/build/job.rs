@@ -48,27 +48,29 @@ impl Job<'_> {
     /// Builds in a process of its own; returns what the image is made of. On failure the directory stays as it
     /// is.
     pub(super) fn run(&self) -> Result<Basis, Failure> {
-        let (told, tell) = process::pipe().map_err(|e| Failure::new(format!("Can't create a pipe: {e}")))?;
+        let (told, tell) = process::pipe().map_err(|e| Failure::new(format!("cannot create a pipe: {e}")))?;
         let ended = sandbox::run(self.ids, || self.work(&tell));
         drop(tell);
         let (code, how) = match ended {
             Ok(Status::Exited(0)) => return Ok(Basis::receive(told)),
-            Ok(Status::Exited(code)) => (exit::LAUNCHER, format!("the builder exited with code {code}")),
+            Ok(Status::Exited(code)) => (
+                exit::LAUNCHER,
+                format!("the build process exited with code {code}"),
+            ),
             Ok(status) => (
                 exit::LAUNCHER,
                 format!(
-                    "the builder was killed by signal {}",
+                    "the build process was killed by signal {}",
                     status.exit_code().saturating_sub(128)
                 ),
             ),
             Err(interrupted) if interrupted.exit > 128 => (interrupted.exit, interrupted.message),
             Err(failure) => return Err(failure),
         };
-        let failure =
-            Failure::new(format!("Container {:?} could not be built: {how}", self.name)).with_exit(code);
+        let failure = Failure::new(format!("cannot build container {:?}: {how}", self.name)).with_exit(code);
         match self.dir.join("root").exists() {
             true => Err(failure.with_hint(format!(
-                "the files of the unfinished container are in {:?}",
+                "you can inspect the files of the unfinished build in {:?}",
                 self.dir.join("root")
             ))),
             false => Err(failure),
@@ -79,7 +81,7 @@ impl Job<'_> {
     fn work(&self, tell: &OwnedFd) -> u8 {
         let built = self.build().and_then(|basis| {
             let told = tell.try_clone().and_then(|tell| basis.send(tell));
-            told.map_err(|e| Failure::new(format!("can't report the end of the build: {e}")))
+            told.map_err(|e| Failure::new(format!("cannot report the build result: {e}")))
         });
         match built {
             Ok(()) => 0,
@@ -93,11 +95,11 @@ impl Job<'_> {
 
     fn build(&self) -> Result<Basis, Failure> {
         umask(Mode::from_bits_truncate(0o022));
-        let at = |what: &str, e: Failure| e.about(format!("Container {:?}: {what}", self.name));
+        let at = |what: &str, e: Failure| e.about(format!("container {:?}: {what}", self.name));
         let mut timings = self
             .prepare()
-            .map_err(|e| at("can't prepare the build directory", e))?;
-        let mut b = Builder::start(self).map_err(|e| at("can't set up the root", e))?;
+            .map_err(|e| at("cannot prepare the build directory", e))?;
+        let mut b = Builder::start(self).map_err(|e| at("cannot set up the root file system", e))?;
         timings.mark("Prepare");
         let built = self.steps(&mut b, &mut timings, &at);
         if built.is_err() {
@@ -141,15 +143,14 @@ impl Job<'_> {
         let basis = b.basis(self);
         finish::finish(b, self.config)
             .and_then(|()| b.materialise(self.dir))
-            .map_err(|e| at("finishing the image failed", e))?;
+            .map_err(|e| at("cannot finalize the image", e))?;
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| b.state.startup.write(self.dir))
             .and_then(|()| metadata::write_preserved_time(self.dir, b.state.newest_preserved_time))
-            .map_err(|e| at("finishing the image failed", e.into()))?;
-        self.index(timings)
-            .map_err(|e| at("indexing the image failed", e))?;
+            .map_err(|e| at("cannot finalize the image", e.into()))?;
+        self.index(timings).map_err(|e| at("cannot index the image", e))?;
         timings.mark("Finish");
-        self.last_use().map_err(|e| at("finishing the image failed", e))?;
+        self.last_use().map_err(|e| at("cannot finalize the image", e))?;
         Ok(basis)
     }
 
@@ -175,7 +176,7 @@ impl Job<'_> {
         for dir in [self.dir.to_path_buf(), self.dir.join("root")] {
             fs::create_dir(&dir).at("create directory", &dir)?;
         }
-        metadata::write_maps(self.dir, self.ids).at("write id maps in", self.dir)?;
+        metadata::write_maps(self.dir, self.ids).at("write the ID maps in", self.dir)?;
         let log: PathBuf = self.dir.join("timings.log");
         Timings::start(&log).at("write", &log)
     }
@@ -188,7 +189,7 @@ impl Job<'_> {
 
     /// Notes when the image was made; its modification time is the last use. And whether it has files of several users.
     pub(super) fn last_use(&self) -> Result<(), Failure> {
-        metadata::write_owner(self.dir, self.ids).at("note the owners in", self.dir)?;
+        metadata::write_owner(self.dir, self.ids).at("record the file owner in", self.dir)?;
         let path = self.dir.join("last_use");
         fs::File::create(&path).map(drop).at("write", &path)
     }

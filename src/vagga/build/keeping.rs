@@ -57,10 +57,10 @@ pub fn with_new_copies(
     let now = now();
     let old = exchange(&b.root, FIXED_TIME, now)
         .and_then(|()| renew(&b.root, &b.state.sources, now))
-        .at("set times in", "/")?;
+        .at("set timestamps in", "/")?;
     let result = call(b);
     let back = restore(&b.root, &old, now).and_then(|()| exchange(&b.root, now, FIXED_TIME));
-    result.and(back.at("set times in", "/"))
+    result.and(back.at("set timestamps in", "/"))
 }
 
 /// Gives sources that are no copies a new time; returns those that they had. Python looks for another time, not

@@ -30,7 +30,10 @@ impl Builder<'_> {
         let key = self.stack.as_ref().and_then(|stack| stack.key(n + 1));
         let (Some(key), true) = (key, as_foreseen) else {
             if let Some(stack) = &mut self.stack {
-                log::info!("files that the step depends on are missing or changed during {title}: the following steps get no layers");
+                log::info!(
+                    "files that the step depends on are missing or changed during {title}; the remaining \
+                     steps are not cached as layers"
+                );
                 stack.keyed = false;
             }
             return Ok(());
@@ -44,7 +47,7 @@ impl Builder<'_> {
             if let Some(stack) = &mut self.stack {
                 stack
                     .record(&key, title, state)
-                    .at("keep the layer", key.as_str())?;
+                    .at("save the layer", key.as_str())?;
                 stack.done = n + 1;
             }
             return Ok(());
@@ -54,7 +57,7 @@ impl Builder<'_> {
             stack.newest_preserved_time = preserved;
             stack
                 .commit(&key, title, state)
-                .at("keep the layer", key.as_str())?;
+                .at("save the layer", key.as_str())?;
             stack.done = n + 1;
             Ok(())
         })
@@ -92,7 +95,7 @@ impl Builder<'_> {
         self.on_stack(|stack| {
             stack
                 .commit(key, title, Some(state))
-                .at("keep the layer", key.as_str())
+                .at("save the layer", key.as_str())
         })
     }
 
@@ -178,11 +181,11 @@ impl Builder<'_> {
     fn leave_root(&mut self, stack: &Stack) -> Result<(), Failure> {
         // The descriptor would keep the overlay alive.
         self.root = Root::open("/").at("open", "/")?;
-        stack.unmount().at("unmount", "the root of the build")
+        stack.unmount().at("unmount", "the build's root file system")
     }
 
     fn put_together(&mut self, stack: &mut Stack) -> Result<(), Failure> {
-        self.root = stack.mount().at("mount", "the layers of the build")?;
+        self.root = stack.mount().at("mount", "the build's layers")?;
         mounts::attach_staged(&self.root, &stack.stage()?)?;
         for mounted in &self.mounted {
             // It may have been made in a layer that is left out.
@@ -228,7 +231,7 @@ impl Builder<'_> {
             let key = stack.finished();
             stack
                 .commit(&key, "end of the build", None)
-                .at("keep the layer", key.as_str())?;
+                .at("save the layer", key.as_str())?;
         }
         let root = dir.join("root");
         Root::open(&root)
@@ -240,7 +243,7 @@ impl Builder<'_> {
                     false => settle::clamp_after(&root, epoch, preserved),
                 }
             })
-            .map_err(|e| Failure::io("make the image", &root, &e))?;
+            .map_err(|e| Failure::io("create the image", &root, &e))?;
         if stack.keyed {
             of_image::write(dir, &stack.ids(), &stack.records()).at("write the list of layers in", dir)?;
         }
@@ -260,7 +263,7 @@ impl Builder<'_> {
                 .at("fill", &root)
         });
         if let Err(e) = saved {
-            log::warn!("the files of the unfinished container are incomplete: {e}");
+            log::warn!("cannot save all files of the unfinished build: {e}");
         }
         stack.end();
     }

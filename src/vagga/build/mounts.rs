@@ -83,7 +83,7 @@ pub(super) fn add_certificates(root: &Root) -> Result<Option<&'static str>, Fail
     let Some(bundle) = fetch::ca_bundle() else {
         return Ok(None);
     };
-    let data = fs::read(&bundle).at("read the certificates of the host", &bundle)?;
+    let data = fs::read(&bundle).at("read the host's CA certificates from", &bundle)?;
     root.mkdir("/run/vagga", 0o755)
         .and_then(|()| root.create(CERTIFICATES, 0o644))
         .and_then(|mut file| file.write_all(&data))

@@ -142,7 +142,7 @@ impl Progress {
             } else {
                 format!("1-{steps}")
             };
-            self.note(&format!("{} [{range}/{}] as before", self.container, self.total));
+            self.note(&format!("{} [{range}/{}] cached", self.container, self.total));
         }
     }
 
@@ -178,7 +178,7 @@ impl Progress {
             let last = self.speech.last();
             let colon = if last.is_empty() { "" } else { ": " };
             let time = time(self.step_start.elapsed());
-            crate::tell!("{}  still runs after {time}{colon}{last}", self.prefix());
+            crate::tell!("{}  still running after {time}{colon}{last}", self.prefix());
             return;
         }
         // It may be a question, with its answers in the lines before it.

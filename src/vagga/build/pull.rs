@@ -51,7 +51,7 @@ impl Trust {
             let keyring = Root::open(project).and_then(|top| top.path_inside(path));
             return keyring.map(Trust::Signature).map_err(|e| match leads_out(&e) {
                 true => outside(path, project),
-                false => format!("can't read the keyring {path:?} (image-cache-keyring): {e}"),
+                false => format!("cannot read the keyring {path:?} (image-cache-keyring): {e}"),
             });
         }
         if let Some(keyring) = &settings.image_cache_keyring {
@@ -62,17 +62,19 @@ impl Trust {
             let right = digest.len() == 64 && digest.bytes().all(|b| b.is_ascii_hexdigit());
             return match right {
                 true => Ok(Trust::Digest(digest)),
-                false => Err("image-cache-sha256 is not 64 hex digits".into()),
+                false => Err("image-cache-sha256 must be 64 hex digits".into()),
             };
         }
         match settings.image_cache_unsigned {
             Unsigned::always => Ok(Trust::Blind),
             Unsigned::https if !url.starts_with("http://") => Ok(Trust::Source),
             Unsigned::https => Err(format!(
-                "{url}: an image over plain http needs image-cache-keyring or image-cache-sha256 (or image-cache-unsigned: always in your settings)"
+                "{url}: an image downloaded over plain HTTP must be verified; set image-cache-keyring or \
+                 image-cache-sha256 (or image-cache-unsigned: always in your settings)"
             )),
             Unsigned::never => Err(format!(
-                "{url}: the image is not signed, and your settings have image-cache-unsigned: never"
+                "{url}: your settings reject unverified images (image-cache-unsigned: never); set \
+                 image-cache-keyring or image-cache-sha256"
             )),
         }
     }
@@ -85,10 +87,10 @@ impl Job<'_> {
         let status = sandbox::run(self.ids, || match self.unpack_image(url, &version.short()) {
             Ok(()) => 0,
             Err(e) => {
-                crate::tell!("Error when unpacking image: {e}. Will clean and build it locally...");
+                crate::tell!("cannot use the prebuilt image: {e}; building the container locally");
                 // Nothing of it may be taken for the beginning of a build.
                 if let Err(e) = crate::sys::fs::remove_tree(self.dir) {
-                    log::warn!("can't remove {:?}: {e}", self.dir);
+                    log::warn!("cannot remove {:?}: {e}", self.dir);
                 }
                 1
             }
@@ -147,7 +149,7 @@ impl Job<'_> {
             let found = digest::sha256_of_open(&mut file).at("read", &path)?;
             if found != expected {
                 return Err(Failure::new(format!(
-                    "Hashsum mismatch: expected {expected} but was {found} ({url})"
+                    "checksum mismatch: expected {expected} but got {found} ({url})"
                 )));
             }
             file.seek(SeekFrom::Start(0)).at("read", &path)?;
@@ -177,7 +179,7 @@ impl Job<'_> {
         if steps.any(|step| matches!(step, Step::Copy(copy) if copy.preserve_times)) {
             return Ok(());
         }
-        settle::clamp(&root, self.project.settings.source_date_epoch).at("set times in", &path)
+        settle::clamp(&root, self.project.settings.source_date_epoch).at("set timestamps in", &path)
     }
 }
 
@@ -208,7 +210,7 @@ impl Source<'_> {
         }
         if !url.starts_with("http://") && !url.starts_with("https://") {
             return Err(Failure::new(format!(
-                "{url}: neither an http or https address, nor a file (./… or /volumes/NAME/…)"
+                "{url}: expected an http:// or https:// URL, or a file path (./… or /volumes/NAME/…)"
             )));
         }
         let path = self.job.dir.join(name);

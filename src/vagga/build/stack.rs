@@ -73,7 +73,7 @@ impl Stack {
         job.storage
             .create_dir(&dir)
             .map_err(|e| Failure::new(e.message))?;
-        let store = Store::open(&dir).at("use the layers in", &dir)?;
+        let store = Store::open(&dir).at("open the layer cache in", &dir)?;
         let draft = store.draft().at("create a directory in", &dir)?;
         let images = builds(job);
         let context = Context {
@@ -360,7 +360,7 @@ impl Stack {
         let part = self.new_part()?;
         self.apply(&part.sub(DIFF)?)?;
         self.below = Vec::new();
-        let title = format!("{} layers made into one", ids.len());
+        let title = format!("{} merged layers", ids.len());
         self.keep(&key, &title, None, false)
     }
 
@@ -409,7 +409,7 @@ impl Stack {
             self.store.discard(&self.draft)
         };
         if let Err(e) = remove() {
-            log::info!("can't remove {:?}: {e}", self.draft.root.path());
+            log::info!("cannot remove {:?}: {e}", self.draft.root.path());
         }
     }
 

@@ -79,7 +79,7 @@ impl State {
     pub fn set_distribution(&mut self, new: Box<dyn Distribution>) -> Result<(), Failure> {
         if let Some(old) = &self.distribution {
             return Err(Failure::new(format!(
-                "can't set up {}: {} is already initialised in this container",
+                "cannot install {}: this container is already based on {}; use only one base system step",
                 new.name(),
                 old.name()
             )));

@@ -27,7 +27,7 @@ pub(super) fn write_resolver(root: &Root, warn: &mut dyn FnMut(&str)) -> io::Res
         match root.lstat(path) {
             Ok(stat) if stat.kind() != Kind::File => {
                 warn(&format!(
-                    "{path} of the image is not a regular file, it is left alone"
+                    "not updating {path} in the image because it is not a regular file"
                 ));
                 continue;
             }
@@ -50,7 +50,7 @@ fn is_content(root: &Root, path: &str, data: &[u8]) -> bool {
 }
 
 fn named(verb: &str, path: &str, e: &io::Error) -> io::Error {
-    io::Error::new(e.kind(), format!("can't {verb} {path:?}: {e}"))
+    io::Error::new(e.kind(), format!("cannot {verb} {path:?}: {e}"))
 }
 
 /// `PATH` of guest commands until a base system or `!Env` changes it.

@@ -42,7 +42,7 @@ impl Timings {
         );
         self.last = now;
         if let Err(e) = self.file.write_all(line.as_bytes()) {
-            log::warn!("can't write timings.log: {e}");
+            log::warn!("cannot write timings.log: {e}");
         }
     }
 }

@@ -101,7 +101,7 @@ fn provide_part(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
         remove: b.state.remove.difference(&remove).cloned().collect(),
     };
     match serde_json::to_value(provided) {
-        Ok(state) => b.keep_tools(&key, &format!("what {features:?} needs"), state),
+        Ok(state) => b.keep_tools(&key, &format!("build tools for {features:?}"), state),
         Err(_) => Ok(()),
     }
 }

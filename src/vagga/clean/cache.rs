@@ -82,7 +82,7 @@ fn locked(path: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<()
     match lock(path, true, false).map_err(|e| failed(path, &e))? {
         Some(_held) => clean(),
         None => {
-            log::error!("{path:?} is in use by another process, nothing is removed there");
+            log::error!("skipping {path:?}: it is in use by another process");
             Ok(())
         }
     }

@@ -34,7 +34,9 @@ pub fn versions(project: &Project, storage: &Storage) -> BTreeMap<String, Wanted
         .iter()
         .map(|(name, container)| {
             let wanted = short_version(&memory, project, storage, name, container).unwrap_or_else(|why| {
-                log::warn!("keeping all versions of {name:?}, as its current version is not known: {why}");
+                log::warn!(
+                    "keeping all versions of {name:?} because its current version cannot be computed: {why}"
+                );
                 Wanted::Unknown
             });
             (name.clone(), wanted)

@@ -20,10 +20,10 @@ pub fn remove_project(storage: &Storage, remover: &Remover) -> Result<(), Failur
         Ok(locks) => locks,
         Err(busy) => {
             return Err(Failure::new(format!(
-                "_clean: {busy:?} is in use by another process: nothing was removed"
+                "_clean: {busy:?} is in use by another process; nothing was removed"
             ))
             .with_exit(FAILED)
-            .with_hint("end the commands and builds of this project first"));
+            .with_hint("stop this project's running commands and builds first"));
         }
     };
     let remove = || {
@@ -46,7 +46,7 @@ pub fn remove_vagga_dir(dir: &Path, remover: &Remover) -> Result<(), Failure> {
         return remover.remove_paths(&[dir.to_path_buf()]);
     }
     for entry in &kept {
-        log::warn!("keeping {:?}, which is not vagga's", entry.path);
+        log::warn!("keeping {:?}: it was not created by vagga", entry.path);
     }
     let paths: Vec<PathBuf> = gone.into_iter().map(|e| e.path).collect();
     remover.remove_paths(&paths)
@@ -61,7 +61,10 @@ pub fn remove_all_projects(
     let projects = projects(storage_dir)?;
     for entry in list(storage_dir)? {
         if !projects.contains(&entry.path) {
-            log::warn!("keeping {:?}, which is not a project's directory", entry.path);
+            log::warn!(
+                "keeping {:?}: it is not a project's storage directory",
+                entry.path
+            );
         }
     }
     for base in projects {
@@ -70,7 +73,7 @@ pub fn remove_all_projects(
                 let path = [base];
                 drop(remove_held(locks, || remover.remove_paths(&path))?);
             }
-            Err(busy) => log::error!("{busy:?} is in use by another process: {base:?} is not removed"),
+            Err(busy) => log::error!("skipping {base:?}: {busy:?} is in use by another process"),
         }
     }
     let cached = cache_dir.map(list).transpose()?.unwrap_or_default();

@@ -41,7 +41,7 @@ pub fn remove(
 /// builds.
 pub fn remove_idle(storage: &Storage) {
     if let Err(e) = try_remove_idle(storage) {
-        log::warn!("can't remove old layers: {e}");
+        log::warn!("cannot remove old layers: {e}");
     }
 }
 
@@ -86,7 +86,7 @@ fn try_remove_idle(storage: &Storage) -> Result<(), Failure> {
         gone.iter().map(|key| candidate(&dir.join(key))).collect(),
     )?;
     crate::tell!(
-        "Removed {} layers ({}) that no build has used for a week.",
+        "Removed {} cached layers ({}) that were unused for a week.",
         gone.len(),
         size(bytes)
     );
@@ -122,7 +122,7 @@ fn locked(dir: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<(),
     match lock(&path, true, false).map_err(|e| failed(&path, &e))? {
         Some(_alone) => clean(),
         None => {
-            log::error!("{dir:?} is in use by a build, no layers are removed");
+            log::error!("{dir:?} is in use by a build; no layers were removed");
             Ok(())
         }
     }

@@ -155,13 +155,14 @@ fn find_storage(project: &Project) -> Result<Option<Storage>, Failure> {
         return Ok(None);
     }
     if project.settings.storage_dir.is_some() && vagga_dir.join(".lnk").symlink_metadata().is_err() {
-        log::warn!("no directory of the storage-dir belongs to this project yet, nothing to clean there");
+        log::warn!("nothing to clean in storage-dir: this project has no directory there yet");
         return Ok(None);
     }
     if let Some(storage_dir) = &project.settings.storage_dir {
         if let Some(owner) = owner_of_linked(&project.root, storage_dir)? {
             log::warn!(
-                "images and volumes of {owner:?} stay: this project is a copy of it, and has none yet"
+                "keeping the images and volumes of {owner:?}: this project is a copy of that project and \
+                 has none of its own yet"
             );
             return Ok(None);
         }
@@ -265,9 +266,12 @@ fn aged(roots: &Path, age: Duration) -> Result<Vec<Candidate>, Failure> {
 
 fn clean_all_projects(project: &Project, actions: &Actions, remover: &Remover) -> Result<(), Failure> {
     let Some(storage_dir) = &project.settings.storage_dir else {
-        return Err(Failure::new("_clean: --global needs the setting storage-dir")
+        return Err(Failure::new("_clean: --global requires the storage-dir setting")
             .with_exit(NO_GLOBAL)
-            .with_hint("without it every project keeps its images in .vagga: clean in each project"));
+            .with_hint(
+                "without storage-dir, each project stores its images in its own .vagga directory; run \
+                 `vagga _clean` in each project",
+            ));
     };
     for action in &actions.actions {
         match (action, actions.at_least) {

@@ -43,7 +43,7 @@ impl Remover {
         for candidate in candidates {
             let path = &candidate.path;
             match take(storage, &candidate).map_err(|e| failed(path, &e))? {
-                None => log::error!("{path:?} is in use by another process, not removed"),
+                None => log::error!("skipping {path:?}: it is in use by another process"),
                 Some(_) if self.dry_run => would_remove(path),
                 Some(locks) => {
                     doomed.extend(rename(path).map_err(|e| failed(path, &e))?);
@@ -214,9 +214,12 @@ fn as_parent(maps: &IdMaps, child: &Child, mut go: File, mut report: File) -> Re
     written?;
     match status {
         Some((_, Status::Exited(0))) => Ok(()),
-        _ if text.is_empty() => Err(message("the process that removes files died".to_string())),
+        _ if text.is_empty() => Err(message(
+            "the process that removes files exited unexpectedly".to_string(),
+        )),
         Some((_, Status::Exited(DENIED))) => Err(message(text).with_hint(
-            "files of subordinate ids that this user no longer has can be removed by root only: use sudo rm -r, or restore the line in /etc/subuid",
+            "only root can remove files owned by subordinate IDs that you no longer have; use `sudo rm \
+             -r`, or restore your entry in /etc/subuid",
         )),
         _ => Err(message(text)),
     }
@@ -244,7 +247,7 @@ fn directly(paths: &[PathBuf]) -> io::Result<()> {
     for path in paths {
         match remove_tree(path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(io::Error::new(e.kind(), format!("can't remove {path:?}: {e}")))
+                return Err(io::Error::new(e.kind(), format!("cannot remove {path:?}: {e}")))
             }
             _ => {}
         }

@@ -47,7 +47,7 @@ pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
         Ok(m) if !m.is_dir() => {
             return Err(io::Error::new(
                 io::ErrorKind::NotADirectory,
-                "must be a directory; unlink it",
+                "must be a directory; remove it",
             ));
         }
         Ok(_) => {}

@@ -150,7 +150,7 @@ fn fetch_one(client: &Client, file: &Wanted, scratch: &Path, progress: OnProgres
     if let Some(expected) = file.sha256.as_ref().filter(|expected| **expected != actual) {
         let _ = fs::remove_file(&part);
         return Err(FetchError(format!(
-            "Hashsum mismatch: expected {expected} but was {actual} ({})",
+            "checksum mismatch: expected {expected} but got {actual} ({})",
             file.url
         )));
     }
@@ -161,7 +161,7 @@ fn copy_local(from: &Path, to: &Path) -> Result<(), FetchError> {
     match fs::copy(from, to) {
         Ok(_) => Ok(()),
         Err(e) if e.kind() == ErrorKind::NotFound => Err(FetchError(format!(
-            "Error downloading file file://{}: no such file",
+            "cannot download file://{}: no such file",
             from.display()
         ))),
         Err(e) => Err(FetchError(format!("{}: {e}", from.display()))),

@@ -227,9 +227,13 @@ impl Client {
             here = join(&here, &escape(&location))
                 .filter(|next| !self.https_only || next.starts_with("https://"))
                 .ok_or_else(|| {
-                    let wanted = if self.https_only { "an https" } else { "a web" };
+                    let wanted = if self.https_only {
+                        "an https"
+                    } else {
+                        "an http or https"
+                    };
                     Trouble::Final(format!(
-                        "it redirects to {location:?}, which is not {wanted} address"
+                        "the server redirects to {location:?}, which is not {wanted} URL"
                     ))
                 })?;
         }
@@ -267,11 +271,13 @@ impl Client {
     fn about_trust(&self, text: String) -> String {
         if !self.trusts {
             return format!(
-                "{text} (no certificates are found on this host: install ca-certificates, or set SSL_CERT_FILE)"
+                "{text} (no CA certificates found on this host; install ca-certificates or set \
+                 SSL_CERT_FILE)"
             );
         }
         format!(
-            "{text} (if you trust this server, add its certificate to the certificates of the host, or name it in SSL_CERT_FILE)"
+            "{text} (if you trust this server, add its certificate to the host's CA certificates or set \
+             SSL_CERT_FILE)"
         )
     }
 }
@@ -362,7 +368,7 @@ pub(super) fn stopped(have: u64, total: Option<u64>, why: &str) -> String {
 
 pub(super) fn too_large(limit: Option<u64>) -> String {
     format!(
-        "the file is larger than the {} bytes expected",
+        "the file is larger than the expected {} bytes",
         limit.unwrap_or(0)
     )
 }

@@ -91,7 +91,7 @@ impl<T: Transport> Transport for Forwarded<T> {
         };
         let room = output
             .get_mut(..head.len())
-            .ok_or_else(|| Error::BadUri("the address is too long for a proxy".into()))?;
+            .ok_or_else(|| Error::BadUri("the URL is too long to send through a proxy".into()))?;
         room.copy_from_slice(&head);
         self.proxy.transmit_output(head.len(), timeout)
     }

@@ -32,7 +32,7 @@ pub enum Trouble {
 impl Trouble {
     /// What is wrong with an answer, if anything is.
     pub fn of(status: StatusCode, headers: &HeaderMap) -> Result<(), Trouble> {
-        let why = || format!("the server answered {status}");
+        let why = || format!("the server returned HTTP {status}");
         let after = headers.get(RETRY_AFTER).and_then(|v| v.to_str().ok());
         let after = after.and_then(|text| retry_after(text, calendar::now()));
         match status.as_u16() {
@@ -69,11 +69,11 @@ impl Patience {
             Trouble::Elsewhere(error) => return Err(error),
             trouble => self
                 .pause(trouble)
-                .map_err(|why| FetchError(format!("Error downloading file {url}: {why}")))?,
+                .map_err(|why| FetchError(format!("cannot download {url}: {why}")))?,
         };
         match pause >= LONG {
-            true => log::warn!("{url}: {why}; trying again in {} s", pause.as_secs()),
-            false => log::info!("{url}: {why}; trying again"),
+            true => log::warn!("{url}: {why}; retrying in {} s", pause.as_secs()),
+            false => log::info!("{url}: {why}; retrying"),
         }
         thread::sleep(pause);
         Ok(())
@@ -91,7 +91,10 @@ impl Patience {
             Trouble::Busy(why, Some(asked)) => {
                 let pause = asked.max(Duration::from_secs(1));
                 if pause > PATIENCE.saturating_sub(self.waited) {
-                    return Err(format!("{why} and asks to wait {} s", pause.as_secs()));
+                    return Err(format!(
+                        "{why} and requested a delay of {} s; try again later",
+                        pause.as_secs()
+                    ));
                 }
                 self.waited += pause;
                 return Ok((pause, why));
@@ -141,7 +144,7 @@ mod tests {
             assert_eq!(patience.pause(busy(60)).unwrap().0, Duration::from_secs(60));
         }
         let error = patience.pause(busy(1)).unwrap_err();
-        assert_eq!(error, "busy and asks to wait 1 s");
+        assert_eq!(error, "busy and requested a delay of 1 s; try again later");
         assert!(Patience::default().pause(busy(3600)).is_err());
     }
 

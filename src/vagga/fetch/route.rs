@@ -71,7 +71,7 @@ impl Routes {
             _ => names
                 .iter()
                 .find_map(|name| proxy_from(name, &variable(name)?))
-                .or_else(|| proxy_from("the proxy of the host's apt", other.as_deref()?)),
+                .or_else(|| proxy_from("the proxy in the host's apt configuration", other.as_deref()?)),
         };
         let http = proxy(&HTTP_VARIABLES, &fallback.http);
         let https = proxy(&HTTPS_VARIABLES, &fallback.https);
@@ -133,7 +133,7 @@ fn config(roots: &RootCerts, proxy: Option<Proxy>) -> Config {
 fn proxy_from(name: &str, value: &str) -> Option<Proxy> {
     let proxy = Proxy::new(value);
     if proxy.is_err() {
-        log::warn!("{name} is not the address of a proxy: ignored");
+        log::warn!("ignoring {name}: not a valid proxy URL");
     }
     proxy.ok()
 }

@@ -78,7 +78,7 @@ fn obtain(
     let url = request
         .urls
         .first()
-        .ok_or_else(|| FetchError("no URL is given".into()))?;
+        .ok_or_else(|| FetchError("no URL specified".into()))?;
     if let Some(path) = local_path(url, request.project, request.external_volumes) {
         let path = path?;
         verify(&path, expected.as_deref(), url)?;
@@ -114,8 +114,8 @@ fn download(
     for url in urls {
         if !url.starts_with("http://") && !url.starts_with("https://") {
             last = Some(FetchError(format!(
-                "{url}: is neither an http nor an https address: files of the project begin with `./`, others with \
-                 /volumes/NAME (external-volumes in your settings)"
+                "{url}: expected an http:// or https:// URL; for a local file, use ./NAME (in the project) \
+                 or /volumes/NAME/… (from `external-volumes` in your settings)"
             )));
             continue;
         }
@@ -127,7 +127,7 @@ fn download(
             Err(e) => last = Some(e),
         }
     }
-    Err(last.unwrap_or_else(|| FetchError("no URL is given".into())))
+    Err(last.unwrap_or_else(|| FetchError("no URL specified".into())))
 }
 
 /// Fetches one address into `part`. What was received of a file of known digest stays there after a broken
@@ -170,7 +170,7 @@ fn matches(fetched: &Fetched, expected: Option<&str>, url: &str) -> Result<(), F
 
 fn mismatch(expected: &str, actual: &str, what: &str) -> FetchError {
     FetchError(format!(
-        "Hashsum mismatch: expected {expected} but was {actual} ({what})"
+        "checksum mismatch: expected {expected} but got {actual} ({what})"
     ))
 }
 
@@ -186,7 +186,7 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
         Ok(actual) if actual.starts_with(expected) => true,
         _ => {
             log::warn!(
-                "{}: the file in the cache has another digest, fetching it again",
+                "{}: the cached file has a different checksum; downloading it again",
                 path.display()
             );
             false
@@ -197,14 +197,14 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
 fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FetchError> {
     if !path.is_file() {
         return Err(FetchError(format!(
-            "can't read {name:?}: no such file ({})",
+            "cannot read {name:?}: no such file ({})",
             path.display()
         )));
     }
     let Some(expected) = expected else {
         return Ok(());
     };
-    let actual = sha256_of(path).map_err(|e| FetchError(format!("can't read {name:?}: {e}")))?;
+    let actual = sha256_of(path).map_err(|e| FetchError(format!("cannot read {name:?}: {e}")))?;
     if actual.starts_with(expected) {
         Ok(())
     } else {
@@ -220,11 +220,11 @@ fn check_digest(text: &str) -> Result<String, FetchError> {
         || digits.len() < DIGEST_MIN
     {
         return Err(FetchError(format!(
-            "sha256: {text:?} is not a SHA-256 digest: {DIGEST_LEN} hex digits are expected"
+            "sha256: {text:?} is not a SHA-256 checksum; expected {DIGEST_LEN} hex digits"
         )));
     }
     if digits.len() < DIGEST_LEN {
-        log::warn!("sha256: {text} is only the beginning of a digest: write all {DIGEST_LEN} digits");
+        log::warn!("sha256: {text} is a truncated checksum; use all {DIGEST_LEN} digits");
     }
     Ok(digits)
 }
@@ -247,7 +247,7 @@ pub fn local_path(
         Some((host, rest)) if rest.as_os_str().is_empty() => Ok(host.clone()),
         Some((host, rest)) => below(host, rest, url),
         None => Err(FetchError(format!(
-            "{url}: no such volume: add it to external-volumes in your settings"
+            "{url}: no such volume; add it to `external-volumes` in your settings"
         ))),
     })
 }
@@ -256,14 +256,12 @@ pub fn local_path(
 /// ends up in a container.
 fn below(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
     if path.components().any(|c| c == Component::ParentDir) {
-        return Err(FetchError(format!(
-            "{url}: the path must not lead out of its directory"
-        )));
+        return Err(FetchError(format!("{url}: the path must not contain `..`")));
     }
     let found = Root::open(base).and_then(|base| base.path_inside(path));
     found.map_err(|e| match leads_out(&e) {
         true => FetchError(outside(url, base)),
-        false => FetchError(format!("can't read {url:?}: {e} (in {})", base.display())),
+        false => FetchError(format!("cannot read {url:?}: {e} (in {})", base.display())),
     })
 }
 
@@ -297,8 +295,8 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
 /// Holds `TARGET.lock`, waiting for a concurrent download of the same file.
 fn lock_for(target: &Path) -> Result<Lock, FetchError> {
     let path = with_suffix(target, ".lock");
-    let say = || crate::tell!("Other process is downloading {}. Waiting...", target.display());
-    lock_waiting(&path, say).map_err(|e| FetchError(format!("can't lock {}: {e}", path.display())))
+    let say = || crate::tell!("Another process is downloading {}. Waiting...", target.display());
+    lock_waiting(&path, say).map_err(|e| FetchError(format!("cannot lock {}: {e}", path.display())))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

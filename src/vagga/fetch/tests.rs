@@ -127,7 +127,7 @@ fn digests_decide() {
     let error = get(&url, Some(&wrong), &temp.0).unwrap_err().0;
     assert!(
         error.contains(&format!(
-            "Hashsum mismatch: expected {wrong} but was {PAYLOAD_DIGEST}"
+            "checksum mismatch: expected {wrong} but got {PAYLOAD_DIGEST}"
         )),
         "{error}"
     );
@@ -272,7 +272,7 @@ fn redirects_end_and_stay_on_the_network() {
     assert!(error.contains("too many redirects"), "{error}");
     assert_eq!(count.load(Ordering::Relaxed), before + 11);
     let error = get("file:///etc/passwd", None, &temp.0).unwrap_err().0;
-    assert!(error.contains("neither an http nor an https address"), "{error}");
+    assert!(error.contains("expected an http:// or https:// URL"), "{error}");
 }
 
 #[test]
@@ -350,7 +350,7 @@ fn many_files_at_once() {
     let error = fetch_all(&|| Client::new(&Proxies::None), &[wrong], &temp.0, &mut |_, _| ())
         .unwrap_err()
         .0;
-    assert!(error.contains("Hashsum mismatch"), "{error}");
+    assert!(error.contains("checksum mismatch"), "{error}");
     assert!(!temp.0.join("store/3").exists());
     let large = Wanted {
         size: 3,

@@ -140,9 +140,7 @@ impl Linker {
         let found = digest::of_file(&mut file, stat.size, content.hash, &mut block, &mut |_| ())?;
         let intact = found.iter().eq(content.digests.chunks(DIGEST));
         if !intact {
-            log::warn!(
-                "Mismatch file hash: {path:?} is not what the index of its image says, it is not linked"
-            );
+            log::warn!("not hard-linking {path:?}: its checksum does not match the image's index");
         }
         self.checked.insert(key, intact);
         Ok(intact)

@@ -38,7 +38,7 @@ impl Manifest {
 
     /// Reads the text. Errors: one line.
     pub fn parse(text: &[u8]) -> Result<Manifest, String> {
-        let text = std::str::from_utf8(text).map_err(|_| "the manifest is not text")?;
+        let text = std::str::from_utf8(text).map_err(|_| "the manifest is not valid UTF-8")?;
         let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(TITLE) {
             return Err(format!("the manifest does not begin with {TITLE:?}"));
@@ -49,7 +49,7 @@ impl Manifest {
                 .and_then(|line| line.strip_prefix(name)?.strip_prefix(": "));
             value
                 .map(String::from)
-                .ok_or_else(|| format!("the manifest lacks {name:?}"))
+                .ok_or_else(|| format!("the manifest has no {name:?} field"))
         };
         Ok(Manifest {
             container: field("container")?,
@@ -57,20 +57,20 @@ impl Manifest {
             sha256: field("sha256")?,
             size: field("size")?
                 .parse()
-                .map_err(|_| "the manifest has a bad size")?,
+                .map_err(|_| "the manifest has an invalid size")?,
         })
     }
 
     /// The manifest in the signed message `file`, if a key of `keyring` has signed it. `scratch` is a
     /// directory for temporary files.
     pub fn signed(file: &Path, keyring: PathBuf, path: &OsStr, scratch: &Path) -> Result<Manifest, String> {
-        let verifier = Verifier::find(path)
-            .ok_or("signatures cannot be verified: install gpgv (or sqv) on this host")?;
+        let verifier =
+            Verifier::find(path).ok_or("cannot verify signatures; install gpgv or sqv on the host")?;
         if !keyring.is_file() {
             return Err(format!("the keyring {keyring:?} is missing"));
         }
         let text = verify(&verifier, &Keyring::Files(vec![keyring]), file, scratch)
-            .map_err(|e| format!("the signed manifest is not accepted: {e}"))?;
+            .map_err(|e| format!("cannot verify the signed manifest: {e}"))?;
         Manifest::parse(&text)
     }
 
@@ -79,7 +79,7 @@ impl Manifest {
         match self.container == container && self.short_hash == short_hash {
             true => Ok(()),
             false => Err(format!(
-                "the signed manifest is that of {}.{}, not of {container}.{short_hash}",
+                "the signed manifest is for {}.{}, not for {container}.{short_hash}",
                 self.container, self.short_hash
             )),
         }
@@ -115,13 +115,13 @@ mod tests {
         assert!(m
             .check("py 3", "0123abce")
             .unwrap_err()
-            .contains("is that of py 3.0123abcd"));
+            .contains("is for py 3.0123abcd"));
         for (bad, part) in [
             ("", "does not begin"),
             ("vagga image 1\n", "lacks \"container\""),
             (
                 "vagga image 1\ncontainer: a\nversion: b\nsha256: c\nsize: x\n",
-                "bad size",
+                "invalid size",
             ),
         ] {
             assert!(

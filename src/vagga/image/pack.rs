@@ -56,14 +56,15 @@ pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> 
     let view = View::of_image(&image.dir)?;
     if !view.own {
         return Err(fail(format!(
-            "{:?} was built with user or group ids that this user does not have",
+            "{:?} was built with user or group IDs that are not available to the current user",
             image.dir
         ))
-        .with_hint(format!("build it again: vagga _build --force {}", image.name)));
+        .with_hint(format!("rebuild it with `vagga _build --force {}`", image.name)));
     }
     if read_environ(&image.dir).is_ok_and(|environ| !environ.is_empty()) {
         crate::tell!(
-            "warning: the variables that container {:?} has from its OCI image are not part of the archive",
+            "warning: the archive does not include the environment variables that container {:?} inherits \
+             from its OCI image",
             image.name
         );
     }
@@ -72,14 +73,14 @@ pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> 
         match written {
             Ok(()) => 0,
             Err(e) => {
-                crate::tell!("Can't pack {:?}: {e}", image.root());
+                crate::tell!("cannot pack {:?}: {e}", image.root());
                 1
             }
         }
     })?;
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(fail(format!("Container {:?} could not be packed", image.name))),
+        _ => Err(fail(format!("cannot pack container {:?}", image.name))),
     }
 }
 
@@ -212,7 +213,11 @@ impl<W: Write> Packer<W> {
                 self.append(&mut header, &name, target.as_bytes(), &mut io::empty())
             }
             Kind::Socket | Kind::Unknown => {
-                log::warn!("{:?} is a {:?}, it is left out", visit.path, stat.kind());
+                log::warn!(
+                    "skipping {:?}: unsupported file type {:?}",
+                    visit.path,
+                    stat.kind()
+                );
                 Ok(())
             }
             _ => self.append(&mut header, &name, b"", &mut io::empty()),
@@ -351,7 +356,7 @@ impl Read for Exactly {
         match self.file.read(buffer.get_mut(..most).unwrap_or_default())? {
             0 => Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "it became shorter while it was read",
+                "the file was truncated while it was being read",
             )),
             n => {
                 self.left -= n as u64;

@@ -23,7 +23,7 @@ impl Drop for Removed {
     fn drop(&mut self) {
         for path in &self.0 {
             match fs::remove_file(path) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!("can't remove {path:?}: {e}"),
+                Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!("cannot remove {path:?}: {e}"),
                 _ => {}
             }
         }
@@ -33,7 +33,7 @@ impl Drop for Removed {
 /// The setting, or an error that names it. To be asked for before anything is built.
 pub fn script(setting: Option<&str>) -> Result<&str, Failure> {
     setting.ok_or_else(|| {
-        fail("_push_image: the setting push-image-script is missing".into())
+        fail("_push_image: the push-image-script setting is missing".into())
             .with_hint("set it in ~/.vagga.yaml, e.g. push-image-script: 'cp \"$image_path\" /srv/images/$container_name.$short_hash.tar.xz'")
     })
 }
@@ -42,8 +42,8 @@ pub fn script(setting: Option<&str>) -> Result<&str, Failure> {
 pub fn push(image: &Image, script: &str, epoch: i64) -> Result<(), Failure> {
     let path = image.dir.join(ARCHIVE);
     let manifest_path = with_suffix(&path, ".manifest");
-    let say = || crate::tell!("Other process is pushing {:?}. Waiting...", image.name);
-    let lock = lock_waiting(&path, say).map_err(|e| fail(format!("Can't lock {path:?}: {e}")))?;
+    let say = || crate::tell!("Another process is pushing {:?}. Waiting...", image.name);
+    let lock = lock_waiting(&path, say).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
     // Dropped before the lock, so that the archive of another process is not removed.
     let _removed = Removed(vec![
         path.clone(),
@@ -53,7 +53,7 @@ pub fn push(image: &Image, script: &str, epoch: i64) -> Result<(), Failure> {
     // An interrupted push has left something.
     lock.file()
         .set_len(0)
-        .map_err(|e| fail(format!("Can't write {path:?}: {e}")))?;
+        .map_err(|e| fail(format!("cannot write {path:?}: {e}")))?;
     crate::tell!(
         "Packing and compressing the image of {}, this may take a while...",
         image.name
@@ -61,12 +61,12 @@ pub fn push(image: &Image, script: &str, epoch: i64) -> Result<(), Failure> {
     pack(image, Compression::Xz, epoch, lock.file())?;
     let manifest = manifest(image, &path)?;
     fs::write(&manifest_path, manifest.text())
-        .map_err(|e| fail(format!("Can't write {manifest_path:?}: {e}")))?;
+        .map_err(|e| fail(format!("cannot write {manifest_path:?}: {e}")))?;
     run(script, &manifest, &path, &manifest_path)
 }
 
 fn manifest(image: &Image, archive: &Path) -> Result<Manifest, Failure> {
-    let cant = |e: io::Error| fail(format!("Can't read {archive:?}: {e}"));
+    let cant = |e: io::Error| fail(format!("cannot read {archive:?}: {e}"));
     let version = image.dir.file_name().unwrap_or_default().to_string_lossy();
     let at = version.len().saturating_sub(version::SHORT);
     Ok(Manifest {
@@ -87,7 +87,7 @@ fn run(script: &str, manifest: &Manifest, archive: &Path, manifest_path: &Path) 
         .env("manifest_path", manifest_path)
         .stdin(Stdio::null())
         .status()
-        .map_err(|e| fail(format!("_push_image: can't run /bin/sh: {e}")))?;
+        .map_err(|e| fail(format!("_push_image: cannot run /bin/sh: {e}")))?;
     match status.success() {
         true => Ok(()),
         false => Err(fail(format!("_push_image: push-image-script failed: {status}"))),

@@ -64,7 +64,7 @@ impl Scan {
                 self.index.link(visit.name, OsStr::new(&target));
             }
             Kind::Socket => return Ok(()),
-            kind => log::warn!("{:?} is a {kind:?}, which an index cannot hold", visit.path),
+            kind => log::warn!("cannot index {:?}: unsupported file type {kind:?}", visit.path),
         }
         self.note(visit, &more);
         Ok(())

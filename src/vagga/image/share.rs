@@ -109,7 +109,9 @@ pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &
     let global = settings.storage_dir.as_deref();
     let found = match all_images(storage, global.filter(|_| settings.hard_link_between_projects)) {
         Ok(found) => candidates(found, container, replaced),
-        Err(e) => return log::warn!("identical files are not linked: can't list the images: {e}"),
+        Err(e) => {
+            return log::warn!("skipping deduplication of identical files: cannot list the images: {e}")
+        }
     };
     let link = || finish(link_new(dir, &found), " from other containers");
     let linked = View::of_everything().and_then(|view| view.run(link));
@@ -122,12 +124,14 @@ pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &
 pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8, Failure> {
     let storage_dir = project.settings.storage_dir.as_deref();
     if global && storage_dir.is_none() {
-        return Err(Failure::new("_hardlink: --global needs the setting storage-dir")
+        return Err(Failure::new("_hardlink: --global requires the storage-dir setting")
             .with_exit(exit::SETUP)
-            .with_hint("without it every project keeps its images in .vagga, and nothing can be shared"));
+            .with_hint("set storage-dir in your settings; without it, each project stores its images in its own \
+                 .vagga directory and cannot share files"));
     }
-    let found = all_images(storage, storage_dir.filter(|_| global))
-        .map_err(|e| Failure::new(format!("_hardlink: can't list the images: {e}")).with_exit(exit::SETUP))?;
+    let found = all_images(storage, storage_dir.filter(|_| global)).map_err(|e| {
+        Failure::new(format!("_hardlink: cannot list the images: {e}")).with_exit(exit::SETUP)
+    })?;
     for image in &found {
         ensure_index(&image.dir)?;
     }
@@ -144,7 +148,7 @@ fn finish(result: io::Result<Linker>, from: &str) -> u8 {
             0
         }
         Err(e) => {
-            crate::tell!("Can't link identical files: {e}");
+            crate::tell!("cannot hard-link identical files: {e}");
             1
         }
     }
@@ -153,7 +157,7 @@ fn finish(result: io::Result<Linker>, from: &str) -> u8 {
 fn check(status: Status) -> Result<(), Failure> {
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(fail("Linking identical files failed".into())),
+        _ => Err(fail("cannot hard-link identical files".into())),
     }
 }
 
@@ -175,14 +179,14 @@ fn ensure_index(dir: &Path) -> Result<(), Failure> {
             // Removed meanwhile.
             Err(e) if e.kind() == io::ErrorKind::NotFound && !dir.exists() => 0,
             Err(e) => {
-                crate::tell!("Can't index {dir:?}: {e}");
+                crate::tell!("cannot index {dir:?}: {e}");
                 1
             }
         }
     })?;
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(Failure::new(format!("Indexing {dir:?} failed")).with_exit(exit::SETUP)),
+        _ => Err(Failure::new(format!("cannot index {dir:?}")).with_exit(exit::SETUP)),
     }
 }
 
@@ -196,7 +200,7 @@ fn open(dir: &Path) -> Option<(Side, Index)> {
     let index = match read_index(&dir.join(INDEX)) {
         Ok(index) => index.filter(is_ours)?,
         Err(why) => {
-            log::info!("{dir:?}: the index cannot be used: {why}");
+            log::info!("{dir:?}: cannot use the image index: {why}");
             return None;
         }
     };

@@ -101,7 +101,7 @@ pub fn read_index(path: &Path) -> Result<Option<Index>, String> {
     };
     match file.metadata() {
         Ok(meta) if meta.is_file() => parse(file).map(Some),
-        Ok(_) => Err("it is not a file".into()),
+        Ok(_) => Err("it is not a regular file".into()),
         Err(e) => Err(e.to_string()),
     }
 }
@@ -116,7 +116,8 @@ fn parse(file: File) -> Result<Index, String> {
 /// `vagga _verify NAME [--against FILE]`; returns the exit code.
 pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u8, Failure> {
     let image = storage.current(name).ok_or_else(|| {
-        fail(format!("Container {name:?} is not built")).with_hint(format!("build it: vagga _build {name}"))
+        fail(format!("container {name:?} is not built"))
+            .with_hint(format!("build it with `vagga _build {name}`"))
     })?;
     let _used = storage.use_image(&image);
     let own = image.dir.join(INDEX);
@@ -132,20 +133,24 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
     let index = match read {
         Ok(Some(index)) => index,
         Ok(None) => {
-            return Err(
-                fail(format!("Container {name:?} has no index, {path:?} is missing")).with_hint(
-                    "`vagga _hardlink` makes one; the setting index-all-images does at every build",
-                ),
-            )
+            return Err(fail(format!(
+                "container {name:?} has no file index: {path:?} is missing"
+            ))
+            .with_hint(
+                "run `vagga _hardlink` to create the index, or enable the index-all-images setting to \
+                     create it on every build",
+            ))
         }
-        Err(why) => return Err(fail(format!("Can't use the index {path:?}: {why}"))),
+        Err(why) => return Err(fail(format!("cannot use the index {path:?}: {why}"))),
     };
     let stdout = io::stdout().as_fd().try_clone_to_owned();
-    let mut out = File::from(stdout.map_err(|e| fail(format!("Can't use stdout: {e}")))?);
+    let mut out = File::from(stdout.map_err(|e| fail(format!("cannot use stdout: {e}")))?);
     let view = View::of_image(&image.dir)?;
     match view.run(|| report(&image, index, view.own, against.is_some(), &mut out))? {
         Status::Exited(code) => Ok(code),
-        _ => Err(fail("The process that reads the image died".into())),
+        _ => Err(fail(
+            "the process that reads the image exited unexpectedly".into(),
+        )),
     }
 }
 
@@ -155,7 +160,7 @@ fn report(image: &Image, mut index: Index, owners: bool, elsewhere: bool, out: &
     let mut text = format!("Checking container: {:?}\n", image.dir).into_bytes();
     let code = match compared {
         Err(why) => {
-            crate::tell!("Can't read {:?}: {why}", image.root());
+            crate::tell!("cannot read {:?}: {why}", image.root());
             return exit::SETUP;
         }
         Ok(difference) if difference == Difference::default() => {
@@ -173,7 +178,7 @@ fn report(image: &Image, mut index: Index, owners: bool, elsewhere: bool, out: &
     };
     match out.write_all(&text) {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
-            crate::tell!("Can't write to stdout: {e}");
+            crate::tell!("cannot write to stdout: {e}");
             exit::SETUP
         }
         _ => code,

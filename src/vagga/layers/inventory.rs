@@ -67,7 +67,7 @@ fn kept(root: &Root, key: &Key, images: &BTreeMap<String, Vec<String>>) -> Kept 
         idle: idle(root, key).as_secs(),
         images: images.get(key.as_str()).cloned().unwrap_or_default(),
         container: marker.as_ref().map(|m| m.container.clone()).unwrap_or_default(),
-        step: marker.map_or_else(|| "not a layer that can be used".to_string(), |m| m.step),
+        step: marker.map_or_else(|| "invalid layer".to_string(), |m| m.step),
     }
 }
 

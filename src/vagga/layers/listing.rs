@@ -17,7 +17,7 @@ pub fn listing(all: &[Kept]) -> String {
         let amount = size(kept.bytes);
         let used = ago(kept.idle());
         text.push_str(&format!(
-            "{key} {amount:>8}  {}: {}\n                      used {used}; {why}\n",
+            "{key} {amount:>8}  {}: {}\n                      last used {used}; {why}\n",
             kept.container, kept.step
         ));
     }
@@ -31,7 +31,7 @@ fn why(images: &[String]) -> String {
     const NAMED: usize = 3;
     let named = images.get(..NAMED).unwrap_or(images).join(", ");
     match images.len() {
-        0 => "no image is made of it".to_string(),
+        0 => "no image uses it".to_string(),
         n if n > NAMED => format!("part of {named} and {} more images", n - NAMED),
         _ => format!("part of {named}"),
     }
@@ -69,7 +69,7 @@ mod tests {
         };
         assert_eq!(
             listing(&[kept]),
-            "0123456789ab   1.5 kB  app: !Sh make\n                      used 2 hours ago; part of \
+            "0123456789ab   1.5 kB  app: !Sh make\n                      last used 2 hours ago; part of \
              app.01234567\n1 layers, 1.5 kB\n"
         );
         assert_eq!(ago(Duration::from_secs(100)), "just now");

@@ -49,7 +49,7 @@ impl Store {
         if !is_ours(&root.stat("/")?) {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "it belongs to another user",
+                "the directory belongs to another user",
             ));
         }
         let file = dir.join(".lock");
@@ -92,11 +92,11 @@ impl Store {
         match Content::of(diff) {
             Ok(found) if found == expected => true,
             Ok(_) => {
-                log::warn!("files of the layer {dir:?} were changed, it is not used any more");
+                log::warn!("discarding the cached layer {dir:?} because its files were modified");
                 false
             }
             Err(e) => {
-                log::warn!("can't read the layer {dir:?}: {e}");
+                log::warn!("cannot read the layer {dir:?}: {e}");
                 false
             }
         }
@@ -116,7 +116,7 @@ impl Store {
         };
         let marker = Path::new(key).join(MARKER);
         if let Err(e) = self.root.set_times(&marker, now, now) {
-            log::info!("can't note the use of layer {key}: {e}");
+            log::info!("cannot update the last-use time of layer {key}: {e}");
         }
     }
 
@@ -215,7 +215,7 @@ fn sweep(root: &Root) {
     for entry in root.read_dir("/").unwrap_or_default() {
         if entry.name.to_string_lossy().starts_with(TEMPORARY) {
             if let Err(e) = root.remove_all(Path::new(&entry.name)) {
-                log::info!("can't remove {:?} of the layers: {e}", entry.name);
+                log::info!("cannot remove {:?} from the layer cache: {e}", entry.name);
             }
         }
     }

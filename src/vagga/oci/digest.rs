@@ -20,15 +20,13 @@ impl Digest {
     /// Reads `sha256:HEX`. Errors: another algorithm, or digits that are not right.
     pub fn parse(text: &str) -> Result<Digest, Failure> {
         let digits = text.strip_prefix(ALGORITHM).ok_or_else(|| {
-            Failure::new(format!(
-                "digest {text:?} is not of the only kind known here, sha256:…"
-            ))
+            Failure::new(format!("unsupported digest {text:?}; only sha256:… is supported"))
         })?;
         let sound = digits.len() == DIGITS && digits.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'));
         match sound {
             true => Ok(Digest(digits.to_owned())),
             false => Err(Failure::new(format!(
-                "digest {text:?} does not have 64 lower-case hexadecimal digits"
+                "digest {text:?} must have 64 lower-case hexadecimal digits"
             ))),
         }
     }
@@ -58,7 +56,7 @@ impl Digest {
         match self == actual {
             true => Ok(()),
             false => Err(Failure::new(format!(
-                "{what}: digest mismatch: expected {self} but was {actual}"
+                "{what}: digest mismatch: expected {self} but got {actual}"
             ))),
         }
     }

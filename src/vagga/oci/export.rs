@@ -55,9 +55,8 @@ impl Export<'_> {
     /// Errors: exit 121; then nothing is left.
     pub fn write(&self, target: &Path) -> Result<(), Failure> {
         if fs::symlink_metadata(target).is_ok() {
-            return Err(
-                fail(format!("{} exists already", target.display())).with_hint("name another place with -o")
-            );
+            return Err(fail(format!("{} already exists", target.display()))
+                .with_hint("choose another output path with -o"));
         }
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         let dir = target.with_file_name(format!(".tmp.{name}.{}", std::process::id()));
@@ -74,27 +73,24 @@ impl Export<'_> {
         let view = View::of_image(&self.image.dir)?;
         if !view.own {
             let why = format!(
-                "{:?} was built with user or group ids that this user does not have",
+                "{:?} was built with user or group IDs that are not available to the current user",
                 self.image.dir
             );
             return Err(fail(why).with_hint(format!(
-                "build it again: vagga _build --force {}",
+                "rebuild it with `vagga _build --force {}`",
                 self.image.name
             )));
         }
         let status = view.run(|| match self.layout(dir) {
             Ok(()) => 0,
             Err(e) => {
-                crate::tell!("Can't export {:?}: {e}", self.image.name);
+                crate::tell!("cannot export {:?}: {e}", self.image.name);
                 1
             }
         })?;
         match status {
             Status::Exited(0) => Ok(()),
-            _ => Err(fail(format!(
-                "Container {:?} could not be exported",
-                self.image.name
-            ))),
+            _ => Err(fail(format!("cannot export container {:?}", self.image.name))),
         }
     }
 

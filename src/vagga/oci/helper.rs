@@ -31,7 +31,9 @@ pub fn ask(name: &str, server: &str) -> Option<Entry> {
         Err(e) => e.to_string(),
     };
     if !trouble.starts_with("credentials not found") {
-        log::warn!("{program} gave no login for {server}: {trouble}; going on without one");
+        log::warn!(
+            "{program} returned no credentials for {server}: {trouble}; continuing without logging in"
+        );
     }
     None
 }

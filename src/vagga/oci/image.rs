@@ -78,7 +78,7 @@ impl Platform {
                 })
             }
             _ => Err(Failure::new(format!(
-                "platform {text:?} is not of the form linux/ARCHITECTURE, such as linux/arm64"
+                "invalid platform {text:?}; use linux/ARCHITECTURE, such as linux/arm64"
             ))),
         }
     }
@@ -142,7 +142,7 @@ pub fn choose<'m>(manifests: &[&'m Descriptor], platform: &Platform) -> Result<&
             .filter(|p| !p.starts_with("unknown"))
             .collect();
         Failure::new(format!(
-            "there is no image for {platform}, only for: {}",
+            "the image is not available for {platform}; available platforms: {}",
             offered.join(", ")
         ))
     })
@@ -180,19 +180,22 @@ impl Document {
             manifests: Option<serde_json::Value>,
             config: Option<serde_json::Value>,
         }
-        let broken = |e: serde_json::Error| Failure::new(format!("the manifest cannot be read: {e}"));
+        let broken = |e: serde_json::Error| Failure::new(format!("cannot parse the image manifest: {e}"));
         let either: Either = serde_json::from_slice(bytes).map_err(broken)?;
         match (either.manifests, either.config) {
             (Some(_), _) => serde_json::from_slice(bytes).map(Document::Index).map_err(broken),
             (None, Some(_)) => {
                 let manifest: Manifest = serde_json::from_slice(bytes).map_err(broken)?;
                 if manifest.layers.len() > MAX_LAYERS {
-                    return Err(Failure::new(format!("the image has more than {MAX_LAYERS} layers")));
+                    return Err(Failure::new(format!(
+                        "the image has more than {MAX_LAYERS} layers"
+                    )));
                 }
                 Ok(Document::Manifest(manifest))
             }
             (None, None) => Err(Failure::new(
-                "this is neither the manifest of an image nor an index (manifests of schema version 1 are not supported)",
+                "the document is neither an image manifest nor an image index (schema version 1 manifests \
+                 are not supported)",
             )),
         }
     }
@@ -263,7 +266,7 @@ impl Configuration {
     /// Reads a configuration.
     pub fn parse(bytes: &[u8]) -> Result<Configuration, Failure> {
         serde_json::from_slice(bytes)
-            .map_err(|e| Failure::new(format!("the configuration of the image cannot be read: {e}")))
+            .map_err(|e| Failure::new(format!("cannot parse the image configuration: {e}")))
     }
 
     /// The variables, as pairs; entries without `=` are left out.
@@ -352,7 +355,10 @@ mod tests {
             .choose(&Platform::parse("linux/amd64").unwrap())
             .unwrap_err()
             .message;
-        assert!(error.ends_with("only for: windows/amd64, linux/arm64"), "{error}");
+        assert!(
+            error.ends_with("available platforms: windows/amd64, linux/arm64"),
+            "{error}"
+        );
         assert_eq!(Platform::parse("linux/aarch64").unwrap(), arm);
         assert_eq!(architecture("loongarch64"), "loong64");
         for bad in ["", "linux", "windows/amd64", "linux/", "linux/a/b/c"] {

@@ -78,7 +78,10 @@ impl Known {
             let Some(text) = text(file) else { continue };
             match toml::read(&text) {
                 Ok(tables) => self.add(&tables),
-                Err(line) => log::warn!("{}:{line}: not understood; going on without it", file.display()),
+                Err(line) => log::warn!(
+                    "{}:{line}: cannot parse this line; ignoring the file",
+                    file.display()
+                ),
             }
         }
         let texts = daemons.iter().filter_map(|file| text(file));
@@ -178,7 +181,7 @@ impl Known {
             return Ok(vec![name]);
         };
         if rule.blocked {
-            let text = format!("{name}: registries.conf of this machine blocks {prefix:?}");
+            let text = format!("{name}: {prefix:?} is blocked by the host's registries.conf");
             return Err(Failure::new(text));
         }
         let rest = whole.get(length..).unwrap_or_default().trim_start_matches('/');
@@ -222,7 +225,7 @@ fn text(path: &Path) -> Option<String> {
         Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
         Err(e) if e.kind() == ErrorKind::NotFound => None,
         Err(e) => {
-            log::warn!("{}: {e}; going on without it", path.display());
+            log::warn!("ignoring the registry configuration {}: {e}", path.display());
             None
         }
     }
@@ -333,6 +336,6 @@ mod tests {
             ["d.example/db:latest", "d.example/library/db:latest"]
         );
         let error = known.places("a.bad.example/x", None).unwrap_err();
-        assert!(error.message.contains("blocks"), "{error}");
+        assert!(error.message.contains("is blocked"), "{error}");
     }
 }

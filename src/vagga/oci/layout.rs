@@ -45,13 +45,13 @@ impl Layout {
             return self.image_of_docker(tag);
         }
         Err(Failure::new(
-            "this is neither an OCI layout (index.json) nor an archive of `docker save` (manifest.json)",
+            "not an OCI layout (index.json) or a `docker save` archive (manifest.json)",
         ))
     }
 
     fn image_of_index(&self, tag: Option<&str>, platform: &Platform) -> Result<Image, Failure> {
         let index: Index = serde_json::from_slice(&self.read(Path::new("index.json"))?)
-            .map_err(|e| Failure::new(format!("index.json cannot be read: {e}")))?;
+            .map_err(|e| Failure::new(format!("cannot parse index.json: {e}")))?;
         let mut chosen = self.by_tag(&index, tag, platform)?.clone();
         for _ in 0..3 {
             let bytes = self.blob(&chosen)?;
@@ -64,9 +64,7 @@ impl Layout {
                 }
             }
         }
-        Err(Failure::new(
-            "the index refers to other indexes, nested too deeply",
-        ))
+        Err(Failure::new("image indexes are nested too deeply"))
     }
 
     /// Names stand in annotations; entries without one, or with the same, are chosen by platform.
@@ -100,7 +98,7 @@ impl Layout {
 
     fn image_of_docker(&self, tag: Option<&str>) -> Result<Image, Failure> {
         let saved: Vec<Saved> = serde_json::from_slice(&self.read(Path::new("manifest.json"))?)
-            .map_err(|e| Failure::new(format!("manifest.json cannot be read: {e}")))?;
+            .map_err(|e| Failure::new(format!("cannot parse manifest.json: {e}")))?;
         let tags = |s: &Saved| s.repo_tags.clone().unwrap_or_default();
         let fits = |s: &Saved, tag: &str| tags(s).iter().any(|t| t == tag || means(tag, t));
         let chosen = match (tag, saved.as_slice()) {
@@ -170,13 +168,13 @@ fn blob_path(digest: &Digest) -> PathBuf {
 
 fn no_tag(tag: &str, there: impl Iterator<Item = String>) -> Failure {
     Failure::new(format!(
-        "there is no image with the tag {tag:?}, only: {}",
+        "no image has the tag {tag:?}; available: {}",
         list(there)
     ))
 }
 
 fn several_tags(there: impl Iterator<Item = String>) -> Failure {
-    Failure::new(format!("there are several images: {}", list(there))).with_hint("choose one by `tag:`")
+    Failure::new(format!("found several images: {}", list(there))).with_hint("select one with `tag:`")
 }
 
 fn list(tags: impl Iterator<Item = String>) -> String {

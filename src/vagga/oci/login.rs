@@ -72,14 +72,14 @@ impl Login {
         match answer.status {
             200 => {}
             400 | 401 | 403 => return Ok(None),
-            status => return Err(FetchError(format!("{realm}: the server answered {status}"))),
+            status => return Err(FetchError(format!("{realm}: the server returned HTTP {status}"))),
         }
         let answer: Answer = serde_json::from_slice(&answer.body)
-            .map_err(|e| FetchError(format!("{realm}: the answer is not a token: {e}")))?;
+            .map_err(|e| FetchError(format!("{realm}: invalid token response: {e}")))?;
         let token = answer.token.or(answer.access_token);
         match token.filter(|t| t.bytes().all(|c| c.is_ascii_graphic())) {
             Some(token) => Ok(Some(token)),
-            None => Err(FetchError(format!("{realm}: the answer has no token"))),
+            None => Err(FetchError(format!("{realm}: the response contains no token"))),
         }
     }
 
@@ -90,7 +90,7 @@ impl Login {
         match realm.starts_with("https://") || local {
             true => Ok(()),
             false => Err(FetchError(format!(
-                "the registry names {realm:?} as the address for a token, which is not an https address"
+                "the registry's token endpoint {realm:?} is not an https URL"
             ))),
         }
     }

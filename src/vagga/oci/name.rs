@@ -57,8 +57,10 @@ impl Name {
             _ => match registry {
                 Some(registry) => (registry, rest),
                 None => {
-                    return Err(bad("the registry is missing")
-                        .with_hint("type `docker login` if you have Docker, or write `image-registry: HOST` into ~/.vagga.yaml, with the host where `docker pull` looks"))
+                    return Err(bad("no registry specified").with_hint(
+                        "run `docker login` if you have Docker, or set `image-registry: HOST` in \
+                             ~/.vagga.yaml to the registry that `docker pull` uses",
+                    ))
                 }
             },
         };
@@ -68,12 +70,13 @@ impl Name {
         };
         if !is_repository(repository) {
             return Err(bad(
-                "names consist of lower-case letters, digits, `.`, `_`, `-` and `/`",
+                "names may contain only lower-case letters, digits, `.`, `_`, `-` and `/`",
             ));
         }
         if !is_tag(tag) {
             return Err(bad(
-                "a tag has up to 128 letters, digits, `.`, `_` and `-`, and does not begin with `.` or `-`",
+                "a tag may contain up to 128 letters, digits, `.`, `_` and `-`, and must not start with \
+                 `.` or `-`",
             ));
         }
         Ok(Name {

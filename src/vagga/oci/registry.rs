@@ -63,9 +63,7 @@ impl<'a> Registry<'a> {
                 }
             }
         }
-        Err(self.about(Failure::new(
-            "the index refers to other indexes, nested too deeply",
-        )))
+        Err(self.about(Failure::new("image indexes are nested too deeply")))
     }
 
     /// Fetches the layers that the cache lacks; what is there is verified too.
@@ -124,12 +122,12 @@ impl<'a> Registry<'a> {
             401 | 403 => return Err(self.refused()),
             404 => {
                 return Err(Failure::new(format!(
-                    "{}: the registry does not have it ({url})",
+                    "{}: not found in the registry ({url}); check the image name and tag",
                     self.name
                 )))
             }
             429 => return Err(self.too_often()),
-            status => return Err(Failure::new(format!("{url}: the server answered {status}"))),
+            status => return Err(Failure::new(format!("{url}: the server returned HTTP {status}"))),
         }
         if let Some(digest) = digest {
             digest.check(&Digest::of(&answer.body), url)?;
@@ -138,17 +136,20 @@ impl<'a> Registry<'a> {
     }
 
     fn refused(&self) -> Failure {
-        self.about(Failure::new("the registry denies access to it")).with_hint(format!(
-            "does it exist? If it is private, log in with `skopeo login {0}` or `docker login {0}`: vagga uses these logins",
-            self.name.registry
-        ))
+        self.about(Failure::new("the registry denied access"))
+            .with_hint(format!(
+                "check the image name; if the image is private, log in with `skopeo login {0}` or `docker \
+             login {0}` (vagga uses those credentials)",
+                self.name.registry
+            ))
     }
 
     fn too_often(&self) -> Failure {
-        self.about(Failure::new("the registry limits the number of requests (429)")).with_hint(format!(
-            "try again later; many registries allow more requests after a login: `skopeo login {0}` or `docker login {0}`",
-            self.name.registry
-        ))
+        self.about(Failure::new("the registry's rate limit was exceeded (HTTP 429)"))
+            .with_hint(format!(
+                "try again later, or log in for a higher limit: `skopeo login {0}` or `docker login {0}`",
+                self.name.registry
+            ))
     }
 
     fn about(&self, e: Failure) -> Failure {
@@ -190,7 +191,7 @@ fn blob_path(cache: &Path, digest: &Digest) -> PathBuf {
 fn drop_if_damaged(path: &Path, digest: &Digest) {
     if path.exists() && Digest::of_file(path).ok().as_ref() != Some(digest) {
         log::warn!(
-            "{}: the file in the cache is damaged, fetching it again",
+            "{}: the cached file is corrupt; downloading it again",
             path.display()
         );
         let _ = std::fs::remove_file(path);

@@ -52,9 +52,9 @@ impl Borrowed {
         );
         if !first.is_ok_and(|first| UNIX_EPOCH + Duration::new(seconds, rest) <= first) {
             log::warn!(
-                "git borrows objects by {:?}, which is younger than the first container of the project, whose programs \
-                 could have written it: they are not mounted. `git repack -ad`, and then removing that file, makes the \
-                 repository whole",
+                "not mounting the Git alternate object directories listed in {:?}: the file is newer than \
+                 the project's first container, so a program in a container could have written it. To make \
+                 the repository self-contained, run `git repack -ad` and then remove that file",
                 objects.join(LIST)
             );
             return None;

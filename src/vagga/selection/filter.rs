@@ -3,16 +3,16 @@
 use crate::config::keys::keys;
 
 keys! {
-    /// Which entries of a tree a step takes.
+    /// Selects the files that a step uses.
     #[derive(Default)]
     pub struct Filter {
-        /// Leaves out paths that match; the older way to select.
+        /// Excludes paths that match this regular expression. Prefer `rules`.
         ignore_regex: Option<String>,
-        /// Takes only paths that match.
+        /// Includes only paths that match this regular expression.
         include_regex: Option<String>,
-        /// Patterns of what to take, and with `!` of what to leave out.
+        /// Glob patterns of the files to include. A leading `!` excludes files.
         rules: Vec<String>,
-        /// Also takes the files that editors and version control leave.
+        /// Disables the default rules, which exclude editor and version control files.
         no_default_rules: Option<bool>,
     }
 }

@@ -36,8 +36,8 @@ impl Rules {
         let anchored = body.starts_with('/');
         if include && !anchored {
             return Err(format!(
-                "bad rule {text:?}: Relative paths are allowed only for excluding rules; write \"/{text}\", or \
-                 \"/**/{text}\" for any directory"
+                "invalid rule {text:?}: only exclude rules may be relative; use \"/{text}\", or \
+                 \"/**/{text}\" to match in any directory"
             ));
         }
         let directory = body.ends_with('/');
@@ -46,7 +46,7 @@ impl Rules {
         let compile = |glob: &str, anchored: bool| {
             let start = if anchored { "^" } else { "(?:^|/)" };
             let regex = format!("(?s){start}{}$", translate(glob, crossing)?);
-            Regex::new(&regex).map_err(|_| format!("bad rule {text:?}"))
+            Regex::new(&regex).map_err(|_| format!("invalid rule {text:?}"))
         };
         let mut leading = Vec::new();
         if include {
@@ -121,7 +121,7 @@ impl Rule {
 
 /// A glob for whole paths whose wildcards stop at slashes, as fnmatch(3) with `FNM_PATHNAME`.
 pub fn whole_path(glob: &str) -> Result<Regex, String> {
-    Regex::new(&format!("(?s)^{}$", translate(glob, false)?)).map_err(|_| format!("bad pattern {glob:?}"))
+    Regex::new(&format!("(?s)^{}$", translate(glob, false)?)).map_err(|_| format!("invalid pattern {glob:?}"))
 }
 
 /// Translates a glob into the body of a regular expression. With `crossing` the wildcards match slashes too.
@@ -143,7 +143,7 @@ fn translate(glob: &str, crossing: bool) -> Result<String, String> {
             '*' => out.push_str(any),
             '?' => out.push_str(one),
             '[' => class(&mut chars, crossing, &mut out)
-                .ok_or_else(|| format!("bad rule: unclosed `[` in {glob:?}"))?,
+                .ok_or_else(|| format!("invalid rule: unclosed `[` in {glob:?}"))?,
             '{' => {
                 depth += 1;
                 out.push_str("(?:");
@@ -162,7 +162,7 @@ fn translate(glob: &str, crossing: bool) -> Result<String, String> {
     }
     match depth {
         0 => Ok(out),
-        _ => Err(format!("bad rule: unclosed `{{` in {glob:?}")),
+        _ => Err(format!("invalid rule: unclosed `{{` in {glob:?}")),
     }
 }
 

@@ -166,7 +166,7 @@ impl Selection {
     pub fn warning(&self) -> Option<&'static str> {
         match &self.0 {
             Mode::Rules(rules) if !rules.has_include() => {
-                Some("You didn't add any include rules, nothing is selected; add \"/\" to take everything")
+                Some("`rules` has no include rule, so no files are selected; add \"/\" to include everything")
             }
             _ => None,
         }
@@ -181,7 +181,7 @@ fn compile(what: &str, text: &str) -> Result<Regex, String> {
             .last()
             .unwrap_or("syntax error")
             .trim_start_matches("error: ");
-        format!("bad {what} {text:?}: {why}")
+        format!("invalid {what} {text:?}: {why}")
     })
 }
 

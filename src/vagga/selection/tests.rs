@@ -138,10 +138,7 @@ fn built_in_rules_can_be_dropped() {
 #[test]
 fn errors_and_warnings() {
     let e = Selection::new(&rules(&["hello"])).unwrap_err();
-    assert!(
-        e.contains("Relative paths are allowed only for excluding rules"),
-        "{e}"
-    );
+    assert!(e.contains("only exclude rules may be relative"), "{e}");
     let both = Filter {
         ignore_regex: Some("x".into()),
         ..rules(&["/"])
@@ -158,7 +155,7 @@ fn errors_and_warnings() {
     assert!(only_excludes
         .warning()
         .unwrap()
-        .starts_with("You didn't add any include rules"));
+        .starts_with("`rules` has no include rule"));
     assert_eq!(selected(&only_excludes), Vec::<&str>::new());
 }
 

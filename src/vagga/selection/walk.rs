@@ -27,7 +27,7 @@ pub struct WalkError {
 
 impl fmt::Display for WalkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "can't read {:?}: {}", self.path, self.error)
+        write!(f, "cannot read {:?}: {}", self.path, self.error)
     }
 }
 
@@ -106,7 +106,7 @@ impl<E: From<WalkError>> Walk<'_, E> {
         for entry in entries {
             let name = entry.name.into_string().map_err(|name| WalkError {
                 path: self.full().join(name),
-                error: io::Error::new(io::ErrorKind::InvalidData, "the name is not valid UTF-8"),
+                error: io::Error::new(io::ErrorKind::InvalidData, "the file name is not valid UTF-8"),
             })?;
             names.push((name, entry.kind == Kind::Dir));
         }

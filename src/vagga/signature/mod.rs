@@ -35,12 +35,16 @@ impl std::fmt::Display for Refusal {
             Refusal::NoVerifier => {
                 f.write_str("neither gpgv nor sqv is installed, so signatures cannot be verified")
             }
-            Refusal::Unsigned => f.write_str("there is none"),
+            Refusal::Unsigned => f.write_str("the file is not signed"),
             Refusal::UnknownKey(keys) if keys.is_empty() => {
-                f.write_str("it is not signed by any key of the keyring")
+                f.write_str("it is not signed by any key in the keyring")
             }
-            Refusal::UnknownKey(keys) => write!(f, "it is signed by {}, not in the keyring", keys.join(", ")),
-            Refusal::ExpiredKey => f.write_str("the key has expired"),
+            Refusal::UnknownKey(keys) => write!(
+                f,
+                "it is signed by {}, which is not in the keyring",
+                keys.join(", ")
+            ),
+            Refusal::ExpiredKey => f.write_str("the signing key has expired"),
             Refusal::Bad(why) => f.write_str(why),
         }
     }
@@ -120,7 +124,7 @@ pub fn verify_release(
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, Refusal> {
-    fs::read(file).map_err(|e| Refusal::Bad(format!("cannot read it: {e}")))
+    fs::read(file).map_err(|e| Refusal::Bad(format!("cannot read the file: {e}")))
 }
 
 /// Calls `check` with key files that the verifiers can read, and a directory for its own files.
@@ -130,7 +134,8 @@ fn with_keys(
     check: impl FnOnce(&[PathBuf], &Path) -> Result<Vec<u8>, Refusal>,
 ) -> Result<Vec<u8>, Refusal> {
     let dir = scratch.join("verify");
-    fs::create_dir_all(&dir).map_err(|e| Refusal::Bad(format!("cannot make a temporary directory: {e}")))?;
+    fs::create_dir_all(&dir)
+        .map_err(|e| Refusal::Bad(format!("cannot create a temporary directory: {e}")))?;
     let result = binary_keyrings(keyring, &dir).and_then(|keys| check(&keys, &dir));
     if let Err(e) = fs::remove_dir_all(&dir) {
         log::warn!("cannot remove {}: {e}", dir.display());
@@ -145,7 +150,7 @@ fn gpgv(program: &Path, keys: &[PathBuf], message: &[u8], dir: &Path) -> Result<
     args.extend(["--output".into(), (&output).into(), "--".into(), input.into()]);
     let done = run(program, &args)?;
     judge(&String::from_utf8_lossy(&done.stdout), 1)?;
-    fs::read(&output).map_err(|e| Refusal::Bad(format!("gpgv has not written the verified text: {e}")))
+    fs::read(&output).map_err(|e| Refusal::Bad(format!("gpgv did not write the verified text: {e}")))
 }
 
 fn gpgv_detached(
@@ -231,27 +236,29 @@ fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
                 let words: Vec<&str> = words.collect();
                 // Hash algorithms 1, 2 and 3 are MD5, SHA-1 and RIPEMD-160 (RFC 9580 §9.5).
                 match (words.first(), words.get(7)) {
-                    (Some(_), Some(&("1" | "2" | "3"))) => other = Some("the signature uses a weak digest"),
+                    (Some(_), Some(&("1" | "2" | "3"))) => {
+                        other = Some("the signature uses a weak hash algorithm")
+                    }
                     (Some(fingerprint), Some(_)) => good.push(fingerprint.to_string()),
                     _ => other = Some("gpgv reported a malformed signature"),
                 }
             }
             "BADSIG" => {
                 return Err(Refusal::Bad(
-                    "BAD signature: the file was changed after it was signed".into(),
+                    "bad signature: the file was modified after it was signed".into(),
                 ))
             }
             "NO_PUBKEY" => unknown.push(words.next().unwrap_or_default().to_string()),
             "EXPKEYSIG" => expired = true,
             "EXPSIG" => other = Some("the signature has expired"),
-            "REVKEYSIG" => other = Some("the key was revoked"),
+            "REVKEYSIG" => other = Some("the signing key was revoked"),
             "NODATA" | "UNEXPECTED" | "BADARMOR" => other = Some("it has no valid OpenPGP signature"),
             _ => {}
         }
     }
     match (good.is_empty(), texts, other) {
         (false, n, _) if n == messages => Ok(good),
-        (false, _, _) => Err(Refusal::Bad("it consists of several messages".into())),
+        (false, _, _) => Err(Refusal::Bad("the file contains several signed messages".into())),
         (true, _, Some(why)) => Err(Refusal::Bad(why.into())),
         (true, _, None) if expired => Err(Refusal::ExpiredKey),
         (true, _, None) => Err(Refusal::UnknownKey(unknown)),

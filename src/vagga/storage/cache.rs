@@ -36,7 +36,7 @@ impl Storage {
         let plain = name.components().all(|c| matches!(c, Component::Normal(_)));
         if !plain || name.as_os_str().is_empty() {
             return Err(fail(format!(
-                "bad cache name {name:?}: it must be a relative path without `..`"
+                "invalid cache name {name:?}: it must be a relative path without `..`"
             )));
         }
         let dir = self.cache.join(name);
@@ -49,7 +49,7 @@ impl Storage {
                 return Err(link_in_cache(&path));
             }
         }
-        fs::create_dir_all(&dir).map_err(|e| super::refused("Can't create cache directory", &dir, &e))?;
+        fs::create_dir_all(&dir).map_err(|e| super::refused("cannot create cache directory", &dir, &e))?;
         Ok(dir)
     }
 }
@@ -67,10 +67,10 @@ fn find_link(path: &Path, levels: u32) -> Option<PathBuf> {
 
 fn link_in_cache(path: &Path) -> Failure {
     fail(format!(
-        "{path:?} is a link, which a cache must not have in its way"
+        "{path:?} is a symlink, which is not allowed in a cache path"
     ))
     .with_hint(format!(
-        "remove it: rm {path:?}; to keep caches elsewhere use the setting cache-dir"
+        "remove it with `rm {path:?}`; to store caches elsewhere, use the cache-dir setting"
     ))
 }
 

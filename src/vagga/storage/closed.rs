@@ -18,7 +18,7 @@ const OWNER: u32 = 0o700;
 /// project: containers, whose processes may be of other ids, pass here with the rights that lead them there.
 pub(super) fn close(dir: &Path, project: &Path) {
     if let Err(e) = try_close(dir, project) {
-        log::info!("can't close {dir:?} to other users: {e}");
+        log::info!("cannot restrict other users' access to {dir:?}: {e}");
     }
 }
 

@@ -76,7 +76,7 @@ impl Storage {
         if fs::read_link(&link).is_ok_and(|old| old == target) {
             return Ok(());
         }
-        replace_link(&link, &target).map_err(|e| fail(format!("Can't replace symlink {link:?}: {e}")))
+        replace_link(&link, &target).map_err(|e| fail(format!("cannot replace symlink {link:?}: {e}")))
     }
 
     /// Notes that the image is used now and protects it from `_clean` as long as the result lives.
@@ -85,7 +85,7 @@ impl Storage {
         match mark_used(&image.dir) {
             Ok(held) => held,
             Err(e) => {
-                log::warn!("can't update {:?}: {e}", image.dir.join("last_use"));
+                log::warn!("cannot update {:?}: {e}", image.dir.join("last_use"));
                 None
             }
         }

@@ -45,13 +45,15 @@ pub(super) fn read(root: &Path, storage: &Path) -> Result<Place, Failure> {
             "{link:?} points to {target:?}, which is not a subdirectory of storage-dir {storage:?}"
         ))
         .with_hint(format!(
-            "make the link point into {storage:?}, or remove the directory .vagga to start with empty storage"
+            "point the symlink at a directory in {storage:?}, or remove the .vagga directory to start with \
+             empty storage"
         )));
     };
     if !target.is_dir() {
         return Err(
-            fail(format!("{link:?} points to {target:?}, which does not exist"))
-                .with_hint(format!("remove {link:?} to get a new directory")),
+            fail(format!("{link:?} points to {target:?}, which does not exist")).with_hint(format!(
+                "remove {link:?} so that vagga creates a new storage directory"
+            )),
         );
     }
     belongs(storage.join(name), root)
@@ -90,12 +92,12 @@ pub(super) fn share(dir: &Path, root: &Path) -> Result<(), Failure> {
     for link in free {
         match std::os::unix::fs::symlink(root, &link) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(e) => return Err(super::refused("Can't create", &link, &e)),
+            Err(e) => return Err(super::refused("cannot create", &link, &e)),
             Ok(()) => return Ok(()),
         }
     }
     Err(fail(format!(
-        "{dir:?} is shared by {MAX_SHARING} projects already"
+        "{dir:?} is already shared by the maximum of {MAX_SHARING} projects"
     )))
 }
 

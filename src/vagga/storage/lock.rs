@@ -15,18 +15,23 @@ impl Storage {
     /// another process builds, else that is an error.
     pub fn lock_build(&self, dir: &Path, wait: bool) -> Result<Lock, Failure> {
         let path = lock_path(dir);
-        let locked = |e: io::Error| refused("Can't lock container build", &path, &e);
+        let locked = |e: io::Error| refused("cannot acquire the build lock", &path, &e);
         if !wait {
             return lock(&path, true, false).map_err(locked)?.ok_or_else(|| {
                 fail(format!(
-                    "Can't lock container build {path:?}: other process is doing a build. Aborting..."
+                    "cannot acquire the build lock {path:?}: another process is building this container"
                 ))
-                .with_hint("try again when it is done, or set build-lock-wait: true in the settings")
+                .with_hint(
+                    "try again when that build has finished, or set `build-lock-wait: true` in your settings",
+                )
             });
         }
         let start = Instant::now();
         let held = lock_waiting(&path, || {
-            crate::tell!("Other process is doing a build ({}). Waiting...", dir.display());
+            crate::tell!(
+                "Another process is building this container ({}). Waiting...",
+                dir.display()
+            );
         })
         .map_err(locked)?;
         let seconds = start.elapsed().as_secs();
@@ -64,7 +69,8 @@ mod tests {
         let first = s.lock_build(&dir, false).unwrap();
         let e = s.lock_build(&dir, false).unwrap_err();
         assert!(
-            e.message.contains("Can't lock container build") && e.message.contains("Aborting"),
+            e.message.contains("cannot acquire the build lock")
+                && e.message.contains("another process is building"),
             "{e}"
         );
         drop(first);

@@ -152,7 +152,7 @@ fn internal_dir(path: &Path) -> Result<(), Failure> {
             Ok(())
         }
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => check_real_dir(path).map(|_| ()),
-        Err(e) => Err(refused("Can't create directory", path, &e)),
+        Err(e) => Err(refused("cannot create directory", path, &e)),
     }
 }
 
@@ -177,9 +177,12 @@ fn ownership_hint(dir: &Path, owner: u32, own: u32) -> String {
     let is_own_project = fs::metadata(project.unwrap_or(dir)).is_ok_and(|m| m.uid() == own);
     match owner {
         0 => {
-            format!("{dir:?} belongs to user 0 (root), as after sudo or docker: sudo chown -R {own} {dir:?}")
+            format!(
+                "{dir:?} belongs to user 0 (root), probably because of sudo or docker; run: sudo chown -R \
+                 {own} {dir:?}"
+            )
         }
-        _ if is_own_project => format!("{dir:?} belongs to user {owner}: sudo chown -R {own} {dir:?}"),
+        _ if is_own_project => format!("{dir:?} belongs to user {owner}; run: sudo chown -R {own} {dir:?}"),
         _ => format!("{dir:?} belongs to user {owner}; run vagga as that user, or work in your own clone"),
     }
 }
@@ -192,18 +195,18 @@ fn check_real_dir(path: &Path) -> Result<bool, Failure> {
             let what = if m.is_symlink() { "symlink" } else { "file" };
             Err(
                 fail(format!("{path:?} must be a directory, but it is a {what}")).with_hint(format!(
-                    "unlink it: rm {path:?}; to keep images elsewhere use the setting storage-dir"
+                    "remove it with `rm {path:?}`; to store images elsewhere, use the storage-dir setting"
                 )),
             )
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(e) => Err(refused("Can't read", path, &e)),
+        Err(e) => Err(refused("cannot read", path, &e)),
     }
 }
 
 fn missing_cache(dir: &Path) -> Failure {
     fail(format!("cache-dir {dir:?} must exist and be a directory"))
-        .with_hint(format!("mkdir -p {dir:?}, or change the setting cache-dir"))
+        .with_hint(format!("run `mkdir -p {dir:?}`, or change the cache-dir setting"))
 }
 
 fn fail(message: String) -> Failure {
@@ -270,7 +273,7 @@ pub(crate) mod tests {
         symlink("/tmp", p.root.join(".vagga")).unwrap();
         let e = Storage::open(&p).unwrap_err();
         assert_eq!(e.exit, exit::LAUNCHER);
-        assert!(e.report().contains("unlink"), "{e}");
+        assert!(e.report().contains("remove it with `rm"), "{e}");
     }
 
     #[test]

@@ -30,7 +30,7 @@ impl Storage {
         }
         if let Err(e) = make(&self.shared) {
             log::info!(
-                "packages are not shared with other projects: {:?}: {e}",
+                "cannot share the package cache {:?} with other projects: {e}",
                 self.shared
             );
             self.shared = self.cache.clone();
@@ -47,7 +47,7 @@ fn make(dir: &Path) -> io::Result<()> {
             // With sudo the home may be that of another user, who could not remove what root makes there.
             let above = dir.ancestors().skip(1).find(|above| above.exists());
             if above.is_none_or(|above| fs::metadata(above).is_ok_and(|m| m.uid() != own)) {
-                return Err(io::Error::other("the home belongs to another user"));
+                return Err(io::Error::other("the home directory belongs to another user"));
             }
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             signs::tag_cache(dir);
@@ -58,7 +58,7 @@ fn make(dir: &Path) -> io::Result<()> {
     match made? {
         true => Ok(()),
         false => Err(io::Error::other(
-            "other users can write there, or it is not yours",
+            "the directory is writable by other users or belongs to another user",
         )),
     }
 }

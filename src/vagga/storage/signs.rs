@@ -12,7 +12,7 @@ use super::is_real_dir;
 /// of containers and names with a dot are ours; files of the configuration and directories may be the
 /// project's.
 const IGNORED: &str = "\
-# vagga keeps images, layers, caches and volumes here: nothing to commit or to search.
+# vagga stores images, layers, caches and volumes here. Do not commit or search them.
 /*
 !/*/
 !/*.yaml
@@ -27,7 +27,7 @@ pub const IGNORE_FILES: [&str; 2] = [".gitignore", ".ignore"];
 const TAG: &str = "CACHEDIR.TAG";
 const TAGGED: &str = "\
 Signature: 8a477f597d28d172789f06886806bc55
-# vagga builds or fetches again what is in this directory.
+# This directory is a cache. vagga rebuilds or downloads its contents when needed.
 ";
 const BUILT_AGAIN: [&str; 4] = [".roots", ".layers", ".cache", ".home-cache"];
 
@@ -68,7 +68,7 @@ fn write_new(path: &Path, text: &str) {
         .mode(0o644)
         .open(path);
     match options.and_then(|mut file| file.write_all(text.as_bytes())) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => log::info!("can't write {path:?}: {e}"),
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => log::info!("cannot write {path:?}: {e}"),
         _ => {}
     }
 }

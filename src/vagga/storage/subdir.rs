@@ -54,8 +54,8 @@ pub(super) fn find(
 fn copied(root: &Path, dir: &Path, owner: &Path) -> String {
     let name = dir.file_name().unwrap_or_default();
     format!(
-        "{dir:?} belongs to the project {owner:?}: {root:?} gets images and volumes of its own (to share them: rm \
-         .vagga/.lnk && vagga _init_storage_dir --allow-multiple {})",
+        "{dir:?} belongs to the project {owner:?}, so {root:?} gets its own images and volumes (to share \
+         them: rm .vagga/.lnk && vagga _init_storage_dir --allow-multiple {})",
         name.to_string_lossy()
     )
 }
@@ -76,10 +76,12 @@ pub fn owner_of_linked(root: &Path, storage: &Path) -> Result<Option<PathBuf>, F
 pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), Failure> {
     let refused = |text: String| Failure::new(format!("_init_storage_dir: {text}")).with_exit(REFUSED);
     let Some(storage) = &project.settings.storage_dir else {
-        return Err(refused("the setting storage-dir is missing".into()));
+        return Err(refused(
+            "the storage-dir setting is missing; add it to ~/.vagga.yaml".into(),
+        ));
     };
     if name.contains('/') || name.starts_with('.') || name.is_empty() {
-        return Err(refused(format!("{name:?} must be a plain name")));
+        return Err(refused(format!("{name:?} must be a plain directory name")));
     }
     if !storage.is_dir() {
         return Err(missing(storage));
@@ -111,8 +113,9 @@ fn is_link_missing(link: &Path, target: &Path) -> Result<bool, Failure> {
         Some(found) if same_dir(&found, target) => Ok(false),
         Some(found) => Err(
             fail(format!("{link:?} points to {found:?}, not to {target:?}")).with_hint(format!(
-            "remove {link:?} if the other place is not needed, or use --allow-multiple for a shared directory"
-        )),
+                "remove {link:?} if its current target is no longer needed, or use --allow-multiple for a \
+             shared directory"
+            )),
         ),
         None => Ok(true),
     }
@@ -123,7 +126,8 @@ fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -
     let name = env(var).map(|value| sanitize(&value)).unwrap_or_default();
     if name.is_empty() {
         return Err(fail(format!(
-            "Couldn't determine storage-dir subdir: variable {var} (setting storage-subdir-from-env-var) is not set"
+            "cannot choose a subdirectory of storage-dir: environment variable {var} (from the \
+             storage-subdir-from-env-var setting) is not set"
         )));
     }
     let dir = storage.join(name);
@@ -154,14 +158,15 @@ fn own_dir(project: &Project, storage: &Path) -> Result<PathBuf, Failure> {
         }
     }
     Err(fail(format!(
-        "{storage:?} already holds {name:?} and {name:?}-1 to -{MAX_SUFFIX}"
+        "no free directory name in {storage:?}: {name:?} and {name:?}-1 to -{MAX_SUFFIX} already exist"
     ))
-    .with_hint("remove directories of projects that are gone, or set storage-subdir-from-env-var"))
+    .with_hint("remove the directories of deleted projects, or set storage-subdir-from-env-var"))
 }
 
 fn missing(storage: &Path) -> Failure {
-    fail(format!("storage-dir {storage:?} must exist and be a directory"))
-        .with_hint(format!("mkdir -p {storage:?}, or change the setting storage-dir"))
+    fail(format!("storage-dir {storage:?} must exist and be a directory")).with_hint(format!(
+        "run `mkdir -p {storage:?}`, or change the storage-dir setting"
+    ))
 }
 
 fn make_dir(dir: &Path) -> io::Result<()> {
@@ -169,7 +174,7 @@ fn make_dir(dir: &Path) -> io::Result<()> {
 }
 
 fn cant_create(path: &Path, e: &io::Error) -> Failure {
-    super::refused("Can't create", path, e)
+    super::refused("cannot create", path, e)
 }
 
 /// Every run of characters outside `[A-Za-z0-9_-]` becomes one dash.
@@ -234,7 +239,10 @@ mod tests {
         let t = Temp::new("subdir");
         let p = with_storage(&t, Some("V"));
         let e = Storage::open_with(&p, &|_| None).unwrap_err();
-        assert!(e.message.contains("Couldn't determine storage-dir subdir"), "{e}");
+        assert!(
+            e.message.contains("cannot choose a subdirectory of storage-dir"),
+            "{e}"
+        );
         let s = Storage::open_with(&p, &|_| Some("a b/c".into())).unwrap();
         assert_eq!(s.base, t.0.join("S/a-b-c"));
         assert!(!s.base.join(".lnk").exists());

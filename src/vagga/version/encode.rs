@@ -61,7 +61,7 @@ impl<'a> Encoder<'a> {
         sink: &'a mut dyn Sink,
     ) -> Result<Encoder<'a>, VersionError> {
         let work = Root::open(&project.root)
-            .map_err(|e| VersionError::failed(format!("can't open project {:?}: {e}", project.root)))?;
+            .map_err(|e| VersionError::failed(format!("cannot open project {:?}: {e}", project.root)))?;
         Ok(Encoder::within(
             Rc::new(work),
             memory,
@@ -246,7 +246,7 @@ impl<'a> Encoder<'a> {
             .config
             .containers
             .get(name)
-            .ok_or_else(|| VersionError::failed(format!("container {name:?} is not found")))
+            .ok_or_else(|| VersionError::failed(format!("container {name:?} not found")))
     }
 
     /// Directory name and root of the current image of a container; "not ready" when it is not built.
@@ -358,7 +358,7 @@ impl<'a> Encoder<'a> {
     pub fn project_root(&self) -> Result<Root, VersionError> {
         let path = &self.project.root;
         Root::open(path)
-            .map_err(|error| VersionError::failed(format!("can't open project {path:?}: {error}")))
+            .map_err(|error| VersionError::failed(format!("cannot open project {path:?}: {error}")))
     }
 
     /// A file of the project as builds find it: links may lead to anywhere in the project.
@@ -374,7 +374,7 @@ impl<'a> Encoder<'a> {
     pub fn project_file(&mut self, what: &str, path: &Path) -> Result<(), VersionError> {
         self.open(path)
             .and_then(|mut file| self.contents(&mut file))
-            .map_err(|error| VersionError::failed(format!("can't read {what} {path:?}: {error}")))
+            .map_err(|error| VersionError::failed(format!("cannot read {what} {path:?}: {error}")))
     }
 
     /// Reads a small text file of the project (requirements, JSON). Missing is a hard error.
@@ -382,7 +382,7 @@ impl<'a> Encoder<'a> {
         let mut text = String::new();
         self.open(path)
             .and_then(|mut f| f.read_to_string(&mut text))
-            .map_err(|e| VersionError::failed(format!("can't read {path:?}: {e}")))?;
+            .map_err(|e| VersionError::failed(format!("cannot read {path:?}: {e}")))?;
         Ok(text)
     }
 
@@ -402,7 +402,7 @@ impl<'a> Encoder<'a> {
 
 /// Puts the step's name before a hard error (once: the innermost step is the one to name).
 fn name_step(name: &str, error: VersionError) -> VersionError {
-    const PREFIX: &str = "Error versioning command ";
+    const PREFIX: &str = "cannot compute the version hash of step !";
     match error {
         VersionError::Failed(f) if !f.message.starts_with(PREFIX) => {
             VersionError::Failed(f.about(format!("{PREFIX}{name}")))
@@ -414,7 +414,7 @@ fn name_step(name: &str, error: VersionError) -> VersionError {
 /// Parses what was read from `path`; a byte-order mark is passed over, as by npm and yarn.
 pub fn parse_json(path: &Path, text: &str) -> Result<Value, String> {
     serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("can't parse {path:?}: {error}"))
+        .map_err(|error| format!("cannot parse {path:?}: {error}"))
 }
 
 /// The part of a path below `/work`, relative to the project; `None` for paths elsewhere in the container.

@@ -185,7 +185,7 @@ impl Memory {
         if !self.silent.get() && since.elapsed() > LONG {
             self.silent.set(true);
             if tty::is_terminal(io::stderr().as_fd()) {
-                crate::tell!("Reading the files that containers are made of...");
+                crate::tell!("Hashing the files that the containers depend on...");
             }
         }
     }

@@ -86,7 +86,7 @@ impl VersionError {
     pub fn missing_or_failed(what: impl fmt::Display, e: &io::Error) -> VersionError {
         match e.kind() {
             io::ErrorKind::NotFound => VersionError::NotReady(format!("{what} does not exist")),
-            _ => VersionError::failed(format!("can't read {what}: {e}")),
+            _ => VersionError::failed(format!("cannot read {what}: {e}")),
         }
     }
 }
@@ -175,7 +175,7 @@ fn encode(encoder: &mut Encoder, container: &str) -> Result<(), VersionError> {
     let containers = &encoder.project.config.containers;
     let config = containers
         .get(container)
-        .ok_or_else(|| VersionError::Failed(Failure::new(format!("Container {container:?} not found"))))?;
+        .ok_or_else(|| VersionError::Failed(Failure::new(format!("container {container:?} not found"))))?;
     encoder.ranges("uids", &config.uids);
     encoder.ranges("gids", &config.gids);
     encoder.boundary();
@@ -222,11 +222,11 @@ pub fn print(
         Ok(()) if options.dump => print_exactly(&dump.0),
         Ok(()) => print_exactly(listing.text(options.short).as_bytes()),
         Err(VersionError::NotReady(why)) => {
-            log::info!("version of container {container:?} is not known before it is built: {why}");
+            log::info!("the version of container {container:?} cannot be computed before it is built: {why}");
             return Ok(exit::NOT_READY);
         }
         Err(VersionError::Failed(failure)) => return Err(failure),
     };
-    written.map_err(|e| Failure::new(format!("Can't write to stdout: {e}")))?;
+    written.map_err(|e| Failure::new(format!("cannot write to stdout: {e}")))?;
     Ok(0)
 }

@@ -74,7 +74,7 @@ impl Records {
 /// Adds a line, unless files may have changed since the stamp was taken at `begun`. What cannot be written is read again.
 pub fn add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) {
     if let Err(e) = try_add(vagga_dir, stamp, begun, known) {
-        log::info!("can't note the version in {vagga_dir:?}: {e}");
+        log::info!("cannot cache the version in {vagga_dir:?}: {e}");
     }
 }
 

@@ -99,9 +99,13 @@ fn entry(e: &mut Encoder, tree: &Tree, relative: &Path, stat: &Stat) -> Result<(
             .read_link(&path)
             .map(|target| e.path("symlink", &target)),
         Kind::Dir => Ok(()),
-        _ => return Err(VersionError::failed(format!("{shown:?} is a special file"))),
+        _ => {
+            return Err(VersionError::failed(format!(
+                "{shown:?} is a special file (a socket, pipe or device); remove or exclude it"
+            )))
+        }
     };
-    done.map_err(|error| VersionError::failed(format!("can't read {shown:?}: {error}")))
+    done.map_err(|error| VersionError::failed(format!("cannot read {shown:?}: {error}")))
 }
 
 /// The mode that `!Copy` gives without `preserve-permissions`.

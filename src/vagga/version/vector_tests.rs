@@ -261,7 +261,7 @@ fn python() {
     assert_eq!(f.version("x").unwrap().short(), "3e5148e7");
     f.write("more.txt", "-r ./r.txt\n");
     match f.version("x") {
-        Err(VersionError::Failed(e)) => assert!(e.message.contains("Cyclic requirement"), "{e}"),
+        Err(VersionError::Failed(e)) => assert!(e.message.contains("includes itself"), "{e}"),
         other => panic!("{other:?}"),
     }
 }

@@ -110,8 +110,8 @@ fn labels_are_no_files_and_volumes_are_refused() {
 fn what_is_no_archive_is_named() {
     let temp = Temp::new();
     for (data, expected) in [
-        (&b"<html>Sorry</html>"[..], "unexpected compression"),
-        (&[b'x'; 2000][..], "unexpected compression"),
+        (&b"<html>Sorry</html>"[..], "unsupported compression"),
+        (&[b'x'; 2000][..], "unsupported compression"),
         (b"PK\x03\x04 and so on", "zip"),
     ] {
         let error = temp.unpack(data, "/", &Options::default()).unwrap_err();

@@ -251,7 +251,10 @@ fn a_sub_tree() {
     assert!(temp.root().join("opt/bin/x").exists() && temp.root().join("opt/y").exists());
     assert!(!temp.root().join("opt/z").exists());
     let error = temp.unpack(&data, "/", &sub("nosuch")).unwrap_err();
-    assert_eq!(error.0, "\"nosuch\" is not found in archive");
+    assert_eq!(
+        error.0,
+        "directory \"nosuch\" not found in the archive; check `subdir`"
+    );
     temp.unpack(&data, "/all", &sub(".")).unwrap();
     assert!(temp.root().join("all/p-1.0b/z").exists());
 }

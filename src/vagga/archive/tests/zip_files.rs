@@ -123,7 +123,7 @@ fn planted_links_of_zip_files_lead_nowhere_outside() {
 fn what_is_missing_or_no_zip_file_is_named() {
     let temp = Temp::new();
     let error = unpack(&temp, zip(&[("a/b", 0o644, b"")]), "c").unwrap_err();
-    assert!(error.0.contains("\"c\" is not found in archive"), "{error}");
+    assert!(error.0.contains("\"c\" not found in the archive"), "{error}");
     let error = unpack(&temp, file_of(b"no zip file"), "").unwrap_err();
     assert!(error.0.contains("zip archive"), "{error}");
 }

@@ -45,7 +45,7 @@ impl Apk {
             part = segment::one(&mut input, MAX_CONTROL)?;
         }
         let data = input.position;
-        let length = usize::try_from(data - begin).map_err(|_| invalid("too large"))?;
+        let length = usize::try_from(data - begin).map_err(|_| invalid("the package is too large"))?;
         let mut control = vec![0; length];
         file.read_exact_at(&mut control, begin)?;
         let members = segment::files(&part)?;
@@ -53,7 +53,7 @@ impl Apk {
             .iter()
             .find(|(name, _)| name == ".PKGINFO")
             .map(|(_, bytes)| String::from_utf8_lossy(bytes).into_owned())
-            .ok_or_else(|| invalid("it has no .PKGINFO"))?;
+            .ok_or_else(|| invalid("the package has no .PKGINFO"))?;
         Ok(Apk {
             file,
             signatures,
@@ -73,22 +73,26 @@ impl Apk {
     /// right.
     pub fn verify(&self, package: &Package, keys: &Keys) -> io::Result<()> {
         if !package.checksum.fits(&self.control) {
-            return Err(invalid("its control part is not the one in the index"));
+            return Err(invalid(
+                "the checksum of its control section does not match the index",
+            ));
         }
         let (name, version) = (self.info("pkgname"), self.info("pkgver"));
         if (name, version) != (&package.name, &package.version) {
-            return Err(invalid(&format!("it says that it is {name} {version}")));
+            return Err(invalid(&format!("its .PKGINFO describes {name} {version}")));
         }
         if let Err(refusal @ Refusal::Bad(_)) = keys.verify(&self.signatures, &self.control) {
             return Err(invalid(&refusal.to_string()));
         }
         let wanted = self.info("datahash");
         if wanted.is_empty() {
-            return Err(invalid("its control part does not have the digest of the data"));
+            return Err(invalid("its control section has no data checksum (datahash)"));
         }
         match digest::sha256_hex(self.raw_data()?)?.eq_ignore_ascii_case(wanted) {
             true => Ok(()),
-            false => Err(invalid("its data do not have the digest of the control part")),
+            false => Err(invalid(
+                "its data does not match the checksum in its control section",
+            )),
         }
     }
 
@@ -167,15 +171,15 @@ mod tests {
         };
         refused(
             write("cut", &[&control, &data[..data.len() - 1]]).unwrap(),
-            "data do not have",
+            "data does not match",
         );
         refused(
             write("more", &[&control, &data, b"x"]).unwrap(),
-            "data do not have",
+            "data does not match",
         );
         refused(
             write("other", &[&part(&[(".PKGINFO", b"pkgname = a\n")]), &data]).unwrap(),
-            "not the one",
+            "control section does not match",
         );
         assert!(write("no-info", &[&part(&[("x", b"")]), &data]).is_err());
         assert!(write("short", &[&control[..9]]).is_err());

@@ -70,25 +70,27 @@ impl Cache {
         let index = match store::get(&mut self.http, &url, &part, None) {
             Ok(()) => read_index(&part, &url, keys),
             Err(Fetch::NotFound(url)) => Err(Failure::new(format!("{url} does not exist"))
-                .with_hint("check the version, the repository, and the setting `alpine-mirror`")),
+                .with_hint("check the Alpine version, the repository name and the `alpine-mirror` setting")),
             Err(Fetch::Failed(why)) => {
                 let index = read_index(&kept, &url, keys).map_err(|_| {
-                    Failure::new(why.clone())
-                        .with_hint("is the mirror reachable? It can be chosen by the setting `alpine-mirror`")
+                    Failure::new(why.clone()).with_hint(
+                        "check that the mirror is reachable, or choose another with the \
+                             `alpine-mirror` setting",
+                    )
                 })?;
-                log::warn!("{why}: using the index from the cache");
+                log::warn!("{why}; using the cached package index");
                 return Ok(index);
             }
         };
         if index.is_ok() {
-            fs::rename(&part, &kept).at("keep the index in", &kept)?;
+            fs::rename(&part, &kept).at("save the package index to", &kept)?;
         }
         index
     }
 
     /// Temporary files of this process, for one operation.
     fn scratch(&self) -> Result<Scratch, Failure> {
-        Scratch::new(&self.dir, ".fetch").at("make a temporary directory in", &self.dir)
+        Scratch::new(&self.dir, ".fetch").at("create a temporary directory in", &self.dir)
     }
 
     /// Name of a package's file.
@@ -114,7 +116,7 @@ impl Cache {
         for ((package, url), was_there) in wanted.iter().zip(there) {
             let mut result = self.open(package, url, keys);
             if let (Err(e), true) = (&result, was_there) {
-                log::warn!("{}: fetching it again", e.message);
+                log::warn!("{}; downloading it again", e.message);
                 self.fetch(&[(package, url.clone())], progress)?;
                 result = self.open(package, url, keys);
             }
@@ -136,7 +138,7 @@ impl Cache {
         let proxies = Proxies::by_setting(self.proxies);
         let scratch = self.scratch()?;
         fetch::fetch_all(&|| Client::new(&proxies), &files, scratch.path(), progress).map_err(|e| {
-            Failure::new(e.0).with_hint("the mirror may be in the middle of an update; try later")
+            Failure::new(e.0).with_hint("the mirror may be in the middle of an update; try again later")
         })
     }
 
@@ -147,10 +149,13 @@ impl Cache {
         opened.map_err(|e| {
             store::remove(&path);
             Failure::new(format!(
-                "package {} from {url} is not what the index promises: {e}",
+                "package {} from {url} does not match the repository index: {e}",
                 package.full_name()
             ))
-            .with_hint("the mirror or the network is broken or hostile; nothing of it was used")
+            .with_hint(
+                "the download is corrupt or was tampered with, and was discarded; try again or use another \
+                 mirror",
+            )
         })
     }
 }
@@ -161,10 +166,11 @@ fn read_index(path: &Path, url: &str, keys: Option<&Keys>) -> Result<Index, Fail
         .and_then(|file| file.take(index::MAX_FILE).read_to_end(&mut bytes))
         .at("read", path)?;
     let packages = index::read(&bytes, keys).map_err(|e| match e {
-        index::Error::Broken(why) => Failure::new(format!("{url} cannot be used: {why}")),
-        index::Error::Refused(why) => Failure::new(format!("{url} cannot be accepted: {why}")).with_hint(
-            "name the repository's key by the option `keys` of !AlpineRepo or the setting `alpine-keys`; or, if you trust \
-             the network and the mirror, set `trusted: true`",
+        index::Error::Broken(why) => Failure::new(format!("invalid package index {url}: {why}")),
+        index::Error::Refused(why) => Failure::new(format!("cannot verify the package index {url}: {why}"))
+            .with_hint(
+            "add the repository's public key to `keys` of !AlpineRepo or to the `alpine-keys` setting; to \
+             skip verification, set `trusted: true`",
         ),
     })?;
     Ok((packages, bytes))

@@ -53,7 +53,7 @@ pub fn packages<'a>(
         Feature::Pip3 => build(&["py3-pip"]),
         Feature::Python2 | Feature::Python2Dev => python2(feature, &names.collect()),
         Feature::Node if lacks_npm(version) => Err(Failure::new(format!(
-            "Vagga does not support npm on Alpine {version} (use >= v3.9)"
+            "vagga does not support npm on Alpine {version} (use >= v3.9)"
         ))),
         Feature::Node => kept(&["nodejs", "npm"]),
         Feature::NodeDev => build(&["nodejs-dev"]),
@@ -92,8 +92,8 @@ fn python2(feature: Feature, names: &HashSet<&str>) -> Result<Packages, Failure>
     let named = |list: [&'static str; 2]| list.into_iter().find(|name| names.contains(name));
     let Some(python) = named(["python2", "python"]) else {
         return Err(
-            Failure::new("Python 2 is not part of current releases of Alpine").with_hint(
-                "use !Py3Install; or install an interpreter yourself and name it by !PipConfig python-exe",
+            Failure::new("Python 2 is not available in current Alpine releases").with_hint(
+                "use !Py3Install, or install an interpreter yourself and set `python-exe` in !PipConfig",
             ),
         );
     };
@@ -123,8 +123,8 @@ fn newest_php<'a>(names: impl Iterator<Item = &'a str>) -> Result<String, Failur
         .max()
         .map(|number| format!("php{number}"))
         .ok_or_else(|| {
-            Failure::new("no repository of the container has PHP")
-                .with_hint("add `- !Repo community` before the step")
+            Failure::new("PHP is not available in the container's package repositories")
+                .with_hint("add `- !Repo community` before this step")
         })
 }
 

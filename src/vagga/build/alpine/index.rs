@@ -68,7 +68,7 @@ fn index_text(signed: &[u8]) -> io::Result<String> {
     }
     // To the end, for the checksum of the stream.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
-    text.ok_or_else(|| segment::invalid("it has no APKINDEX"))
+    text.ok_or_else(|| segment::invalid("the archive contains no APKINDEX"))
 }
 
 /// The packages of the text: paragraphs separated by blank lines.

@@ -35,9 +35,13 @@ impl std::fmt::Display for Refusal {
         match self {
             Refusal::Unsigned => f.write_str("it is not signed"),
             Refusal::UnknownKey(names) => {
-                write!(f, "it is signed by {}, which is not trusted", names.join(", "))
+                write!(
+                    f,
+                    "it is signed by {}, which is not a trusted key",
+                    names.join(", ")
+                )
             }
-            Refusal::Bad(name) => write!(f, "the signature by {name} is wrong"),
+            Refusal::Bad(name) => write!(f, "the signature by {name} is invalid"),
         }
     }
 }
@@ -62,7 +66,7 @@ impl Keys {
     ///
     /// Errors: no RSA key.
     pub fn add(&mut self, name: &str, pem: &str) -> Result<(), String> {
-        let key = from_pem(pem).ok_or_else(|| format!("{name:?} is not an RSA public key in PEM"))?;
+        let key = from_pem(pem).ok_or_else(|| format!("{name:?} is not an RSA public key in PEM format"))?;
         self.0.insert(name.to_string(), key);
         Ok(())
     }
@@ -80,7 +84,10 @@ impl Keys {
             files.sort();
         }
         if files.is_empty() {
-            return Err(format!("{} has no file that ends in .pub", path.display()));
+            return Err(format!(
+                "key directory {} contains no *.pub files",
+                path.display()
+            ));
         }
         let mut read = Vec::new();
         for file in files {

@@ -29,10 +29,10 @@ impl Package {
             }
         }
         if !is_name(name) || !is_version(version) {
-            return Err(format!("bad package name or version: {name:?}, {version:?}"));
+            return Err(format!("invalid package name or version: {name:?}, {version:?}"));
         }
         let checksum =
-            Checksum::parse(checksum).ok_or_else(|| format!("package {name:?} has a bad checksum"))?;
+            Checksum::parse(checksum).ok_or_else(|| format!("package {name:?} has an invalid checksum"))?;
         Ok(Package {
             name: name.to_string(),
             version: version.to_string(),
@@ -53,7 +53,7 @@ fn split_field(line: &str) -> Result<(char, &str), String> {
     match (chars.next(), chars.next()) {
         (Some(letter), Some(':')) if letter.is_ascii_alphabetic() => Ok((letter, chars.as_str())),
         _ => Err(format!(
-            "bad line {:?}",
+            "invalid line {:?}",
             line.chars().take(60).collect::<String>()
         )),
     }

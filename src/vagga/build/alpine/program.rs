@@ -89,8 +89,10 @@ impl Program {
         match refusal(&text) {
             None if done => Ok(text),
             None => Err(Failure::new(format!("apk failed: {}", text.trim()))),
-            Some(why) => Err(Failure::new(format!("apk: {why}"))
-                .with_hint("is the name right, and the repository added (`!Repo community`)?")),
+            Some(why) => Err(Failure::new(format!("apk: {why}")).with_hint(
+                "check the package name, and that its repository is enabled (for example with `!Repo \
+                     community`)",
+            )),
         }
     }
 
@@ -112,7 +114,7 @@ impl Program {
             .map(|p| format!("{}-{}", p.name, p.version));
         match missing.or_else(|| broken(&after).difference(&before).next().cloned()) {
             Some(name) => Err(Failure::new(format!(
-                "package {name} could not be installed, see above"
+                "cannot install package {name}; see the apk output above"
             ))),
             None => result,
         }

@@ -76,9 +76,15 @@ impl Listing {
         match words.next_if(|word| ["set", "v2", "v3", "ndx"].contains(word)) {
             Some("set") => return self.set(words.collect()),
             Some("v3") => {
-                return Err("repositories in the format of apk v3 are for `apk` in `!Sh` only".into())
+                return Err(
+                    "apk v3 repositories are not supported; to use one, run `apk` in a `!Sh` step".into(),
+                )
             }
-            Some("ndx") => return Err("addresses of single indexes are for `apk` in `!Sh` only".into()),
+            Some("ndx") => {
+                return Err(
+                    "`ndx` index URLs are not supported; to use one, run `apk` in a `!Sh` step".into(),
+                )
+            }
             _ => {}
         }
         let tag = words
@@ -88,7 +94,7 @@ impl Listing {
         let known = ["/", "http://", "https://", "file:"];
         if !known.iter().any(|start| url.starts_with(start)) || tag == Some("") {
             return Err(format!(
-                "{line:?} is not a repository: write `[@tag] URL [component…]`"
+                "invalid repository {line:?}; expected `[@tag] URL [component…]`"
             ));
         }
         let url = url.trim_end_matches('/');
@@ -111,9 +117,9 @@ impl Listing {
         let (assignment, is_default) = match words.as_slice() {
             ["-default", assignment] => (assignment, true),
             [assignment] => (assignment, false),
-            _ => return Err("write `set key=value`".into()),
+            _ => return Err("expected `set key=value`".into()),
         };
-        let (key, value) = assignment.split_once('=').ok_or("write `set key=value`")?;
+        let (key, value) = assignment.split_once('=').ok_or("expected `set key=value`")?;
         let value = self.expand(value)?;
         if !is_default || !self.variables.contains_key(key) {
             self.variables.insert(key.to_string(), value);
@@ -126,14 +132,14 @@ impl Listing {
         let mut parts = text.split("${");
         let mut whole = parts.next().unwrap_or_default().to_string();
         for part in parts {
-            let (key, after) = part.split_once('}').ok_or("a `}` is missing")?;
+            let (key, after) = part.split_once('}').ok_or("a closing `}` is missing")?;
             let value = self
                 .variables
                 .get(key)
-                .ok_or_else(|| format!("{key:?} is not set"))?;
+                .ok_or_else(|| format!("variable {key:?} is not set"))?;
             whole.extend([value, after]);
             if whole.len() > MAX_URL {
-                return Err(format!("more than {MAX_URL} bytes"));
+                return Err(format!("the URL is longer than {MAX_URL} bytes"));
             }
         }
         Ok(whole)

@@ -52,7 +52,9 @@ pub fn one<R: BufRead>(input: &mut Counter<R>, limit: u64) -> io::Result<Vec<u8>
     let mut plain = Vec::new();
     GzDecoder::new(input).take(limit + 1).read_to_end(&mut plain)?;
     match plain.len() as u64 > limit {
-        true => Err(invalid(&format!("a part holds more than {limit} bytes"))),
+        true => Err(invalid(&format!(
+            "an archive section is larger than {limit} bytes"
+        ))),
         false => Ok(plain),
     }
 }
@@ -70,8 +72,7 @@ pub fn begins(file: &[u8], prefix: &[u8]) -> io::Result<bool> {
 fn check_format(start: &[u8]) -> io::Result<()> {
     match start.starts_with(b"ADB") {
         true => Err(invalid(
-            "this is the format of apk v3 (ADB), which is not supported: use a repository with v2 packages and \
-             APKINDEX.tar.gz",
+            "the apk v3 (ADB) format is not supported; use a repository with v2 packages and APKINDEX.tar.gz",
         )),
         false => Ok(()),
     }

@@ -25,13 +25,14 @@ pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure>
         listing.read(&file, &text);
     }
     for line in &listing.left_out {
-        log::warn!("left out: {line}");
+        log::warn!("ignoring a repository entry: {line}");
     }
     let all = listing.repositories.into_iter();
     let (inside, usable): (Vec<_>, Vec<_>) = all.partition(|r| r.url.starts_with('/'));
     for repository in inside {
         log::warn!(
-            "repository {} is left out: it is a directory of the image; `!Sh apk add --repository …` reads it",
+            "ignoring repository {} because it is a directory inside the image; to use it, run `!Sh apk \
+             add --repository …`",
             repository.url
         );
     }

@@ -93,10 +93,8 @@ impl AlpineSystem {
     /// Errors: no version of Alpine.
     pub fn new(version: &str) -> Result<AlpineSystem, Failure> {
         if !repository::is_version(version) {
-            return Err(
-                Failure::new(format!("Error checking alpine version: {version:?}"))
-                    .with_hint("write a release like v3.22, or edge, or latest-stable"),
-            );
+            return Err(Failure::new(format!("invalid Alpine version {version:?}"))
+                .with_hint("use a release such as v3.22, edge or latest-stable"));
         }
         Ok(AlpineSystem {
             version: version.to_string(),
@@ -180,7 +178,10 @@ impl AlpineSystem {
                 .and_then(|_| keys.add(&entry.name.to_string_lossy(), &pem))
                 .is_err()
             {
-                log::warn!("{} of the image is not a key of apk", path.display());
+                log::warn!(
+                    "ignoring {} in the image: not a valid apk public key",
+                    path.display()
+                );
             }
         }
         keys.extend(&self.keys);
@@ -225,8 +226,8 @@ impl AlpineSystem {
     fn add(&mut self, b: &mut Builder, requests: &[String]) -> Result<(), Failure> {
         self.prepare(b)?;
         if let Some(bad) = requests.iter().find(|request| !is_request(request)) {
-            return Err(Failure::new(format!("bad package {bad:?}"))
-                .with_hint("write name, name=version, name<version, name~version or name@tag"));
+            return Err(Failure::new(format!("invalid package specification {bad:?}"))
+                .with_hint("use name, name=version, name<version, name~version or name@tag"));
         }
         let words = std::iter::once("add").chain(requests.iter().map(String::as_str));
         self.apk(b, &words.collect::<Vec<_>>(), Age::New)
@@ -286,8 +287,11 @@ impl AlpineSystem {
         let mut show = |done, all| progress.bytes("packages", done, all);
         let opened = cache.packages(&Vec::from_iter(found), keys, &mut show)?;
         let apk = opened.first().ok_or_else(|| {
-            Failure::new(format!("no repository has {}", program::PACKAGE))
-                .with_hint("it is in `main` of every release: is the setting `alpine-mirror` right?")
+            Failure::new(format!(
+                "package {} not found in any repository",
+                program::PACKAGE
+            ))
+            .with_hint("every Alpine release has this package in `main`; check the `alpine-mirror` setting")
         })?;
         let shelf = b.cache_dir(Path::new("alpine-cache"))?;
         Program::unpack(b, apk, &shelf)
@@ -321,7 +325,7 @@ impl AlpineSystem {
                     b.root.remove_all(&link).at("remove", &link)?;
                     b.root
                         .symlink(format!("{}/{}", program::SHELF, Cache::name_of(package)), &link)
-                        .at("make link", &link)?;
+                        .at("create symlink", &link)?;
                     wanted.push((package, repository.url_of(&self.arch, package)));
                 }
             }
@@ -353,7 +357,8 @@ impl AlpineSystem {
             .map_err(|e| e.message)
             .and_then(|all| fs::write(&path, installed::listing(&all)).map_err(|e| e.to_string()));
         if let Err(why) = written {
-            b.progress.warn(&format!("cannot list the packages: {why}"));
+            b.progress
+                .warn(&format!("cannot list the installed packages: {why}"));
         }
         Ok(())
     }
@@ -393,8 +398,11 @@ impl AlpineSystem {
         let branch = repo.branch.as_deref().unwrap_or(&self.version);
         let tag_is_plain = repo.tag.as_deref().is_none_or(repository::is_component);
         if !repository::is_component(branch) || !repository::is_component(&repo.repo) || !tag_is_plain {
-            return Err(Failure::new(format!("bad repository {branch:?}/{:?}", repo.repo))
-                .with_hint("branch, repo and tag are plain words like v3.22, community, edge"));
+            return Err(
+                Failure::new(format!("invalid repository {branch:?}/{:?}", repo.repo)).with_hint(
+                    "`branch`, `repo` and `tag` must be plain names such as v3.22, community or edge",
+                ),
+            );
         }
         let setting = b.project.settings.alpine_mirror.as_deref();
         let base = repository::mirror(repo.url.as_deref().or(setting));

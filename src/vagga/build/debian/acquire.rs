@@ -72,7 +72,7 @@ pub fn suites(
             }),
             None if archive.required => return Ok(None),
             None => log::warn!(
-                "{} has no suite {:?}: going on without these updates",
+                "{} has no suite {:?}; continuing without its updates",
                 archive.site.url,
                 archive.suite
             ),
@@ -95,11 +95,13 @@ fn suite(
         Err(Fetch::NotFound(_)) => return Ok(None),
         Err(Fetch::Failed(why)) => {
             let seen = seen.ok_or_else(|| {
-                Failure::new(why.clone())
-                    .with_hint(format!("is the mirror right? setting `{}`", family.setting()))
+                Failure::new(why.clone()).with_hint(format!(
+                    "check the mirror URL in the `{}` setting",
+                    family.setting()
+                ))
             })?;
             let date = seen.date.map_or("unknown date".to_string(), release::show_date);
-            log::warn!("{why}: using the release file of {date} from the cache");
+            log::warn!("{why}; using the cached Release file dated {date}");
             return Ok(Some(seen));
         }
     };
@@ -112,11 +114,11 @@ fn suite(
         }
     };
     if let Some((seen, why)) = seen.and_then(|s| release.check_not_older(&s).err().map(|why| (s, why))) {
-        log::warn!("{url}: {why}; using the newer one from the cache");
+        log::warn!("{url}: {why}; using the newer cached file");
         store::remove(&fresh);
         return Ok(Some(seen));
     }
-    fs::rename(&fresh, &kept).at("keep the release file in", &kept)?;
+    fs::rename(&fresh, &kept).at("save the Release file to", &kept)?;
     Ok(Some(release))
 }
 
@@ -171,22 +173,32 @@ fn verified(store: &Store<'_>, family: Family, trust: &Trust, file: &Path) -> Re
     let refuse = |refusal: &Refusal| {
         let hint = match refusal {
             Refusal::NoVerifier => {
-                "install gpgv (package gpgv, gnupg2 or gnupg) or sqv; or, if you trust the \
-                                    network and the mirror, set `trusted: true`"
+                "install gpgv (package gpgv, gnupg2 or gnupg) or sqv on the host; to skip verification, \
+                 set `trusted: true`"
                     .to_string()
             }
-            Refusal::ExpiredKey => "the release has ended, or the clock is wrong; if you trust the network and the mirror, set \
-                                    `trusted: true`"
-                .to_string(),
-            Refusal::Unsigned => "if you trust the network and the mirror, set `trusted: true`".to_string(),
+            Refusal::ExpiredKey => {
+                "the release has reached end of life, or the system clock is wrong; to skip verification, \
+                 set `trusted: true`"
+                    .to_string()
+            }
+            Refusal::Unsigned => {
+                "if you trust the network and the mirror, set `trusted: true` to skip verification"
+                    .to_string()
+            }
             Refusal::UnknownKey(_) => format!(
-                "name the archive's key with the option `keyring`; if {} has new keys, install its package {} on the host",
+                "set `keyring` to a file with the repository's key; if {} has new keys, install its {} \
+                 package on the host",
                 family.name(),
                 family.keyring_package()
             ),
-            Refusal::Bad(_) => "the mirror or the network is broken or hostile; nothing was used".to_string(),
+            Refusal::Bad(_) => {
+                "the download is corrupt or was tampered with, and was discarded; try again or use another \
+                 mirror"
+                    .to_string()
+            }
         };
-        Failure::new(format!("the signature cannot be accepted: {refusal}")).with_hint(hint)
+        Failure::new(format!("cannot verify the repository signature: {refusal}")).with_hint(hint)
     };
     let Some(verifier) = &trust.verifier else {
         return Err(refuse(&Refusal::NoVerifier));
@@ -225,9 +237,9 @@ pub fn choose(
     }
     let mut index = Index::default();
     for (nth, path, listed) in &indexes {
-        let suite = suites
-            .get(usize::from(*nth))
-            .ok_or_else(|| Failure::new("the release file names a suite that was not read"))?;
+        let suite = suites.get(usize::from(*nth)).ok_or_else(|| {
+            Failure::new("internal error: a package index refers to a suite that was not loaded")
+        })?;
         let file = fetch_index(store, suite, path, listed)?;
         packages::open(&file)
             .map_err(|e| e.to_string())
@@ -242,7 +254,7 @@ pub fn choose(
     let choices =
         resolve::resolve(&index, request.arch, request.variant, request.also).map_err(Failure::new)?;
     write_atomically(store.tmp(), &kept, choice::to_text(&choices).as_bytes())
-        .at("keep the package list in", &kept)?;
+        .at("save the package list to", &kept)?;
     Ok(choices)
 }
 
@@ -266,8 +278,8 @@ fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>,
                 Some((path, listed)) => all.push((nth, path, listed)),
                 None if suite.archive.required => {
                     return Err(Failure::new(format!(
-                        "{}/dists/{} has no packages of component {component:?} for {} (components: {}; \
-                         architectures: {})",
+                        "{}/dists/{} has no packages in component {component:?} for {} (available \
+                         components: {}; architectures: {})",
                         suite.archive.site.url,
                         suite.archive.suite,
                         request.arch,
@@ -304,7 +316,8 @@ fn fetch_index(
         }
     }
     store.by_digest(&plain, wanted, path).map_err(|e| {
-        Failure::from(e).with_hint("the mirror may be in the middle of an update or incomplete; try later")
+        Failure::from(e)
+            .with_hint("the mirror may be incomplete or in the middle of an update; try again later")
     })
 }
 
@@ -328,9 +341,9 @@ pub fn fetch_packages(
 ) -> Result<Vec<PathBuf>, Failure> {
     let mut files = Vec::with_capacity(choices.len());
     for choice in choices {
-        let suite = suites
-            .get(usize::from(choice.archive))
-            .ok_or_else(|| Failure::new("the release file names a suite that was not read"))?;
+        let suite = suites.get(usize::from(choice.archive)).ok_or_else(|| {
+            Failure::new("internal error: a selected package refers to a suite that was not loaded")
+        })?;
         let url = format!("{}/{}", suite.archive.site.url, choice.filename);
         files.push((
             url,
@@ -341,7 +354,8 @@ pub fn fetch_packages(
         ));
     }
     store.all_by_digest(&files, progress).map_err(|e| {
-        Failure::from(e).with_hint("the mirror may be in the middle of an update or incomplete; try later")
+        Failure::from(e)
+            .with_hint("the mirror may be incomplete or in the middle of an update; try again later")
     })?;
     Ok(choices.iter().map(|c| store.path_of(&c.sha256)).collect())
 }

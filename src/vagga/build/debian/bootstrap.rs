@@ -128,11 +128,11 @@ fn check(release: &Release) -> Result<(), Failure> {
     let plain = |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !plain(&release.codename) || !plain(&release.arch) {
         return Err(Failure::new(format!(
-            "bad codename or architecture: {:?}, {:?}",
+            "invalid codename or architecture: {:?}, {:?}",
             release.codename, release.arch
         ))
         .with_hint(format!(
-            "write the codename of a {} release, e.g. {}",
+            "use the codename of a release of {}, for example {}",
             release.family.name(),
             example(release.family)
         )));
@@ -150,12 +150,12 @@ fn check_emulation(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     command.work_dir = "/".into();
     b.run(&command).map_err(|e| {
         Failure::new(format!(
-            "programs of architecture {} do not run on this machine ({native}): {e}",
+            "cannot run {} programs on this host ({native}): {e}",
             release.arch
         ))
         .with_hint(
-            "install an emulator that the kernel starts by itself: Debian's packages qemu-user-static and \
-             binfmt-support (since trixie: qemu-user-binfmt)",
+            "install a binfmt emulator on the host; on Debian, install qemu-user-static and binfmt-support \
+             (since trixie: qemu-user-binfmt)",
         )
     })
 }
@@ -233,7 +233,7 @@ fn install(
     write(b, "/usr/sbin/policy-rc.d", apt_files::POLICY_RC_D)?;
     b.root
         .chmod("/usr/sbin/policy-rc.d", 0o755)
-        .at("change mode of", "/usr/sbin/policy-rc.d")?;
+        .at("change the mode of", "/usr/sbin/policy-rc.d")?;
     check_emulation(b, release)?;
     configure(b, release, &install::configure_script(choices, &unpacked))
 }
@@ -256,7 +256,7 @@ fn find(
         }
     }
     Err(Failure::new(without.join("; ")).with_hint(format!(
-        "check the codename, the option `mirror` and the setting `{}`",
+        "check the codename, the step's `mirror` key and the `{}` setting",
         release.family.setting()
     )))
 }
@@ -288,7 +288,7 @@ fn configure(b: &mut Builder, release: &Release, script: &str) -> Result<(), Fai
     command.skip_sync = release.eatmydata;
     b.run(&command).map_err(|e| {
         Failure::new(format!(
-            "the packages of {} cannot be configured: {e}",
+            "cannot configure the packages of {}: {e}",
             release.codename
         ))
     })
@@ -358,7 +358,8 @@ pub(super) fn write_key(
         write_bytes(b, &path, bytes)?;
         return Ok(path);
     }
-    let binary = armor::dearmor(bytes).ok_or_else(|| Failure::new(format!("key {name} is damaged")))?;
+    let binary = armor::dearmor(bytes)
+        .ok_or_else(|| Failure::new(format!("key {name} is not a valid ASCII-armored key")))?;
     let path = format!("{dir}/{name}.gpg");
     write_bytes(b, &path, &binary)?;
     Ok(path)

@@ -25,7 +25,7 @@ impl AptSystem {
         let mut reader = deb822::Reader::new(io::BufReader::new(file));
         let mut stanza = deb822::Stanza::default();
         let mut names = BTreeSet::new();
-        let bad = |e: deb822::Error| Failure::new(format!("can't read {STATUS:?}: {e}"));
+        let bad = |e: deb822::Error| Failure::new(format!("cannot read {STATUS:?}: {e}"));
         while reader.next(&["Package", "Status"], &mut stanza).map_err(bad)? {
             if stanza.get("Status").is_some_and(|s| s.ends_with(" installed")) {
                 names.extend(stanza.get("Package").map(str::to_string));

@@ -51,7 +51,7 @@ impl Deb {
         }
         match (version, control, data) {
             (true, Some(control), Some(data)) => Ok(Deb { file, control, data }),
-            _ => Err(invalid("not a Debian package of format 2")),
+            _ => Err(invalid("not a Debian package in format 2")),
         }
     }
 
@@ -68,7 +68,7 @@ impl Deb {
                 .trim_start_matches("./")
                 .to_string();
             if name.is_empty() || name.contains('/') {
-                return Err(invalid("strange name in the control archive"));
+                return Err(invalid("invalid file name in the control archive"));
             }
             let mode = entry.header().mode()?;
             let mut bytes = Vec::new();
@@ -105,13 +105,13 @@ fn next_member(file: &mut File, offset: u64) -> io::Result<Option<(String, Membe
         String::from_utf8_lossy(header.get(range).unwrap_or_default()).into_owned()
     };
     if text(58..60) != "`\n" {
-        return Err(invalid("broken ar header"));
+        return Err(invalid("invalid ar header"));
     }
     let name = text(0..16).trim_end().trim_end_matches('/').to_string();
     let size = text(48..58)
         .trim()
         .parse()
-        .map_err(|_| invalid("broken ar header"))?;
+        .map_err(|_| invalid("invalid ar header"))?;
     Ok(Some((
         name,
         Member {

@@ -139,7 +139,7 @@ impl<R: BufRead> Reader<R> {
             .ok_or_else(|| self.error("no colon after the field name"))?;
         let (name, rest) = self.line.split_at(colon);
         if name.is_empty() || !name.iter().all(|b| b.is_ascii_graphic()) {
-            return Err(self.error("bad field name"));
+            return Err(self.error("invalid field name"));
         }
         if !wanted.is_empty() && !wanted.iter().any(|w| w.as_bytes().eq_ignore_ascii_case(name)) {
             return Ok(Last::Skipped);

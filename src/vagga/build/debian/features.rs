@@ -37,15 +37,17 @@ pub fn packages(feature: Feature, family: Family, codename: &str) -> Result<Pack
         Feature::Python3 => (&["python3"], &[]),
         Feature::Python3Dev => (&[], &["python3-dev"]),
         Feature::Python2 | Feature::Python2Dev if !releases::is_until(family, codename, PYTHON2) => {
-            return Err(Failure::new(
-                "Python 2 is not part of current releases of Debian and Ubuntu",
+            return Err(
+                Failure::new("Python 2 is not available in current Debian and Ubuntu releases").with_hint(
+                    "use !Py3Install, or install an interpreter yourself and set `python-exe` in !PipConfig",
+                ),
             )
-            .with_hint(
-                "use !Py3Install; or install an interpreter yourself and name it by !PipConfig python-exe",
-            ))
         }
         Feature::Python2 => (&["python"], &[]),
-        Feature::Python2Dev => (&[], &["build-essential", "ca-certificates", "python-dev", "python-pip"]),
+        Feature::Python2Dev => (
+            &[],
+            &["build-essential", "ca-certificates", "python-dev", "python-pip"],
+        ),
         Feature::Pip3 => (&[], &["python3-pip"]),
         Feature::Node => (&["nodejs", "npm"], &[]),
         Feature::NodeDev => (&[], &["libnode-dev"]),

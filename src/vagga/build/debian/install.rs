@@ -33,7 +33,7 @@ pub fn unpack(
     owners: bool,
     scratch: &Path,
 ) -> Result<Vec<Unpacked>, Failure> {
-    prepare(root).map_err(|e| Failure::new(format!("cannot prepare the new system: {e}")))?;
+    prepare(root).map_err(|e| Failure::new(format!("cannot prepare the root file system: {e}")))?;
     let mut queues = share_out(choices, worker_count());
     // The package with the directories goes first: its modes count, and it may bring the links of merged
     // /usr.
@@ -53,7 +53,7 @@ pub fn unpack(
         return Err(Failure::new("some packages were not unpacked"));
     }
     write_database(root, choices, &unpacked)
-        .map_err(|e| Failure::new(format!("cannot write dpkg's database: {e}")))?;
+        .map_err(|e| Failure::new(format!("cannot write the dpkg database: {e}")))?;
     Ok(unpacked)
 }
 
@@ -102,7 +102,7 @@ fn merge_usr(root: &Root, base_files: &Path, choices: &[Choice]) -> Result<(), F
     for name in MERGED.iter().chain(multilib) {
         root.mkdir_all(format!("usr/{name}"), 0o755)
             .and_then(|()| root.symlink(format!("usr/{name}"), name))
-            .map_err(|e| Failure::new(format!("cannot make /{name} a link: {e}")))?;
+            .map_err(|e| Failure::new(format!("cannot create the symlink /{name}: {e}")))?;
     }
     Ok(())
 }
@@ -145,7 +145,7 @@ fn run_workers(
         let mut reader = File::open(&path).at("open", &path)?;
         fs::remove_file(&path).at("remove", &path)?;
         match process::fork(Namespaces::empty())
-            .map_err(|e| Failure::new(format!("cannot start a process: {e}")))?
+            .map_err(|e| Failure::new(format!("cannot start a process to unpack packages: {e}")))?
         {
             Fork::Child => process::exit_now(worker(root, queue, files, owners, report)),
             Fork::Parent(child) => running.push((child.pid, move || {
@@ -157,7 +157,7 @@ fn run_workers(
     let mut result = Ok(());
     for (pid, read) in running {
         let outcome = process::wait(Some(pid), WaitOptions::default())
-            .map_err(|e| Failure::new(format!("cannot wait for a process: {e}")))
+            .map_err(|e| Failure::new(format!("cannot wait for a process that unpacks packages: {e}")))
             .and_then(|_| collect(read, done));
         result = result.and(outcome);
     }
@@ -168,7 +168,11 @@ fn collect(
     mut read: impl FnMut() -> io::Result<Vec<u8>>,
     done: &mut BTreeMap<usize, Unpacked>,
 ) -> Result<(), Failure> {
-    let text = read().map_err(|e| Failure::new(format!("cannot read an unpacker's report: {e}")))?;
+    let text = read().map_err(|e| {
+        Failure::new(format!(
+            "cannot read the result of a process that unpacks packages: {e}"
+        ))
+    })?;
     match serde_json::from_slice(&text) {
         Ok(Report::Done(list)) => {
             done.extend(list);
@@ -176,7 +180,7 @@ fn collect(
         }
         Ok(Report::Failed(why)) => Err(Failure::new(why)),
         Err(_) => Err(Failure::new(
-            "a process that unpacks packages was killed (out of memory?)",
+            "a process that unpacks packages was killed; check whether the host is out of memory",
         )),
     }
 }

@@ -47,16 +47,16 @@ pub fn trust(
 
 /// `!UbuntuPPA`: adds the archive and the key that Launchpad names for it.
 pub fn add_ppa(b: &mut Builder, system: &mut AptSystem, ppa: &str) -> Result<(), Failure> {
-    let bad = || Failure::new(format!("bad PPA {ppa:?}")).with_hint("write !UbuntuPPA owner/name");
+    let bad = || Failure::new(format!("invalid PPA name {ppa:?}")).with_hint("use !UbuntuPPA owner/name");
     let (owner, name) = ppa.split_once('/').ok_or_else(bad)?;
     let plain = |s: &str| !s.is_empty() && s.chars().all(|c| c.is_ascii_alphanumeric() || "-+.".contains(c));
     if !plain(owner) || !plain(name) {
         return Err(bad());
     }
     let about = format!("{LAUNCHPAD}/~{owner}/+archive/ubuntu/{name}");
-    let answer = download(b, &about).map_err(|e| e.with_hint("does the PPA exist?"))?;
+    let answer = download(b, &about).map_err(|e| e.with_hint("check that the PPA exists"))?;
     let key = signing_key(&answer)
-        .ok_or_else(|| Failure::new(format!("{about} names no signing key for PPA {ppa:?}")))?;
+        .ok_or_else(|| Failure::new(format!("{about} lists no signing key for PPA {ppa:?}")))?;
     let bytes = from_server(b, SERVER, &key)?;
     install(b, system, &key, &bytes)?;
     system.add_source(
@@ -82,12 +82,14 @@ fn check_id(b: &mut Builder, key: &str) -> Result<String, Failure> {
         16 | 40 | 64 if hex => Ok(id),
         8 if hex => {
             b.progress.warn(&format!(
-                "short key ids like {id} can be forged: write the whole fingerprint"
+                "short key IDs such as {id} can be forged; use the full fingerprint"
             ));
             Ok(id)
         }
-        _ => Err(Failure::new(format!("bad key {key:?}"))
-            .with_hint("write a fingerprint (40 hex digits), or the path of a key file with a slash in it")),
+        _ => Err(Failure::new(format!("invalid key {key:?}")).with_hint(
+            "use a fingerprint (40 hex digits), or a path to a key file that contains a slash, such as \
+                 ./key.asc",
+        )),
     }
 }
 
@@ -103,12 +105,13 @@ fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failu
         Ok(bytes) => bytes,
         Err(e) => match fs::read(&kept) {
             Ok(bytes) => {
-                b.progress.warn(&format!("{e}: using the key from the cache"));
+                b.progress.warn(&format!("{e}; using the cached key"));
                 bytes
             }
             Err(_) => {
                 return Err(e.with_hint(
-                    "is the key server reachable? The key can also be given as a file of the project",
+                    "check that the key server is reachable, or put the key file in the project and use \
+                     its path",
                 ))
             }
         },
@@ -118,7 +121,7 @@ fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failu
         .unwrap_or_default();
     if !fingerprint::matches(&found, id) {
         return Err(Failure::new(format!(
-            "{server} did not send key {id} (but {})",
+            "key server {server} did not return key {id} (it returned {})",
             summary(&found)
         )));
     }
@@ -128,7 +131,7 @@ fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failu
 
 fn summary(fingerprints: &[String]) -> String {
     match fingerprints {
-        [] => "no key at all".to_string(),
+        [] => "no key".to_string(),
         some => some.join(", "),
     }
 }
@@ -152,7 +155,7 @@ fn server_url(server: &str) -> String {
 fn download(b: &Builder, url: &str) -> Result<Vec<u8>, Failure> {
     let proxies = Proxies::by_setting(b.project.settings.proxy_env_vars);
     let dir = keys_dir(b)?;
-    let scratch = Scratch::new(&dir, "answer").at("make a temporary directory in", &dir)?;
+    let scratch = Scratch::new(&dir, "answer").at("create a temporary directory in", &dir)?;
     let part = scratch.path().join("key");
     Client::new(&proxies)
         .download(url, &part, false, Some(MAX_ANSWER), &mut |_, _| {})

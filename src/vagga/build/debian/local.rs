@@ -26,8 +26,8 @@ pub fn show(b: &mut Builder) -> Result<(), Failure> {
             b.show_dir(dir)?;
         } else {
             b.progress.warn(&format!(
-                "apt in the container cannot use {dir:?}: the directory is outside of the project (name it in the \
-                 setting `debian-mirror` or `ubuntu-mirror`)"
+                "apt in the container cannot use {dir:?} because it is outside the project; set it as \
+                 `debian-mirror` or `ubuntu-mirror` in your settings"
             ));
         }
     }

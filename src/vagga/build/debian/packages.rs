@@ -103,19 +103,19 @@ impl Index {
         let get = |name: &str| stanza.get(name).unwrap_or_default();
         let name = get("Package");
         let need = |field: &str| match get(field) {
-            "" => Err(format!("package {name:?} has no {field}")),
+            "" => Err(format!("package {name:?} has no {field} field")),
             value => Ok(value),
         };
         let (version, filename) = (need("Version")?, need("Filename")?);
         let size = need("Size")?
             .parse()
-            .map_err(|_| format!("package {name:?} has a bad Size"))?;
+            .map_err(|_| format!("package {name:?} has an invalid Size field"))?;
         let sha256 = need("SHA256")?;
         if name.is_empty() || sha256.len() != 64 || !sha256.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(format!("package {name:?} has a bad name or SHA256"));
+            return Err(format!("package {name:?} has an invalid name or SHA256 field"));
         }
         if filename.starts_with('/') || filename.split('/').any(|c| c == "..") {
-            return Err(format!("package {name:?} has a bad Filename {filename:?}"));
+            return Err(format!("package {name:?} has an invalid Filename {filename:?}"));
         }
         let fields = [
             name,

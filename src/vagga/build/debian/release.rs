@@ -39,10 +39,10 @@ pub struct Release {
 ///
 /// Errors: what is wrong with it, in words.
 pub fn parse(text: &[u8]) -> Result<Release, String> {
-    let stanzas = deb822::parse(text).map_err(|e| format!("Release file is malformed: {e}"))?;
+    let stanzas = deb822::parse(text).map_err(|e| format!("the Release file is malformed: {e}"))?;
     let [stanza] = stanzas.as_slice() else {
         return Err(format!(
-            "Release file has {} paragraphs instead of one",
+            "the Release file has {} paragraphs instead of one",
             stanzas.len()
         ));
     };
@@ -51,7 +51,9 @@ pub fn parse(text: &[u8]) -> Result<Release, String> {
     let date = |name: &str| -> Result<Option<i64>, String> {
         stanza
             .get(name)
-            .map(|text| parse_date(text).ok_or_else(|| format!("Release file has a bad {name}: {text:?}")))
+            .map(|text| {
+                parse_date(text).ok_or_else(|| format!("the Release file has an invalid {name}: {text:?}"))
+            })
             .transpose()
     };
     Ok(Release {
@@ -84,7 +86,8 @@ fn parse_files(list: &str) -> Result<HashMap<String, Listed>, String> {
                 },
             ))
         })();
-        let (path, listed) = entry.ok_or_else(|| format!("Release file has a bad SHA256 line: {line:?}"))?;
+        let (path, listed) =
+            entry.ok_or_else(|| format!("the Release file has an invalid SHA256 line: {line:?}"))?;
         files.insert(path, listed);
     }
     Ok(files)
@@ -105,7 +108,8 @@ impl Release {
             return Ok(());
         }
         Err(format!(
-            "asked for suite {wanted:?}, but the archive sent a Release file of suite {:?}, codename {:?}",
+            "requested suite {wanted:?}, but the mirror returned a Release file for suite {:?}, codename \
+             {:?}",
             self.suite, self.codename
         ))
     }
@@ -115,14 +119,15 @@ impl Release {
     pub fn check_time(&self, now: i64, may_be_old: bool) -> Result<(), String> {
         if let Some(until) = self.valid_until.filter(|u| !may_be_old && *u + CLOCK_SKEW < now) {
             return Err(format!(
-                "the Release file is out of date since {} (now it is {}): the mirror is stale, or the clock is wrong",
+                "the Release file expired on {} (current time: {}); use an up-to-date mirror, or check the \
+                 system clock",
                 show_date(until),
                 show_date(now)
             ));
         }
         if let Some(date) = self.date.filter(|d| now + CLOCK_SKEW < *d) {
             return Err(format!(
-                "the Release file is from the future: {} (now it is {}); check the clock",
+                "the Release file is dated in the future: {} (current time: {}); check the system clock",
                 show_date(date),
                 show_date(now)
             ));
@@ -135,7 +140,8 @@ impl Release {
     pub fn check_not_older(&self, seen: &Release) -> Result<(), String> {
         match (self.date, seen.date) {
             (Some(new), Some(old)) if new < old => Err(format!(
-                "the mirror sent a Release file of {}, older than the one of {} seen before",
+                "the mirror returned a Release file dated {}, older than the previously downloaded one \
+                 dated {}",
                 show_date(new),
                 show_date(old)
             )),

@@ -200,8 +200,10 @@ impl<'u, 'a> Chosen<'u, 'a> {
                 })
         };
         match (against(a, b), against(b, a)) {
-            (Some((verb, _)), _) => Some(format!("is ruled out: {} {verb} it", a.name())),
-            (None, Some((verb, what))) => Some(format!("{verb} {what}, which is chosen ({})", a.name())),
+            (Some((verb, _)), _) => Some(format!("cannot be installed: {} {verb} it", a.name())),
+            (None, Some((verb, what))) => {
+                Some(format!("{verb} {what}, which is already selected ({})", a.name()))
+            }
             (None, None) => None,
         }
     }
@@ -230,7 +232,7 @@ impl<'u, 'a> Chosen<'u, 'a> {
                         .find(|(o, _)| o.name() != package.name() && self.hits(&relation, *o));
                     if let Some((other, _)) = other {
                         return Err(format!(
-                            "{} {} conflicts with {} {}, but both are needed",
+                            "{} {} conflicts with {} {}, but both are required",
                             package.name(),
                             package.version(),
                             other.name(),
@@ -423,7 +425,7 @@ mod tests {
         ];
         assert_eq!(
             names(&all, Variant::Essential).unwrap_err(),
-            "a 1 conflicts with b 1, but both are needed"
+            "a 1 conflicts with b 1, but both are required"
         );
         let all = [
             ("a", "1", &*format!("{ESSENTIAL}\nConflicts: b")),

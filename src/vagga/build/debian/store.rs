@@ -83,7 +83,7 @@ impl Transport for Http {
 
 /// Some servers answer 403 for files they do not have.
 fn classify(error: FetchError) -> TransportError {
-    let missing = ["answered 404", "answered 403", "answered 410"];
+    let missing = ["returned HTTP 404", "returned HTTP 403", "returned HTTP 410"];
     match missing.iter().any(|m| error.0.contains(m)) {
         true => TransportError::NotFound,
         false => TransportError::Failed(error.0),
@@ -182,7 +182,7 @@ impl<'t> Store<'t> {
         if self.has(wanted) {
             return Ok(path);
         }
-        let io = |e: io::Error| Fetch::Failed(format!("cannot keep {what} in {}: {e}", path.display()));
+        let io = |e: io::Error| Fetch::Failed(format!("cannot save {what} to {}: {e}", path.display()));
         fs::create_dir_all(path.parent().unwrap_or(&self.dir)).map_err(io)?;
         let part = self
             .dir
@@ -197,7 +197,7 @@ impl<'t> Store<'t> {
         if let Err(why) = check(&part, wanted) {
             remove(&part);
             return Err(Fetch::Failed(format!(
-                "{what} from {url} is not what the archive's index promises: {why}"
+                "{what} from {url} does not match the repository index: {why}"
             )));
         }
         fs::rename(&part, &path).map_err(io)?;

@@ -134,7 +134,7 @@ impl AptSystem {
         self.write_build_conf(b)?;
         if !b.root.exists(POLICY) {
             bootstrap::write(b, POLICY, apt_files::POLICY_RC_D)?;
-            b.root.chmod(POLICY, 0o755).at("change mode of", POLICY)?;
+            b.root.chmod(POLICY, 0o755).at("change the mode of", POLICY)?;
         }
         if b.root.exists(APT_GET) {
             self.prepare_apt(b)?;
@@ -170,7 +170,7 @@ impl AptSystem {
         command.skip_sync = true;
         b.run(&command).map_err(|e| {
             Failure::new(format!("cannot update the package lists: {e}")).with_hint(format!(
-                "is the mirror reachable? It can be chosen by the setting `{}`",
+                "check that the mirror is reachable, or choose another with the `{}` setting",
                 self.family().setting()
             ))
         })?;
@@ -193,12 +193,15 @@ impl AptSystem {
         }
         self.prepare(b)?;
         if !b.root.exists(APT_GET) {
-            return Err(Failure::new("the system has no apt-get")
-                .with_hint("variant `essential` comes without apt: choose `apt` or `minbase`"));
+            return Err(
+                Failure::new("apt-get is not installed in the container").with_hint(
+                    "the `essential` variant does not include apt; use `variant: apt` or `variant: minbase`",
+                ),
+            );
         }
         self.update(b)?;
         if self.release.eatmydata && !self.eatmydata_said {
-            log::info!("Eatmydata activated: fsync is skipped by a system call filter");
+            log::info!("eatmydata is enabled: a seccomp filter skips fsync");
             self.eatmydata_said = true;
         }
         let mut words: Vec<String> = ["apt-get", "install", "-q", "-y", "--"].map(String::from).into();
@@ -308,7 +311,8 @@ impl AptSystem {
                 fs::write(&path, text).at("write", &path)
             }
             Err(e) => {
-                b.progress.warn(&format!("cannot list the packages: {e}"));
+                b.progress
+                    .warn(&format!("cannot list the installed packages: {e}"));
                 Ok(())
             }
         }

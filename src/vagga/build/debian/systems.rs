@@ -65,10 +65,10 @@ pub(super) fn unpack(b: &mut Builder, path: &Path) -> bool {
     let Err(e) = run() else {
         return true;
     };
-    log::warn!("{path:?} is damaged and not used: {e}");
+    log::warn!("ignoring the corrupt cached base system {path:?}: {e}");
     super::store::remove(path);
     if let Err(e) = b.undo() {
-        log::warn!("what was unpacked of it stays: {e}");
+        log::warn!("cannot remove the partly unpacked base system: {e}");
     }
     false
 }
@@ -77,7 +77,7 @@ pub(super) fn unpack(b: &mut Builder, path: &Path) -> bool {
 pub(super) fn keep(b: &Builder, path: &Path, scratch: &Path) {
     let temporary = scratch.join("system");
     if let Err(e) = write(b, &temporary).and_then(|()| fs::rename(&temporary, path)) {
-        log::info!("can't keep the system in {path:?}: {e}");
+        log::info!("cannot cache the base system in {path:?}: {e}");
     }
 }
 

@@ -52,8 +52,7 @@ impl<'a> Unpacker<'a> {
             path.file_name()
                 .map_or_else(String::new, |n| n.to_string_lossy().into_owned())
         };
-        let bad =
-            |e: io::Error| Failure::new(format!("package file {} cannot be unpacked: {e}", path.display()));
+        let bad = |e: io::Error| Failure::new(format!("cannot unpack package file {}: {e}", path.display()));
         let deb = Deb::open(path).map_err(bad)?;
         let control = deb.control().map_err(bad)?;
         let text = |name: &str| {
@@ -69,8 +68,12 @@ impl<'a> Unpacker<'a> {
         let list = self
             .data(&deb, &conffiles)
             .map_err(|e| Failure::new(format!("cannot unpack {}: {e}", unpacked.info_name)))?;
-        self.write_info(&unpacked, &control, &list)
-            .map_err(|e| Failure::new(format!("cannot record {}: {e}", unpacked.info_name)))?;
+        self.write_info(&unpacked, &control, &list).map_err(|e| {
+            Failure::new(format!(
+                "cannot add {} to the dpkg database: {e}",
+                unpacked.info_name
+            ))
+        })?;
         Ok(Unpacked {
             preinst: control.iter().any(|(n, ..)| n == "preinst"),
             ..unpacked
@@ -113,21 +116,21 @@ fn parse_conffiles(text: &str) -> Vec<String> {
 
 /// Makes the status paragraph (`install ok unpacked`) and reads what else the database needs.
 fn describe(control: &str, conffiles: &[String], triggers: &str) -> Result<Unpacked, String> {
-    let stanzas = deb822::parse(control.as_bytes()).map_err(|e| format!("bad control file: {e}"))?;
+    let stanzas = deb822::parse(control.as_bytes()).map_err(|e| format!("invalid control file: {e}"))?;
     let [stanza] = stanzas.as_slice() else {
-        return Err("bad control file".into());
+        return Err("invalid control file".into());
     };
     let field = |name: &str| stanza.get(name).filter(|v| !v.is_empty());
     let (name, arch) = (
-        field("Package").ok_or("no package name")?,
-        field("Architecture").ok_or("no architecture")?,
+        field("Package").ok_or("the control file has no Package field")?,
+        field("Architecture").ok_or("the control file has no Architecture field")?,
     );
     let plain = |s: &str| {
         s.bytes()
             .all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b))
     };
     if !plain(name) || !plain(arch) {
-        return Err(format!("bad package name {name:?}"));
+        return Err(format!("invalid package name {name:?}"));
     }
     let mut status = format!("Package: {name}\nStatus: install ok unpacked\n");
     for (field, value) in stanza.iter().filter(|(f, _)| !f.eq_ignore_ascii_case("Package")) {
@@ -280,7 +283,11 @@ mod tests {
             &[("./a\nb", 0o644, Some("x"))],
         );
         let refused = Unpacker::new(&root, false).unpack(&deb).unwrap_err();
-        assert!(refused.message.contains("one line"), "{}", refused.message);
+        assert!(
+            refused.message.contains("contains a newline"),
+            "{}",
+            refused.message
+        );
         fs::remove_dir_all(&dir).unwrap();
     }
 
@@ -294,7 +301,7 @@ mod tests {
             .unpack(&deb)
             .unwrap_err()
             .message
-            .contains("leaves the archive"));
+            .contains("points outside the archive"));
         let deb = build(
             &dir,
             "b.deb",

@@ -36,7 +36,7 @@ pub fn read(project: &Root, path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = project.read_inside(path)?;
     match file.take(MAX + 1).read_to_string(&mut text)? as u64 > MAX {
-        true => Err(io::Error::other(format!("it is larger than {MAX} bytes"))),
+        true => Err(io::Error::other(format!("the file is larger than {MAX} bytes"))),
         false => Ok(text),
     }
 }
@@ -45,8 +45,8 @@ impl Context {
     /// The context of a Dockerfile: a file `NAME.dockerignore` beside it comes before `.dockerignore`.
     pub fn open(project: &Root, dir: &Path, dockerfile: &Path) -> Result<Context, String> {
         let unreadable = |path: &Path, e: &io::Error| match leads_out(e) {
-            true => format!("{path:?} leads out of the project"),
-            false => format!("can't read {path:?}: {e}"),
+            true => format!("{path:?} points outside the project"),
+            false => format!("cannot read {path:?}: {e}"),
         };
         let dir: PathBuf = dir
             .components()
@@ -59,7 +59,7 @@ impl Context {
         };
         let place = project.path_inside(shown).map_err(|e| unreadable(shown, &e))?;
         if !place.is_dir() {
-            return Err(format!("the context {shown:?} is not a directory"));
+            return Err(format!("the build context {shown:?} is not a directory"));
         }
         let mut own = dockerfile.as_os_str().to_owned();
         own.push(".dockerignore");
@@ -94,7 +94,7 @@ impl Context {
                     let part = part.to_string_lossy();
                     names = self.next(project, names, &part, word)?;
                 }
-                Component::ParentDir => return Err(format!("{word:?} leads out of the context")),
+                Component::ParentDir => return Err(format!("{word:?} points outside the build context")),
                 _ => {}
             }
         }
@@ -103,7 +103,7 @@ impl Context {
         for name in names {
             let source = match self.place(project, &name) {
                 Ok(place) => Source { name, place },
-                Err(e) if leads_out(&e) => return Err(format!("{word:?} leads out of the project")),
+                Err(e) if leads_out(&e) => return Err(format!("{word:?} points outside the project")),
                 Err(_) => continue,
             };
             if self.selection(&source, &[])?.takes_source() || source.name.as_os_str().is_empty() {
@@ -113,11 +113,11 @@ impl Context {
         match found.is_empty() {
             false => Ok(found),
             true if has_wildcards => Err(format!(
-                "nothing in the context {:?} is like {word:?}",
+                "no files in the build context {:?} match {word:?}",
                 self.shown()
             )),
             true => Err(format!(
-                "{word:?} is not in the context {:?}, or .dockerignore leaves it out",
+                "{word:?} is not in the build context {:?}, or is excluded by .dockerignore",
                 self.shown()
             )),
         }
@@ -154,7 +154,9 @@ impl Context {
             return Ok(names.into_iter().map(|name| name.join(part)).collect());
         }
         if part.contains("**") {
-            return Err(format!("{word:?}: `**` is not known there"));
+            return Err(format!(
+                "{word:?}: `**` is not supported when copying from another stage or image"
+            ));
         }
         let pattern = whole_path(&part.replace('{', "\\{").replace('}', "\\}"))?;
         let mut found = Vec::new();
@@ -203,7 +205,7 @@ pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
         .filter_map(|name| followed(image, name))
         .collect();
     match found.is_empty() {
-        true => Err(format!("{word:?} is not there")),
+        true => Err(format!("{word:?} not found in the source stage or image")),
         false => Ok(found),
     }
 }

@@ -130,8 +130,8 @@ pub fn absolute(dir: &str, text: &str) -> Result<PathBuf, Failure> {
         }
     }
     match path.starts_with("/work") {
-        true => Err(Failure::new("/work is where vagga has the project")
-            .with_hint("take another directory in the Dockerfile, such as /app")),
+        true => Err(Failure::new("/work is reserved: vagga mounts the project there")
+            .with_hint("use another directory in the Dockerfile, such as /app")),
         false => Ok(path),
     }
 }
@@ -203,8 +203,10 @@ fn fetch(b: &mut Builder, copy: &Copy, address: &str, target: &Target) -> Result
         .and_then(|path| path.rsplit('/').next());
     let name = name.filter(|name| !name.is_empty() && address.starts_with("http"));
     let Some(name) = name.filter(|name| !name.ends_with(".git")) else {
-        let text = format!("{address}: a repository cannot be added");
-        return Err(Failure::new(text).with_hint("write `RUN git clone`, or clone it into the project"));
+        let text = format!("{address}: adding a Git repository is not supported");
+        return Err(
+            Failure::new(text).with_hint("use `RUN git clone`, or clone the repository into the project")
+        );
     };
     let file = b.fetch(&[address.to_string()], copy.sha256.as_deref())?;
     let content = std::fs::read(&file).at("read", &file)?;
@@ -326,5 +328,5 @@ fn set_mode(
                 .map_err(|error| WalkError { path: copied, error }),
         }
     })
-    .map_err(|e: WalkError| Failure::new(format!("can't set permissions of {:?}: {}", e.path, e.error)))
+    .map_err(|e: WalkError| Failure::new(format!("cannot set permissions of {:?}: {}", e.path, e.error)))
 }

@@ -164,7 +164,7 @@ pub fn parse(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
     let fail = |text: String| Fault::new(line.number, format!("{}: {text}", line.keyword));
     let rest = line.rest.trim();
     if rest.is_empty() && !matches!(line.keyword.as_str(), "CMD" | "ENTRYPOINT") {
-        return Err(fail("something is missing behind it".into()));
+        return Err(fail("an argument is required".into()));
     }
     let op = match line.keyword.as_str() {
         "FROM" => from(rest),
@@ -180,14 +180,14 @@ pub fn parse(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
         })),
         "SHELL" => match program(rest) {
             Program::Words(words) if !words.is_empty() => Ok(Op::Shell(words)),
-            _ => Err("a list in JSON is expected, as in [\"/bin/bash\", \"-c\"]".into()),
+            _ => Err("expected a JSON array, such as [\"/bin/bash\", \"-c\"]".into()),
         },
         "ENTRYPOINT" => Ok(Op::Entrypoint(program(rest))),
         "CMD" => Ok(Op::Cmd(program(rest))),
         "ONBUILD" => return on_build(line, escape),
         known if SILENT.contains(&known) => return Ok(None),
         _ => {
-            let text = format!("{} is not an instruction of Dockerfiles", line.keyword);
+            let text = format!("unknown Dockerfile instruction {}", line.keyword);
             return Err(Fault::new(line.number, text));
         }
     };
@@ -205,7 +205,7 @@ fn on_build(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
         ..line.clone()
     };
     if matches!(inner.keyword.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
-        let text = format!("ONBUILD: {} cannot stand behind it", inner.keyword);
+        let text = format!("ONBUILD: {} is not allowed after ONBUILD", inner.keyword);
         return Err(Fault::new(line.number, text));
     }
     Ok(parse(&inner, escape)?.map(|op| Op::OnBuild(Box::new(op))))
@@ -217,14 +217,14 @@ fn from(rest: &str) -> Result<Op, String> {
     for (name, value) in flags {
         match name.as_str() {
             "platform" => platform = Some(value),
-            _ => return Err(format!("--{name} is not known")),
+            _ => return Err(format!("unsupported flag --{name}")),
         }
     }
     let words: Vec<&str> = rest.split_whitespace().collect();
     let (image, name) = match words[..] {
         [image] => (image, None),
         [image, r#as, name] if r#as.eq_ignore_ascii_case("as") => (image, Some(name.to_ascii_lowercase())),
-        _ => return Err("FROM IMAGE, or FROM IMAGE AS NAME, is expected".into()),
+        _ => return Err("expected FROM IMAGE or FROM IMAGE AS NAME".into()),
     };
     // The name becomes part of a container's name, and thus of a directory's.
     if let Some(name) = name.as_ref().filter(|name| name.contains(['/', '\0'])) {
@@ -242,7 +242,7 @@ fn from(rest: &str) -> Result<Op, String> {
 fn arg(rest: &str, escape: char) -> Result<Op, String> {
     let words = words::split(rest);
     let [word] = &words[..] else {
-        return Err("several variables on one line: write an ARG for each".into());
+        return Err("only one variable per ARG is supported; write a separate ARG for each".into());
     };
     let (name, default) = match word.split_once('=') {
         Some((name, default)) => (name, Some(default.to_string())),
@@ -261,12 +261,12 @@ fn variables(rest: &str) -> Result<Vec<(String, String)>, String> {
     if words.first().is_some_and(|word| !word.contains('=')) {
         let (name, value) = rest
             .split_once(char::is_whitespace)
-            .ok_or("NAME=VALUE is expected")?;
+            .ok_or("expected NAME=VALUE")?;
         return Ok(vec![(name.into(), value.trim().into())]);
     }
     let pair = |word: &String| match word.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_string(), value.to_string())),
-        _ => Err(format!("NAME=VALUE is expected, not {word:?}")),
+        _ => Err(format!("expected NAME=VALUE, found {word:?}")),
     };
     words.iter().map(pair).collect()
 }
@@ -306,9 +306,11 @@ fn run(rest: &str, documents: &[Document]) -> Result<Run, String> {
             ("network", "none") => run.isolated = true,
             ("network", "default" | "host") | ("security", "sandbox") => {}
             ("security", _) => {
-                return Err("--security=insecure: a build gets no rights over this machine".into())
+                return Err(
+                    "--security=insecure is not supported: builds run without privileges on the host".into(),
+                )
             }
-            _ => return Err(format!("--{name}={value} is not known")),
+            _ => return Err(format!("unsupported flag --{name}={value}")),
         }
     }
     Ok(run)
@@ -344,26 +346,25 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
             "source" | "src" => source = Some(value),
             "from" => from = Some(value.to_string()),
             "required" => required = value != "false",
-            "uid" => uid = value.parse().map_err(|_| "--mount: uid= is a number")?,
-            "gid" => gid = value.parse().map_err(|_| "--mount: gid= is a number")?,
+            "uid" => uid = value.parse().map_err(|_| "--mount: uid= must be a number")?,
+            "gid" => gid = value.parse().map_err(|_| "--mount: gid= must be a number")?,
             "sharing" | "ro" | "readonly" | "mode" | "size" | "env" => {}
             "rw" | "readwrite" => {}
-            name => return Err(format!("--mount: {name} is not known")),
+            name => return Err(format!("--mount: unsupported option {name}")),
         }
     }
     if matches!(kind, "secret" | "ssh") {
         return match required {
             true => Err(format!(
-                "--mount=type={kind},required: vagga has none to give to a build"
+                "--mount=type={kind},required is not supported: vagga does not pass secrets or SSH agents \
+                 to builds"
             )),
             false => Ok(None),
         };
     }
     let target = target.ok_or("--mount: target= is missing")?.to_string();
     let kind = match kind {
-        "cache" if from.is_some() => {
-            return Err("--mount: a cache that begins with files is not known".into())
-        }
+        "cache" if from.is_some() => return Err("--mount: type=cache with from= is not supported".into()),
         "cache" => MountKind::Cache(Cache {
             id: id.unwrap_or(&target).into(),
             uid,
@@ -374,7 +375,7 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
             from,
             source: source.unwrap_or("/").into(),
         },
-        kind => return Err(format!("--mount: type={kind} is not known")),
+        kind => return Err(format!("--mount: unsupported type={kind}")),
     };
     Ok(Some(Mount { kind, target }))
 }
@@ -387,7 +388,7 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
     };
     let target = words.pop().filter(|_| !words.is_empty());
     let mut copy = Copy {
-        target: target.ok_or("sources and a target are expected")?,
+        target: target.ok_or("expected one or more sources and a destination")?,
         sources: words
             .into_iter()
             .filter(|w| begins_document(w).is_none())
@@ -407,7 +408,8 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
             "chown" => copy.owner = Some(value),
             "chmod" => {
                 let mode = u32::from_str_radix(&value, 8).ok().filter(|mode| *mode <= 0o7777);
-                copy.mode = Some(mode.ok_or(format!("--chmod={value}: an octal number is expected"))?);
+                copy.mode =
+                    Some(mode.ok_or(format!("--chmod={value}: expected an octal mode, such as 755"))?);
             }
             "exclude" => copy.exclude.push(value),
             "parents" => copy.parents = value != "false",
@@ -415,9 +417,9 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
             "link" => {}
             "checksum" if adds => {
                 let digest = value.strip_prefix("sha256:");
-                copy.sha256 = Some(digest.ok_or("--checksum: sha256:… is expected")?.into());
+                copy.sha256 = Some(digest.ok_or("--checksum: expected sha256:DIGEST")?.into());
             }
-            _ => return Err(format!("--{name} is not known")),
+            _ => return Err(format!("unsupported flag --{name}")),
         }
     }
     Ok(copy)

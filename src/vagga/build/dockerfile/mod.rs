@@ -123,10 +123,10 @@ pub fn fault(step: &Dockerfile, project: &Path) -> Option<String> {
 
 fn read(step: &Dockerfile, prefix: &str, project: &Path) -> Result<Found, String> {
     let path = &step.path;
-    let project = Root::open(project).map_err(|e| format!("can't open {project:?}: {e}"))?;
+    let project = Root::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
     let text = context::read(&project, path).map_err(|e| match leads_out(&e) {
-        true => format!("{path:?} is a link that leads out of the project: replace it by a copy"),
-        false => format!("can't read {path:?}: {e}"),
+        true => format!("{path:?} is a symlink that points outside the project; replace it with a copy"),
+        false => format!("cannot read {path:?}: {e}"),
     })?;
     let beside = || path.parent().map(Path::to_path_buf).unwrap_or_default();
     let dir: PathBuf = step.context.clone().unwrap_or_else(beside);

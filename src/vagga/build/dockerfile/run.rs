@@ -196,7 +196,7 @@ impl Mounted {
 /// what `.dockerignore` leaves out.
 fn copied(b: &Builder, project: &Root, context: &Context, source: &Source) -> Result<Scratch, Failure> {
     let dir = &b.image_dir;
-    let scratch = Scratch::new(dir, "context").at("make a temporary directory in", dir)?;
+    let scratch = Scratch::new(dir, "context").at("create a temporary directory in", dir)?;
     let to = Root::open(scratch.path()).at("open", scratch.path())?;
     let selection = context.selection(source, &[]).map_err(Failure::new)?;
     let mut select = |path: &Path, stat: &Stat| {

@@ -118,7 +118,8 @@ impl File<'_> {
                 if image.is_empty() {
                     return Err(Fault::new(
                         line,
-                        "FROM: the name of the image is empty: a variable in it has no value (`args`)",
+                        "FROM: the image name is empty; set the variable that it uses in `args` of \
+                         !Dockerfile",
                     ));
                 }
                 if self.stages.len() >= MAX_STAGES {
@@ -141,7 +142,7 @@ impl File<'_> {
                 };
                 self.global.extend(value.map(|value| (name.clone(), value)));
             }
-            (_, None) => return Err(Fault::new(line, "only ARG may stand before the first FROM")),
+            (_, None) => return Err(Fault::new(line, "only ARG is allowed before the first FROM")),
             (Op::Arg { name, default, given }, Some(_)) => {
                 let outside = self.given(name);
                 *given = match default {
@@ -197,14 +198,14 @@ impl File<'_> {
     /// The number of the stage that is wanted.
     fn target(&self) -> Result<usize, Fault> {
         let last = self.stages.len().checked_sub(1);
-        let last = last.ok_or_else(|| Fault::new(1, "there is no FROM in it"))?;
+        let last = last.ok_or_else(|| Fault::new(1, "the Dockerfile has no FROM instruction"))?;
         let Some(target) = self.request.target else {
             return Ok(last);
         };
         self.find(target, self.stages.len()).ok_or_else(|| {
             let names: Vec<&str> = self.stages.iter().filter_map(|s| s.name.as_deref()).collect();
             let text = format!(
-                "there is no stage {target:?}; its stages are: {}",
+                "stage {target:?} not found; available stages: {}",
                 names.join(", ")
             );
             Fault::new(1, text)
@@ -403,7 +404,7 @@ impl Known<'_> {
         match unknown {
             None => Ok(value),
             Some(name) => Err(format!(
-                "which files {text:?} means is not known before the build: set {name} by ARG or ENV before it"
+                "cannot resolve the path {text:?} before the build; set {name} with an earlier ARG or ENV"
             )),
         }
     }
@@ -490,17 +491,17 @@ mod tests {
         for (text, line, part) in [
             ("", 1, "no FROM"),
             ("RUN x\nFROM a", 1, "only ARG"),
-            ("FROM $NO", 1, "name of the image is empty"),
-            ("FROM a\n\nARG A B", 3, "an ARG for each"),
+            ("FROM $NO", 1, "image name is empty"),
+            ("FROM a\n\nARG A B", 3, "a separate ARG for each"),
             ("FROM a\nENV =1", 2, "NAME=VALUE"),
             ("FROM a b", 1, "FROM IMAGE AS NAME"),
-            ("FROM a\nCOPY x", 2, "sources and a target"),
+            ("FROM a\nCOPY x", 2, "sources and a destination"),
             (
                 "FROM a\nRUN --mount=type=secret,id=x,required=true y",
                 2,
-                "none to give",
+                "does not pass secrets",
             ),
-            ("FROM a\nONBUILD FROM b", 2, "cannot stand behind it"),
+            ("FROM a\nONBUILD FROM b", 2, "not allowed after ONBUILD"),
             ("FROM a AS x/../../y", 1, "invalid stage name"),
             ("FROM a\nSHELL sh", 2, "JSON"),
         ] {

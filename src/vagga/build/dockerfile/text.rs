@@ -113,7 +113,7 @@ fn escape(text: &str) -> Result<char, Fault> {
             ("escape", "\\") => return Ok('\\'),
             ("escape", "`") => return Ok('`'),
             ("escape", other) => {
-                let text = format!("`escape` is a backslash or a backtick, not {other:?}");
+                let text = format!("`escape` must be a backslash or a backtick, not {other:?}");
                 return Err(Fault::new(n + 1, text));
             }
             ("syntax" | "check", _) => {}
@@ -150,7 +150,8 @@ fn documents<'a>(
         let mut content = String::new();
         loop {
             let Some(line) = lines.next() else {
-                let text = format!("the here-document has no end: a line with nothing but {name}");
+                let text =
+                    format!("unterminated here-document; end it with a line that contains only {name}");
                 return Err(Fault::new(begin, text));
             };
             *number += 1;

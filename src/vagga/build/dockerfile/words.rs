@@ -124,7 +124,7 @@ impl Reader<'_, '_> {
                     match self.next() {
                         Some('\'') => break,
                         Some(c) => out.push(c),
-                        None => return Err("a single quote has no end".into()),
+                        None => return Err("unterminated single quote".into()),
                     }
                 },
                 '"' => self.quoted(&mut out)?,
@@ -140,13 +140,13 @@ impl Reader<'_, '_> {
     fn quoted(&mut self, out: &mut String) -> Result<(), String> {
         loop {
             match self.next() {
-                None => return Err("a double quote has no end".into()),
+                None => return Err("unterminated double quote".into()),
                 Some('"') => return Ok(()),
                 Some('$') => out.push_str(&self.variable()?),
                 Some(c) if c == self.escape => match self.next() {
                     Some(next) if matches!(next, '"' | '$') || next == self.escape => out.push(next),
                     Some(next) => out.extend([c, next]),
-                    None => return Err("a double quote has no end".into()),
+                    None => return Err("unterminated double quote".into()),
                 },
                 Some(c) => out.push(c),
             }
@@ -164,7 +164,7 @@ impl Reader<'_, '_> {
         }
         let name = self.name();
         if name.is_empty() {
-            return Err("after `${` the name of a variable is missing".into());
+            return Err("missing variable name after `${`".into());
         }
         let value = self.value(&name)?;
         self.depth = nest(self.depth)?;
@@ -173,7 +173,7 @@ impl Reader<'_, '_> {
         match self.takes('}') {
             true => Ok(value),
             false => Err(format!(
-                "`${{{name}` has no end, or one that Dockerfiles do not have"
+                "`${{{name}` has no closing brace or uses an unsupported modifier"
             )),
         }
     }
@@ -204,7 +204,7 @@ impl Reader<'_, '_> {
         let value = value.unwrap_or_default();
         let Some(sign) = self.peek().filter(|c| *c != '}') else {
             return match colon {
-                true => Err(format!("`${{{name}:}}` is not finished")),
+                true => Err(format!("`${{{name}:}}` has no modifier after the colon")),
                 false => Ok(value),
             };
         };
@@ -236,7 +236,7 @@ impl Reader<'_, '_> {
                 self.budget.spend(count.saturating_mul(other.len()))?;
                 Ok(value.replacen(&pattern, &other, count))
             }
-            _ => Err(format!("`${{{name}{sign}` is not known")),
+            _ => Err(format!("unsupported variable substitution `${{{name}{sign}`")),
         }
     }
 }
@@ -307,9 +307,9 @@ mod tests {
         }
         for (text, part) in [
             ("${NO:?say it}", "NO is not set: say it"),
-            ("${A", "no end"),
-            ("${A:}", "not finished"),
-            ("${A^^}", "not known"),
+            ("${A", "no closing brace"),
+            ("${A:}", "no modifier"),
+            ("${A^^}", "unsupported variable substitution"),
             ("'a", "single quote"),
             ("\"a", "double quote"),
             ("${}", "missing"),

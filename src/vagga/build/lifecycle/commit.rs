@@ -48,12 +48,12 @@ impl Lifecycle<'_> {
                 discard(&dir, &self.storage.roots().join(name))
             }
             Ok(None) => {
-                log::info!("{dir:?} is in use: not removed");
+                log::info!("not removing {dir:?}: it is in use");
                 Ok(())
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(e) => {
-                log::warn!("can't remove {dir:?}: {e}");
+                log::warn!("cannot remove {dir:?}: {e}");
                 Ok(())
             }
         }
@@ -99,7 +99,7 @@ impl Committed {
             // systems keep no order.
             fs::File::open(storage.roots())
                 .and_then(|roots| roots.sync_all())
-                .map_err(|e| fail(format!("Can't sync {:?}: {e}", storage.roots())))?;
+                .map_err(|e| fail(format!("cannot sync {:?}: {e}", storage.roots())))?;
             discard_leftover(old)?;
         }
         Ok(self.image)
@@ -123,16 +123,16 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), Failure> {
     let status = sandbox::run(&ids, move || match crate::sys::fs::remove_tree(&path) {
         Ok(()) => 0,
         Err(e) => {
-            crate::tell!("can't remove {path:?}: {e}");
+            crate::tell!("cannot remove {path:?}: {e}");
             1
         }
     })?;
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(fail(format!("Can't remove {dir:?}"))),
+        _ => Err(fail(format!("cannot remove {dir:?}"))),
     }
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
-    fs::rename(from, to).map_err(|e| fail(format!("Can't rename {from:?} to {to:?}: {e}")))
+    fs::rename(from, to).map_err(|e| fail(format!("cannot rename {from:?} to {to:?}: {e}")))
 }

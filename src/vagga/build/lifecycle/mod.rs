@@ -105,9 +105,12 @@ impl<'a> Lifecycle<'a> {
             .config
             .containers
             .get(name)
-            .ok_or_else(|| fail(format!("Container {name:?} not found")))?;
+            .ok_or_else(|| fail(format!("container {name:?} not found")))?;
         if self.active.iter().any(|n| n == name) {
-            return Err(fail(format!("Container {name:?} has cyclic dependency")));
+            return Err(fail(format!(
+                "container {name:?} has a cyclic dependency; check its !Container, !Build and !SubConfig \
+                 steps"
+            )));
         }
         let image = match self.linked(name)? {
             Some(image) => image,
@@ -133,7 +136,7 @@ impl<'a> Lifecycle<'a> {
         let built = |image: &Image| !is_tracked_image(&image.dir);
         match self.storage.current(name).filter(built) {
             None if asked => Err(Failure::new(format!(
-                "Container {name:?} was never built, and --no-version-check forbids to build it"
+                "container {name:?} has never been built; run without --no-version-check to build it"
             ))
             .with_exit(exit::NOT_READY)),
             image => Ok(image),
@@ -159,10 +162,10 @@ impl<'a> Lifecycle<'a> {
             let why = match version {
                 Some(_) if self.storage.current(name).is_none() => "is not built",
                 Some(_) => "is not up to date",
-                None => "has no known version before it is built",
+                None => "must be built before its version can be computed",
             };
             return Err(Failure::new(format!(
-                "Container {name:?} {why}, and --no-build forbids to build it"
+                "container {name:?} {why}; run without --no-build to build it"
             ))
             .with_exit(exit::NOT_READY));
         }

@@ -47,11 +47,11 @@ impl Lifecycle<'_> {
                 Ok(Some(version))
             }
             Err(VersionError::NotReady(why)) => {
-                log::info!("version of container {name:?} is not known yet: {why}");
+                log::info!("the version of container {name:?} cannot be computed yet: {why}");
                 Ok(None)
             }
             Err(VersionError::Failed(failure)) => Err(failure
-                .about(format!("Container {name:?}"))
+                .about(format!("container {name:?}"))
                 .with_exit(exit::LAUNCHER)),
         }
     }
@@ -72,7 +72,7 @@ impl Lifecycle<'_> {
             Ok(false) => None,
             Err(e) => {
                 if e.kind() != io::ErrorKind::NotFound {
-                    log::warn!("can't read the id maps of {dir:?}: {e}");
+                    log::warn!("cannot read the ID maps of {dir:?}: {e}");
                 }
                 None
             }
@@ -86,20 +86,16 @@ impl Lifecycle<'_> {
         };
         match metadata::same_maps(&dir, ids) {
             Ok(false) => {
-                crate::tell!("warning: {dir:?} was built with other user or group ids: building it again");
+                crate::tell!("warning: {dir:?} was built with different user or group IDs; rebuilding it");
             }
             Ok(true) if !self.force && is_tracked_image(&dir) => {
-                crate::tell!("warning: {dir:?} was not built here, git has brought it: building it again");
+                crate::tell!("warning: {dir:?} was checked out by git, not built here; rebuilding it");
             }
             Ok(true) if !self.force && metadata::is_copy(&dir, ids) => {
-                crate::tell!(
-                    "warning: {dir:?} is a copy whose files have lost their owners: building it again"
-                );
+                crate::tell!("warning: {dir:?} was copied without preserving file ownership; rebuilding it");
             }
             Ok(true) if !self.force && !self.has_same_files(name, &dir) => {
-                crate::tell!(
-                    "An archive or the target of a link that container {name:?} is made of has changed."
-                );
+                crate::tell!("An archive or symlink target used by container {name:?} has changed.");
             }
             _ => {}
         }
@@ -138,7 +134,7 @@ impl Lifecycle<'_> {
                 _ => String::new(),
             };
             return Err(fail(format!(
-                "Can't version even after build: container {name:?}{why}"
+                "cannot compute the version of container {name:?} even after building it{why}"
             )));
         }
         let is_outdated = from.iter().any(|image| self.outdated.borrow().contains(image));
@@ -146,13 +142,14 @@ impl Lifecycle<'_> {
         if version.is_none() || after.is_some_and(|after| version != Some(after)) {
             self.outdated.borrow_mut().insert(name.to_string());
             crate::tell!(
-                "warning: files that container {name:?} depends on changed during the build; it will be built \
-                 again at the next use"
+                "warning: files that container {name:?} depends on changed during the build; it will be \
+                 rebuilt on next use"
             );
         }
         match version {
             Some(version) => Ok(version),
-            None => Version::of_nothing().map_err(|e| fail(format!("Can't name the image of {name:?}: {e}"))),
+            None => Version::of_nothing()
+                .map_err(|e| fail(format!("cannot generate a name for the image of {name:?}: {e}"))),
         }
     }
 }

@@ -11,15 +11,15 @@ use crate::vagga::build::step::files::copy::make_parent;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
 
 keys! {
-    /// Fetches one file.
+    /// Downloads a single file into the container.
     pub struct Download {
-        /// Address, or a file: `./NAME` of the project, `/volumes/NAME/…` of an external volume.
+        /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
-        /// File to write.
+        /// Destination path in the container.
         path: PathBuf as ABSOLUTE,
-        /// Permissions of the file.
+        /// File mode (permissions).
         mode: u32 as MODE = 0o644,
-        /// Digest of the file.
+        /// Expected SHA-256 checksum of the file.
         sha256: Option<String>,
     }
 }

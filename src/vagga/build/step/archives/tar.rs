@@ -8,17 +8,17 @@ use crate::vagga::archive::Options;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Unpacks a tar archive, plain or compressed by gzip, xz, bzip2 or zstd. What is there already under
-    /// the same name is replaced.
+    /// Unpacks a tar archive, either uncompressed or compressed with gzip, xz, bzip2 or zstd. Existing files
+    /// with the same name are replaced.
     #[scalar(url)]
     pub struct Tar {
-        /// Address, or a file: `./NAME` of the project, `/volumes/NAME/…` of an external volume.
+        /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
-        /// Digest of the archive; it is checked at every use.
+        /// Expected SHA-256 checksum of the archive. It is verified on every use.
         sha256: Option<String>,
-        /// Directory to unpack to.
+        /// Destination directory in the container.
         path: PathBuf as ABSOLUTE = "/",
-        /// Takes only this directory of the archive.
+        /// Unpacks only this directory of the archive.
         subdir: PathBuf as RELATIVE = "",
     }
 }

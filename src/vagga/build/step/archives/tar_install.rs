@@ -12,13 +12,13 @@ use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, Vers
 keys! {
     /// Unpacks a tar archive to a temporary directory and runs a script there.
     pub struct TarInstall {
-        /// Address, or a file: `./NAME` of the project, `/volumes/NAME/…` of an external volume.
+        /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
-        /// Digest of the archive.
+        /// Expected SHA-256 checksum of the archive.
         sha256: Option<String>,
-        /// Directory to run the script in; by default the only one at the top of the archive.
+        /// Directory to run the script in. Defaults to the archive's only top-level directory.
         subdir: Option<PathBuf> as RELATIVE,
-        /// Script for `/bin/sh -ex`.
+        /// Shell script, run with `/bin/sh -ex`.
         script: String = MAKE_INSTALL,
     }
 }
@@ -37,7 +37,7 @@ impl BuildStep for TarInstall {
         let (dir, summary) = unpack::fetched(b, source, |b, source| {
             let name = source
                 .file_name()
-                .ok_or_else(|| Failure::new(format!("{}: has no file name", self.url)))?;
+                .ok_or_else(|| Failure::new(format!("{}: the URL does not end in a file name", self.url)))?;
             let dir = Path::new("/tmp").join(name);
             let summary =
                 unpack::tar(b, source, &dir, &Options::default()).map_err(|e| e.about(&self.url))?;
@@ -74,12 +74,14 @@ impl TarInstall {
         let mut top = summary.top.iter().filter(visible);
         match (top.next(), top.next()) {
             (Some(only), None) => Ok(only.clone()),
-            (None, _) => Err(Failure::new(format!("{}: Tar archive was empty", self.url))),
+            (None, _) => Err(Failure::new(format!("{}: the tar archive is empty", self.url))),
             _ => Err(Failure::new(format!(
-                "{}: multiple directories at the top of the archive",
+                "{}: the archive has multiple top-level directories",
                 self.url
             ))
-            .with_hint("set `subdir: \".\"` to run the script at the top, or name one of them")),
+            .with_hint(
+                "set `subdir` to one of them, or set `subdir: \".\"` to run the script at the top level",
+            )),
         }
     }
 }

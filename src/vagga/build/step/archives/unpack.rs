@@ -29,8 +29,9 @@ pub fn fetched<T>(
     let from_cache = is_download && is_old();
     match unpack(b, &source) {
         Err(first) if from_cache && first.hint.is_none() => {
-            b.progress
-                .warn(&format!("{first}: the file is from the cache, fetching it again"));
+            b.progress.warn(&format!(
+                "{first}; the cached file may be corrupt, downloading it again"
+            ));
             fs::remove_file(&source).at("remove", &source)?;
             let source = b.fetch(std::slice::from_ref(url), sha256)?;
             unpack(b, &source)
@@ -79,7 +80,7 @@ pub fn failed(error: &ArchiveError) -> Failure {
 pub fn report_devices(b: &mut Builder, devices: u64) {
     if devices > 0 {
         b.progress
-            .warn(&format!("{devices} device nodes of the archive are left out"));
+            .warn(&format!("skipped {devices} device nodes in the archive"));
     }
 }
 
@@ -97,7 +98,7 @@ pub fn hash_source(e: &mut Encoder, url: &str, sha256: &Option<String>) {
             if let Some(Ok(path)) = local_path(url, &e.project.root, &e.project.settings.external_volumes) {
                 e.beside(|e| {
                     let read = File::open(&path).and_then(|mut file| e.contents(&mut file));
-                    read.map_err(|error| VersionError::failed(format!("can't read {path:?}: {error}")))
+                    read.map_err(|error| VersionError::failed(format!("cannot read {path:?}: {error}")))
                 });
             }
         }

@@ -12,13 +12,13 @@ keys! {
     /// Unpacks a zip archive.
     #[scalar(url)]
     pub struct Unzip {
-        /// Address, or a file: `./NAME` of the project, `/volumes/NAME/…` of an external volume.
+        /// URL or local file: `./NAME` in the project, or `/volumes/NAME/…` in an external volume.
         url: String,
-        /// Digest of the archive.
+        /// Expected SHA-256 checksum of the archive.
         sha256: Option<String>,
-        /// Directory to unpack to.
+        /// Destination directory in the container.
         path: PathBuf as ABSOLUTE = "/",
-        /// Takes only this directory of the archive.
+        /// Unpacks only this directory of the archive.
         subdir: PathBuf as RELATIVE = "",
     }
 }
@@ -37,7 +37,7 @@ impl BuildStep for Unzip {
         if is_dotted(&self.subdir) {
             // Names in zip files are compared as they are written, and none of them begins with a dot.
             return Err(fail(ArchiveError::new(format!(
-                "{:?} is not found in archive",
+                "directory {:?} not found in the archive; check `subdir`",
                 self.subdir
             ))));
         }

@@ -13,19 +13,20 @@ use crate::vagga::selection::Selection;
 use crate::vagga::version::tree::{Attributes, Tree};
 
 keys! {
-    /// Takes files of another container, which is built first.
+    /// Copies or mounts files from another container, which is built first (a multi-stage build).
     pub struct Build {
-        /// The other container.
+        /// Name of the source container.
         container: String,
-        /// File or directory there.
+        /// File or directory in the source container.
         source: PathBuf as ABSOLUTE = "/",
-        /// Copies to this path.
+        /// Destination path in this container.
         path: Option<PathBuf> as ABSOLUTE,
-        /// Mounts it here until the build ends, instead of copying.
+        /// Mounts the source at this path until the build ends, instead of copying it.
         temporary_mount: Option<PathBuf> as ABSOLUTE,
-        /// Patterns of what to take, and with `!` of what to leave out; without rules everything is taken.
+        /// Glob patterns of the files to copy. A leading `!` excludes files. Without rules, everything is
+        /// copied.
         rules: Vec<String>,
-        /// Lets the version follow the files, not the steps of the other container.
+        /// Computes the version hash from the copied files instead of the source container's build steps.
         content_hash: bool,
     }
 }
@@ -57,7 +58,7 @@ impl BuildStep for Build {
             (Some(target), _) => self.copy_from(b, &from, target),
             (None, Some(target)) => self.mount_at(b, target),
             (None, None) => Err(Failure::new(
-                "!Build needs `path` (copy to) or `temporary-mount` (mount at)",
+                "!Build requires either `path` (to copy the files) or `temporary-mount` (to mount them)",
             )),
         }
     }
@@ -75,7 +76,7 @@ impl Build {
     fn hash_files(&self, e: &mut Encoder) -> Result<(), VersionError> {
         if self.temporary_mount.is_some() && self.path.is_none() {
             return Err(VersionError::failed(
-                "content-hash is not supported with temporary-mount",
+                "`content-hash` is not supported with `temporary-mount`",
             ));
         }
         let (version, root) = e.image(&self.container)?;
@@ -128,7 +129,7 @@ impl Build {
         match b.root.mkdir(target, 0o755) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 if b.root.stat(target).at("read", target)?.kind() != Kind::Dir {
-                    return Err(Failure::new(format!("{target:?} exists but not a directory")));
+                    return Err(Failure::new(format!("{target:?} exists but is not a directory")));
                 }
             }
             done => {

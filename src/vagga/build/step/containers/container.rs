@@ -11,7 +11,7 @@ use crate::vagga::build::step::{
 use crate::vagga::storage::{metadata, Image, Startup};
 
 keys! {
-    /// Starts from another container of the file.
+    /// Uses another container from the same configuration file as the base.
     pub struct Container(String);
 }
 
@@ -31,10 +31,11 @@ impl BuildStep for Container {
         if !b.begin_on(&image)? {
             self.copy(b, &image)?;
         }
-        let environ = metadata::read_environ(&image.dir).at("read the variables of", &image.dir)?;
+        let environ =
+            metadata::read_environ(&image.dir).at("read the environment variables of", &image.dir)?;
         b.environ.extend(environ.clone());
         b.state.image_environ.extend(environ);
-        b.state.startup = Startup::read(&image.dir).at("read the start of", &image.dir)?;
+        b.state.startup = Startup::read(&image.dir).at("read the startup configuration of", &image.dir)?;
         let newest = &mut b.state.newest_preserved_time;
         *newest = metadata::preserved_time(&image.dir).max(*newest);
         self.replay(b)?;
@@ -44,7 +45,7 @@ impl BuildStep for Container {
     fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
         match b.project.config.containers.get(&self.0) {
             Some(container) => replay_all(b, &container.setup),
-            None => Err(Failure::new(format!("Container {:?} is not found", self.0))),
+            None => Err(Failure::new(format!("container {:?} not found", self.0))),
         }
     }
 

@@ -13,18 +13,18 @@ use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, Vers
 use crate::vagga::expansion::Budget;
 
 keys! {
-    /// Builds from a Dockerfile as it stands; it must be the first step.
+    /// Builds from an unmodified Dockerfile. This must be the first step.
     #[scalar(path)]
     pub struct Dockerfile {
-        /// The file.
+        /// Path of the Dockerfile, relative to the project.
         path: PathBuf as RELATIVE = "Dockerfile",
-        /// Directory whose files `COPY` takes; by default that of the file.
+        /// Build context: the directory that `COPY` reads from. Defaults to the directory of the Dockerfile.
         context: Option<PathBuf> as RELATIVE,
-        /// Stage to build; by default the last one.
+        /// Stage to build. Defaults to the last stage.
         target: Option<String>,
-        /// Values for `ARG`.
+        /// Build arguments (values for `ARG`).
         args: BTreeMap<String, String>,
-        /// Containers that take the place of images, by the name behind `FROM` or `--from`.
+        /// Maps image names in `FROM` or `--from` to containers that replace them.
         images: BTreeMap<String, String>,
     }
 }
@@ -51,7 +51,7 @@ impl BuildStep for Dockerfile {
 impl Dockerfile {
     fn fault(&self, project: &std::path::Path) -> String {
         dockerfile::fault(self, project).unwrap_or_else(|| {
-            "it must be the first step of a container in the project's own configuration".into()
+            "!Dockerfile must be the first step of a container in the project's own configuration".into()
         })
     }
 }

@@ -15,17 +15,17 @@ use crate::vagga::oci::{self, Configuration, Image, Known, Layout, Name, Platfor
 use crate::vagga::storage::Startup;
 
 keys! {
-    /// Starts from an OCI image.
+    /// Uses a Docker or OCI image as the base.
     #[scalar(image)]
     pub struct FromImage {
-        /// `HOST/NAME:TAG` of a registry, a path that begins with `./` or `/volumes/`, or the address of an
-        /// archive.
+        /// Registry image (`HOST/NAME:TAG`), local path that starts with `./` or `/volumes/`, or URL of an
+        /// image archive.
         image: String,
-        /// Digest of the archive.
+        /// Expected SHA-256 checksum of the archive.
         sha256: Option<String>,
-        /// Chooses among the images of a directory or archive.
+        /// Selects an image when the directory or archive contains several.
         tag: Option<String>,
-        /// `linux/ARCHITECTURE`; by default that of the machine.
+        /// Platform, as `linux/ARCHITECTURE`. Defaults to the host's platform.
         platform: Option<String>,
     }
 }
@@ -109,10 +109,10 @@ impl FromImage {
         let urls = [address.to_owned()];
         let remote = !address.starts_with(['.', '/']);
         if remote && self.sha256.is_none() {
-            return Err(
-                Failure::new(format!("{address}: an image from the network needs its digest"))
-                    .with_hint("add `sha256:` with the digest of the archive"),
-            );
+            return Err(Failure::new(format!(
+                "{address}: an image archive downloaded from a URL requires a checksum"
+            ))
+            .with_hint("add `sha256:` with the SHA-256 checksum of the archive"));
         }
         if let Some(dir) = b.directory_at(address)? {
             let image = Layout::open(&dir)?.image(self.tag.as_deref(), platform);
@@ -140,7 +140,7 @@ impl FromImage {
 
 /// The first of several places that has an image. The last is the one that is meant, and its answer is shown.
 fn from_registries(b: &mut Builder, places: &[Name], platform: &Platform) -> Result<Image, Failure> {
-    let mut failure = Failure::new("there is no registry to ask");
+    let mut failure = Failure::new("no registry is configured for this image");
     for name in places {
         match from_registry(b, name, platform) {
             Ok(image) => return Ok(image),
@@ -175,7 +175,7 @@ fn from_registry(b: &mut Builder, name: &Name, platform: &Platform) -> Result<Im
 fn scratch(cache: &Path) -> Result<Scratch, Failure> {
     let dir = cache.join("oci");
     fs::create_dir_all(&dir).at("create directory", &dir)?;
-    Scratch::new(&dir, "unpack").at("make a temporary directory in", &dir)
+    Scratch::new(&dir, "unpack").at("create a temporary directory in", &dir)
 }
 
 fn unpack_image(b: &mut Builder, image: &Image) -> Result<(), Failure> {
@@ -200,7 +200,8 @@ fn take_configuration(b: &mut Builder, configuration: &Configuration) {
     if !from.on_build.is_empty() {
         let text = from.on_build.join("; ");
         b.progress.warn(&format!(
-            "the image wants these instructions carried out in a Dockerfile (ONBUILD): write them into yours: {text}"
+            "the base image has ONBUILD instructions, which are not run here; add them to your Dockerfile: \
+             {text}"
         ));
     }
     b.state.startup = Startup {

@@ -13,41 +13,43 @@ use crate::vagga::build::step::{
 use crate::vagga::config::{self, Config};
 
 keys! {
-    /// Takes the steps of a container of another file.
+    /// Runs the build steps of a container defined in another configuration file.
     pub struct SubConfig {
-        /// Where the file is.
+        /// Location of the configuration file: the project, a container or a Git repository.
         source: SubConfigSource = Default::Tag("Directory"),
-        /// The file that has the container.
+        /// Path of the configuration file that defines the container.
         path: PathBuf as RELATIVE = "vagga.yaml",
-        /// Container in that file.
+        /// Name of the container in that file.
         container: String,
-        /// Has no effect.
+        /// Ignored. Accepted for compatibility.
         cache: Option<bool>,
     }
 }
 
 keys! {
-    /// Where `!SubConfig` finds its file.
+    /// Location of the configuration file for `!SubConfig`.
     pub enum SubConfigSource {
         /// The file is in the project.
         Directory,
         /// The file is in the image of this container.
         Container(String),
-        /// The file is in a repository. The first build fetches it, and `vagga _build --force` again.
+        /// The file is in a Git repository. It is fetched by the first build, and again by `vagga _build
+        /// --force`.
         Git(Repository),
     }
 }
 
 keys! {
-    /// The file is in a repository. The first build fetches it, and `vagga _build --force` again.
+    /// The file is in a Git repository. It is fetched by the first build, and again by `vagga _build
+    /// --force`.
     pub struct Repository {
-        /// Address, or a directory of the project (`./NAME`).
+        /// Repository URL, or a directory in the project (`./NAME`).
         url: String,
-        /// Commit or tag.
+        /// Commit or tag to check out.
         revision: Option<String>,
-        /// Branch, where no revision is given; each build takes its newest commit.
+        /// Branch to check out if `revision` is not set. Each build uses its latest commit.
         branch: Option<String>,
-        /// Has no effect.
+        /// Ignored. Accepted for compatibility.
         path: PathBuf as ABSOLUTE = "/",
     }
 }
@@ -70,7 +72,7 @@ impl BuildStep for SubConfig {
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         for step in &self.included(b)? {
             step.carry_out(b)
-                .map_err(|e| e.about(format!("{} of {:?}", step.describe(), self.path)))?;
+                .map_err(|e| e.about(format!("{} in {:?}", step.describe(), self.path)))?;
         }
         b.refresh_resolver()
     }
@@ -124,7 +126,7 @@ impl SubConfig {
         match config.containers.remove(&self.container) {
             Some(container) => Ok(container.setup),
             None => Err(VersionError::failed(format!(
-                "container {:?} is not found in {:?}",
+                "container {:?} not found in {:?}",
                 self.container, self.path
             ))),
         }
@@ -132,7 +134,7 @@ impl SubConfig {
 }
 
 fn load(root: &Root, path: &Path) -> Result<Config, VersionError> {
-    let unreadable = |error: io::Error| VersionError::failed(format!("can't read {path:?}: {error}"));
+    let unreadable = |error: io::Error| VersionError::failed(format!("cannot read {path:?}: {error}"));
     let top = root.path().canonicalize().map_err(unreadable)?;
     // What it includes is beside the file itself, not beside a link to it.
     let file = root.path_inside(path).map_err(|e| match leads_out(&e) {

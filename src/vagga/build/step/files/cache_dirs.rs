@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Mounts directories that are kept between builds: their absolute paths and their names in the cache.
+    /// Mounts cache directories that persist between builds. Maps absolute paths in the container to cache
+    /// names.
     pub struct CacheDirs(BTreeMap<PathBuf, PathBuf>);
 }
 

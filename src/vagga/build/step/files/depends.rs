@@ -7,10 +7,10 @@ use crate::vagga::selection::{Filter, Selection};
 use crate::vagga::version::tree::{link_target, Attributes, Tree};
 
 keys! {
-    /// Copies nothing, but a change of these files builds the container again.
+    /// Rebuilds the container when these files change. Nothing is copied.
     #[scalar(path)]
     pub struct Depends {
-        /// File or directory of the project.
+        /// File or directory in the project.
         path: PathBuf,
         ..filter: Filter,
     }

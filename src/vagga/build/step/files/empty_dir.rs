@@ -8,7 +8,7 @@ use crate::sys::fs::Kind;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
 
 keys! {
-    /// Empties a directory, now and at the end of the build.
+    /// Empties a directory, both at this step and at the end of the build.
     pub struct EmptyDir(PathBuf as ABSOLUTE);
 }
 

@@ -7,7 +7,7 @@ use crate::vagga::build::finish;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Makes a directory, and those above it.
+    /// Creates a directory and any missing parent directories.
     pub struct EnsureDir(PathBuf as ABSOLUTE);
 }
 
@@ -26,8 +26,9 @@ impl BuildStep for EnsureDir {
             .cloned()
             .collect();
         for mount in outer {
-            b.progress
-                .warn(&format!("{path:?} directory is in the volume: {mount:?}"));
+            b.progress.warn(&format!(
+                "directory {path:?} is inside the volume {mount:?}, which will hide it at run time"
+            ));
         }
         finish::ensure_dir(&b.root, path)?;
         b.state.ensure.insert(path.clone());

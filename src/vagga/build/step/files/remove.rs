@@ -12,7 +12,8 @@ use crate::sys::path::Root;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
 
 keys! {
-    /// Removes a file or directory, now and at the end of the build, also of derived containers.
+    /// Removes a file or directory, both at this step and at the end of the build. This also applies to
+    /// derived containers.
     pub struct Remove(PathBuf as ABSOLUTE);
 }
 

@@ -10,7 +10,7 @@ use super::copy::make_parent;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
 
 keys! {
-    /// Writes files: their absolute paths and their contents. The directories must exist.
+    /// Writes text files. Maps absolute paths to file contents. The parent directories must exist.
     pub struct Text(BTreeMap<PathBuf, String>);
 }
 

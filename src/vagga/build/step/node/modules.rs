@@ -22,7 +22,7 @@ pub fn make_known(b: &mut Builder, modules: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     finish::ensure_dir(&b.root, Path::new("/usr/lib"))?;
-    b.root.symlink(modules, KNOWN).at("create link", KNOWN)
+    b.root.symlink(modules, KNOWN).at("create symlink", KNOWN)
 }
 
 /// Makes packages known to everything below `/`, the project included: `import` looks into the `node_modules`
@@ -30,7 +30,7 @@ pub fn make_known(b: &mut Builder, modules: &Path) -> Result<(), Failure> {
 pub fn make_importable(b: &mut Builder) -> Result<(), Failure> {
     match b.root.lstat(ABOVE_ALL) {
         Ok(_) => Ok(()),
-        Err(_) => b.root.symlink(KNOWN, ABOVE_ALL).at("create link", ABOVE_ALL),
+        Err(_) => b.root.symlink(KNOWN, ABOVE_ALL).at("create symlink", ABOVE_ALL),
     }
 }
 
@@ -93,13 +93,14 @@ fn link_programs(b: &mut Builder, from: &Path, modules: &Path, bin: &Path) -> Re
 fn link(b: &mut Builder, target: &Path, at: &Path) -> Result<(), Failure> {
     match b.root.lstat(at) {
         Ok(stat) if stat.kind() != Kind::Symlink => {
-            b.progress
-                .warn(&format!("{at:?} is there already, no link to {target:?} is made"));
+            b.progress.warn(&format!(
+                "not creating a symlink to {target:?} because {at:?} already exists"
+            ));
             return Ok(());
         }
         Ok(_) => b.root.unlink(at).at("remove", at)?,
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(Failure::io("read", at, &e)),
     }
-    b.root.symlink(target, at).at("create link", at)
+    b.root.symlink(target, at).at("create symlink", at)
 }

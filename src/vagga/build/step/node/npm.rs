@@ -100,7 +100,7 @@ pub fn prepare(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
         if b.state.distribution.is_none() {
             let version = repository::DEFAULT_VERSION;
             b.progress
-                .note(&format!("no base system yet: beginning with Alpine {version}"));
+                .note(&format!("no base system specified; using Alpine {version}"));
             system::bootstrap(b, version)?;
         }
         // Node first: a release that is too old for it is refused before anything is fetched.
@@ -142,13 +142,13 @@ fn find(b: &mut Builder, config: &NpmConfig) -> Result<Npm, Failure> {
         prefix: PathBuf::new(),
     };
     let prefix = b.output_of(&npm.command(&["prefix", "--global"])).map_err(|e| {
-        e.or_hint("`install-node: false` needs an npm in the container: set `npm-exe` to its name or path")
+        e.or_hint("`install-node: false` requires npm in the container; set `npm-exe` to its name or path")
     })?;
     npm.prefix = PathBuf::from(String::from_utf8_lossy(&prefix).trim());
     match npm.prefix.is_absolute() {
         true => Ok(npm),
         false => Err(Failure::new(format!(
-            "`{} prefix --global` answers {:?}, not a path",
+            "`{} prefix --global` printed {:?}, which is not an absolute path",
             npm.exe, npm.prefix
         ))),
     }

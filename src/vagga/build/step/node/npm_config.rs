@@ -3,18 +3,18 @@
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Settings of npm and yarn for the steps after it.
+    /// Configures npm and Yarn for the following steps.
     pub struct NpmConfig {
-        /// The npm command.
+        /// Name or path of the npm executable.
         npm_exe: String = "npm",
-        /// Installs node, npm, headers and compiler; otherwise those of the container are taken, and no
+        /// Installs Node.js, npm, headers and a compiler. If false, the container's own are used and no
         /// compiler is installed.
         install_node: bool = true,
-        /// Installs yarn, to stay.
+        /// Installs Yarn and keeps it in the image.
         install_yarn: bool = true,
-        /// The yarn command; another one is taken as it is.
+        /// Name or path of the Yarn executable. A custom executable is used as is.
         yarn_exe: String = super::yarn::EXE,
-        /// Release of yarn 1; by default 1.22.22, which is checked against its digest.
+        /// Yarn 1 version to install. Defaults to 1.22.22, whose checksum is verified.
         yarn_version: Option<String>,
     }
 }

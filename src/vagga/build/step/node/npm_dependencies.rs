@@ -10,20 +10,21 @@ use super::{lock, manifest, modules};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs what a `package.json` names; with a lock file beside it, exactly that.
+    /// Installs the dependencies in `package.json`. If a lock file is next to it, the locked versions are
+    /// installed.
     #[scalar(file)]
     pub struct NpmDependencies {
-        /// The `package.json`, relative to the project.
+        /// Path of `package.json`, relative to the project.
         file: PathBuf = "package.json",
-        /// Takes `dependencies`.
+        /// Installs `dependencies`.
         package: bool = true,
-        /// Takes `devDependencies`.
+        /// Installs `devDependencies`.
         dev: bool = true,
-        /// Takes `peerDependencies`.
+        /// Installs `peerDependencies`.
         peer: bool,
-        /// Takes `bundledDependencies`.
+        /// Installs `bundledDependencies`.
         bundled: bool = true,
-        /// Takes `optionalDependencies`.
+        /// Installs `optionalDependencies`.
         optional: bool,
     }
 }
@@ -100,7 +101,7 @@ impl NpmDependencies {
         let locked = read_json(path)?;
         if lock::has_local_packages(&locked) {
             b.progress.warn(&format!(
-                "{} names packages of the project itself, so it is not used",
+                "ignoring the lock file {} because it refers to local packages in the project",
                 path.display()
             ));
             return install(b, specs);
@@ -133,7 +134,7 @@ impl NpmDependencies {
                 Err(_) => Ok(()),
             })
             .and_then(|()| b.run(&stage.command(npm, arguments)))
-            .map_err(|e| e.or_hint("does the lock file fit package.json? `npm install` brings it up to date"))
+            .map_err(|e| e.or_hint("check that the lock file matches package.json; `npm install` updates it"))
             .and_then(|()| modules::publish(b, &stage.modules(), &npm.prefix));
         stage.remove(b, result)
     }

@@ -4,7 +4,7 @@ use super::npm;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs packages globally.
+    /// Installs npm packages globally.
     pub struct NpmInstall(Vec<String>);
 }
 

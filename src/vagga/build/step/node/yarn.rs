@@ -49,8 +49,9 @@ fn version(asked: Option<&str>) -> Result<String, Failure> {
     match numbers && (plain.starts_with("1.") || plain.starts_with("0.")) {
         true => Ok(plain.to_string()),
         false => Err(
-            Failure::new(format!("yarn-version {text:?} is not a release of yarn 1")).with_hint(
-                "write e.g. 1.22.22; later ones keep packages in the project: run them by a command of the project",
+            Failure::new(format!("yarn-version {text:?} is not a Yarn 1 release")).with_hint(
+                "use a version such as 1.22.22; Yarn 2 and later store packages in the project, so run \
+                 them from a vagga command instead",
             ),
         ),
     }
@@ -90,7 +91,7 @@ fn place(b: &mut Builder, package: &Path) -> Result<(), Failure> {
     b.root
         .remove_all(EXE)
         .and_then(|()| b.root.symlink(&target, EXE))
-        .at("create link", EXE)
+        .at("create symlink", EXE)
 }
 
 #[cfg(test)]
@@ -104,7 +105,7 @@ mod tests {
         assert!(version(Some("4.1.0"))
             .unwrap_err()
             .message
-            .contains("not a release of yarn 1"));
+            .contains("not a Yarn 1 release"));
         assert!(version(Some("1.x; rm")).is_err());
     }
 }

@@ -13,14 +13,14 @@ use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs what a `yarn.lock` pins.
+    /// Installs the package versions pinned in `yarn.lock`.
     #[scalar(dir)]
     pub struct YarnDependencies {
-        /// Directory of `package.json` and `yarn.lock`.
+        /// Directory that contains `package.json` and `yarn.lock`.
         dir: PathBuf as RELATIVE = ".",
-        /// Leaves out `devDependencies`.
+        /// Skips `devDependencies`.
         production: bool,
-        /// Makes `optionalDependencies` a part of the version.
+        /// Includes `optionalDependencies` in the container's version hash.
         optional: bool,
     }
 }
@@ -44,7 +44,7 @@ impl BuildStep for YarnDependencies {
             for (name, spec) in manifest::entries(&package, group).map_err(VersionError::failed)? {
                 if !patterns.contains(format!("{name}@{spec}").as_str()) {
                     return Err(VersionError::NotReady(format!(
-                        "{lock_path:?} is stale: it does not mention {name}@{spec}"
+                        "{lock_path:?} is out of date: it does not list {name}@{spec}"
                     )));
                 }
                 e.field(&name, spec);

@@ -3,7 +3,7 @@
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs packages for the build; they are removed at its end.
+    /// Installs distribution packages for the build only. They are removed when the build ends.
     pub struct BuildDeps(Vec<String>);
 }
 

@@ -3,7 +3,7 @@
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs packages, to stay.
+    /// Installs distribution packages (with apt or apk) and keeps them in the image.
     pub struct Install(Vec<String>);
 }
 

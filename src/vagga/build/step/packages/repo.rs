@@ -3,7 +3,8 @@
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Adds a component or suite of the distribution: `contrib`, `trixie-backports/main`, `community`.
+    /// Enables a component or suite of the distribution, such as `contrib`, `trixie-backports/main` or
+    /// `community`.
     pub struct Repo(String);
 }
 
@@ -16,8 +17,8 @@ impl BuildStep for Repo {
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let name = &self.0;
         if name.matches('/').count() > 1 {
-            return Err(Failure::new(format!("Cannot parse repository string {name:?}"))
-                .with_hint("write !Repo component or !Repo suite/component"));
+            return Err(Failure::new(format!("invalid repository name {name:?}"))
+                .with_hint("use !Repo component or !Repo suite/component"));
         }
         b.with_distribution(|d, b| d.add_repo(b, name))
     }

@@ -112,7 +112,8 @@ fn find(b: &Builder) -> Result<Composer, Failure> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     let script = guest::find_program(&b.root, Path::new("composer"), &path).map_err(|e| {
         e.with_hint(
-            "without a base system that has it, put composer.phar at /usr/local/bin/composer by !Download",
+            "if the base system has no composer package, use !Download to put composer.phar at \
+             /usr/local/bin/composer",
         )
     })?;
     Ok(Composer {
@@ -144,7 +145,7 @@ fn link_runtime(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure>
         return Ok(());
     }
     match config.runtime_exe.clone().or_else(|| newest_runtime(b)) {
-        Some(exe) if exe != PHP => b.root.symlink(exe, PHP).at("create link", PHP),
+        Some(exe) if exe != PHP => b.root.symlink(exe, PHP).at("create symlink", PHP),
         _ => Ok(()),
     }
 }
@@ -165,7 +166,9 @@ fn write_settings(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failur
         .as_deref()
         .unwrap_or(".:/usr/local/lib/composer");
     if path.contains(['\n', '"']) {
-        return Err(Failure::new(format!("include-path {path:?} is not a path")));
+        return Err(Failure::new(format!(
+            "include-path {path:?} must not contain a newline or a double quote"
+        )));
     }
     for dir in settings_directories(b) {
         let file = dir.join("vagga.ini");

@@ -5,19 +5,20 @@ use std::path::PathBuf;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Settings of composer for the steps after it.
+    /// Configures Composer for the following steps.
     pub struct ComposerConfig {
-        /// Interpreter; by default `/usr/bin/php`. Another one gets this name if it is free.
+        /// PHP interpreter. Defaults to `/usr/bin/php`. A custom interpreter is symlinked to that path if it
+        /// does not exist.
         runtime_exe: Option<String>,
-        /// The `include_path` of php; by default `.:/usr/local/lib/composer`.
+        /// PHP `include_path`. Defaults to `.:/usr/local/lib/composer`.
         include_path: Option<String>,
-        /// Installs php.
+        /// Installs PHP.
         install_runtime: bool = true,
-        /// Installs compiler and headers of php.
+        /// Installs a compiler and the PHP headers.
         install_dev: bool,
-        /// Leaves composer in the image.
+        /// Keeps Composer in the image.
         keep_composer: bool,
-        /// Where packages go; by default `/usr/local/lib/composer/vendor`.
+        /// Directory to install packages in. Defaults to `/usr/local/lib/composer/vendor`.
         vendor_dir: Option<PathBuf>,
     }
 }

@@ -20,14 +20,14 @@ const PROJECT_KEYS: [&str; 8] = [
 ];
 
 keys! {
-    /// Installs what a `composer.lock` pins.
+    /// Installs the package versions pinned in `composer.lock`.
     #[scalar(working_dir)]
     pub struct ComposerDependencies {
-        /// Directory of `composer.json`; by default the project.
+        /// Directory that contains `composer.json`. Defaults to the project directory.
         working_dir: Option<String>,
-        /// Installs `require-dev`, too.
+        /// Also installs the `require-dev` packages.
         dev: bool = true,
-        /// `source` or `dist`.
+        /// Preferred installation method: `source` or `dist`.
         prefer: Option<String>,
         /// Passes `--ignore-platform-reqs`.
         ignore_platform_reqs: bool,
@@ -82,7 +82,7 @@ impl BuildStep for ComposerDependencies {
         b.state.used.composer.insert(work_dir);
         if !locked && lock.exists() {
             b.progress.hint(&format!(
-                "composer has written {:?}: commit it, so that everybody gets the same packages",
+                "composer created {:?}; commit it so that everyone gets the same package versions",
                 dir.join("composer.lock")
             ));
         }
@@ -147,7 +147,7 @@ impl ComposerDependencies {
             Some("dist") => Some("--prefer-dist"),
             Some(bad) => {
                 return Err(Failure::new(format!(
-                    "Value of 'ComposerDependencies.prefer' must be either 'source' or 'dist', '{bad}' given"
+                    "`prefer` of !ComposerDependencies must be `source` or `dist`, not {bad:?}"
                 )))
             }
         };
@@ -210,7 +210,7 @@ mod tests {
         };
         assert_eq!(
             wrong.options().unwrap_err().message,
-            "Value of 'ComposerDependencies.prefer' must be either 'source' or 'dist', 'wrong' given"
+            "`prefer` of !ComposerDependencies must be `source` or `dist`, not \"wrong\""
         );
     }
 }

@@ -4,7 +4,7 @@ use super::composer::{self, prepare, HOME};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs packages globally.
+    /// Installs Composer packages globally.
     pub struct ComposerInstall(Vec<String>);
 }
 

@@ -22,9 +22,8 @@ impl BuildStep for Cmd {
     /// A bare name is searched in the build's `PATH`.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         if self.0.is_empty() {
-            return Err(
-                Failure::new("the command is empty").with_hint("give at least the program: !Cmd [/bin/true]")
-            );
+            return Err(Failure::new("the command is empty")
+                .with_hint("specify a program, for example !Cmd [/bin/true]"));
         }
         keeping::run(b, &GuestCommand::new(&self.0))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Sets variables for the steps after it.
+    /// Sets environment variables for the following build steps.
     pub struct Env(BTreeMap<String, String>);
 }
 

@@ -7,21 +7,21 @@ use crate::vagga::build::keeping;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Runs a script as another user.
+    /// Runs a shell script as another user.
     pub struct RunAs {
-        /// User that the script sees.
+        /// User ID that the script runs as.
         user_id: u32 = 0,
-        /// Group that the script sees.
+        /// Group ID that the script runs as.
         group_id: u32 = 0,
-        /// User of the container to whom its files belong; by default `user-id`.
+        /// User ID in the container that owns the files the script creates. Defaults to `user-id`.
         external_user_id: Option<u32>,
-        /// Further groups.
+        /// Supplementary group IDs.
         supplementary_gids: Vec<u32>,
-        /// Directory, relative to the project.
+        /// Working directory, relative to the project.
         work_dir: PathBuf = "/work",
-        /// Leaves the script only a loopback interface.
+        /// Runs the script without network access, with only a loopback interface.
         isolate_network: bool,
-        /// Script for `/bin/sh -exc`.
+        /// Shell script, run with `/bin/sh -exc`.
         script: String,
     }
 }

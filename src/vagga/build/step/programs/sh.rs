@@ -5,7 +5,7 @@ use crate::vagga::build::keeping;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Runs a script with `/bin/sh -exc`.
+    /// Runs a shell script with `/bin/sh -exc`.
     pub struct Sh(String);
 }
 

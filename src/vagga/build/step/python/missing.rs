@@ -66,7 +66,7 @@ pub fn add(b: &mut Builder, pip: &Pip, requirements: &[String], may_build: bool)
         }
         let with_all = ["--constraint", STAYS].map(String::from);
         let alone = ["--no-deps"].map(String::from);
-        let mut added = Err(Failure::new("nothing was tried"));
+        let mut added = Err(Failure::new("no installation was attempted"));
         for how in [with_all.as_slice(), &alone] {
             let own = pip::options_of(b)?;
             let options: Vec<String> = own
@@ -122,20 +122,21 @@ pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
     let text = String::from_utf8_lossy(&text);
     for line in text.lines().filter(|line| line.contains(" has requirement ")) {
         b.progress.warn(&format!(
-            "Python packages do not fit together: {}",
+            "Python packages have conflicting requirements: {}",
             line.trim_end_matches('.')
         ));
     }
     let missing = missing(&text);
     if !missing.is_empty() {
         b.progress.warn(&format!(
-            "Python packages need others, which were not installed: {missing}"
+            "dependencies of Python packages are not installed: {missing}"
         ));
         b.progress.hint(match dependencies {
             Some(_) => {
-                "put `- !PipConfig { dependencies: true }` before the step that installs them, or list all packages"
+                "add `- !PipConfig { dependencies: true }` before the step that installs them, or list all \
+                 dependencies explicitly"
             }
-            None => "`vagga --verbose _build --force` shows why, or list all packages",
+            None => "run `vagga --verbose _build --force` to see why, or list all dependencies explicitly",
         });
     }
 }

@@ -235,8 +235,9 @@ fn find_pip(b: &mut Builder, family: Family, interpreter: String) -> Result<Pip,
     if !answer.is_empty() {
         let words = [pip.interpreter.as_str(), "-c", BUNDLED];
         let wheel = b.output_of(&GuestCommand::new(words)).map_err(|e| {
-            Failure::new(format!("{} has no pip: {e}", pip.interpreter))
-                .with_hint("install pip with the interpreter named by python-exe, e.g. by !Install or !Sh")
+            Failure::new(format!("pip is not available for {}: {e}", pip.interpreter)).with_hint(
+                "install pip for the interpreter set in `python-exe`, for example with !Install or !Sh",
+            )
         })?;
         pip.wheel = Some(String::from_utf8_lossy(&wheel).trim().to_string());
     }
@@ -254,7 +255,7 @@ const ONLY_READY: &str = "import os, runpy, subprocess, sys\n\
     start = subprocess.Popen.__init__\n\
     def guarded(self, args, *more, **named):\n\
     \x20   if isinstance(args, (list, tuple)) and args[0] == sys.executable:\n\
-    \x20       print('A package has to be built: that needs a compiler.', file=sys.stderr, flush=True)\n\
+    \x20       print('A package must be built from source, which requires a compiler.', file=sys.stderr, flush=True)\n\
     \x20       os._exit(87)\n\
     \x20   return start(self, args, *more, **named)\n\
     subprocess.Popen.__init__ = guarded\n\

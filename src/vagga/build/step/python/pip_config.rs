@@ -3,26 +3,26 @@
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Settings of pip for the steps after it.
+    /// Configures pip for the following steps.
     pub struct PipConfig {
-        /// Passed as `--find-links`.
+        /// URLs or paths passed to pip as `--find-links`.
         find_links: Vec<String>,
-        /// Package indexes, the main one first; by default those of the host's pip.
+        /// Package index URLs, starting with the primary index. Defaults to the host's pip configuration.
         index_urls: Vec<String>,
-        /// Hosts whose certificates are not checked.
+        /// Hosts whose TLS certificates are not verified.
         trusted_hosts: Vec<String>,
-        /// `true`: leaves all versions to pip; `false`: installs only what is listed. By default what listed packages
-        /// need is added to them.
+        /// If `true`, pip resolves all dependencies. If `false`, only the listed packages are installed. By
+        /// default, the listed packages are installed and their missing dependencies are then added.
         dependencies: Option<bool>,
-        /// Keeps built wheels in the cache, for each base system apart.
+        /// Caches built wheels, separately for each base system.
         cache_wheels: bool = true,
-        /// Installs interpreter, headers and compiler; otherwise those of the container are taken.
+        /// Installs the Python interpreter, headers and a compiler. If false, the container's own are used.
         install_python: bool = true,
-        /// Accepts pre-releases.
+        /// Allows pre-release versions.
         allow_pre_releases: bool,
-        /// Interpreter, which brings its pip or `ensurepip`; by default `python3`.
+        /// Python interpreter, which must provide pip or `ensurepip`. Defaults to `python3`.
         python_exe: Option<String>,
-        /// Has no effect.
+        /// Ignored. Accepted for compatibility.
         get_pip_args: Vec<String>,
     }
 }

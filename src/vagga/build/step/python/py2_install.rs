@@ -4,7 +4,7 @@ use super::pip::{self, Family};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs packages of Python 2.
+    /// Installs Python 2 packages with pip.
     pub struct Py2Install(Vec<String>);
 }
 

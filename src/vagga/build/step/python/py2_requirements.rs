@@ -7,7 +7,7 @@ use super::requirements::{self, REQUIREMENTS};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs the packages that a requirements file lists, for Python 2.
+    /// Installs the Python 2 packages listed in a requirements file.
     pub struct Py2Requirements(PathBuf as REQUIREMENTS);
 }
 

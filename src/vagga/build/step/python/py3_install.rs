@@ -4,7 +4,7 @@ use super::pip::{self, Family};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs packages of Python 3.
+    /// Installs Python 3 packages with pip.
     pub struct Py3Install(Vec<String>);
 }
 

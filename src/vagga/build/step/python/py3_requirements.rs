@@ -7,7 +7,7 @@ use super::requirements::{self, REQUIREMENTS};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs the packages that a requirements file lists.
+    /// Installs the Python 3 packages listed in a requirements file.
     pub struct Py3Requirements(PathBuf as REQUIREMENTS);
 }
 

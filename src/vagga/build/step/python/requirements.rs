@@ -45,14 +45,16 @@ impl Requirements {
 
     fn include(&mut self, project: &Root, file: &Path) -> Result<(), String> {
         if self.open.iter().any(|f| f == file) {
-            return Err(format!("Cyclic requirement: {file:?}"));
+            return Err(format!(
+                "requirements file {file:?} includes itself; remove the cyclic reference"
+            ));
         }
         let mut bytes = Vec::new();
         let read = project
             .open_read(file)
             .and_then(|mut f| f.read_to_end(&mut bytes));
-        read.map_err(|e| format!("can't read {file:?}: {e}"))?;
-        let text = decode(&bytes).map_err(|why| format!("can't read {file:?}: {why}"))?;
+        read.map_err(|e| format!("cannot read {file:?}: {e}"))?;
+        let text = decode(&bytes).map_err(|why| format!("cannot read {file:?}: {why}"))?;
         self.open.push(file.to_path_buf());
         for line in lines(&text) {
             let at = format!("{}, line {}", file.display(), line.number);
@@ -78,9 +80,8 @@ impl Requirements {
         let ignored = line.included().into_iter().skip(usize::from(first.is_some()));
         for name in ignored {
             let at = format!("{}, line {}", file.display(), line.number);
-            self.ignored.push(format!(
-                "{at}: pip ignores {name:?} here: put it on a line of its own"
-            ));
+            self.ignored
+                .push(format!("{at}: pip ignores {name:?} here; put it on its own line"));
             let is_file = |path: &PathBuf| !self.open.contains(path) && project.open_read(path).is_ok();
             if let Some(path) = place(file, &name).filter(is_file) {
                 self.include(project, &path)?;
@@ -302,7 +303,8 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         // Right for Latin-1; of the others everything that matters here is in ASCII.
         true => Ok(bytes.iter().map(|b| char::from(*b)).collect()),
         false => Err(
-            "it is not in UTF-8; save it so, or name the encoding in its first line: `# -*- coding: latin-1 -*-`",
+            "the file is not valid UTF-8; convert it, or declare its encoding in the first line: `# -*- \
+             coding: latin-1 -*-`",
         ),
     }
 }

@@ -51,10 +51,10 @@ fn files_are_included_however_they_are_named() {
     }
     assert!(read("-r missing.txt")
         .unwrap_err()
-        .starts_with("r.txt, line 1: can't read \"missing.txt\""));
+        .starts_with("r.txt, line 1: cannot read \"missing.txt\""));
     assert!(read("\n-r r.txt")
         .unwrap_err()
-        .contains("r.txt, line 2: Cyclic requirement"));
+        .contains("r.txt, line 2: requirements file \"r.txt\" includes itself"));
 }
 
 #[test]
@@ -126,5 +126,5 @@ fn encodings_are_those_that_pip_knows() {
     }
     assert!(read(b"# caf\xe9\n")
         .unwrap_err()
-        .contains("not in UTF-8; save it so"));
+        .contains("not valid UTF-8; convert it"));
 }

@@ -67,7 +67,7 @@ impl Source {
             false => Some(url.to_owned()),
         };
         let bad = |why: &str| Failure::new(format!("{}: submodule {url:?} {why}", self.url));
-        let address = address.ok_or_else(|| bad("is not a valid relative address"))?;
+        let address = address.ok_or_else(|| bad("is not a valid relative URL"))?;
         let local = is_local(&address);
         let allowed = match local {
             false => true,
@@ -82,7 +82,7 @@ impl Source {
                 address,
                 local,
             }),
-            false => Err(bad("is outside of what this build may read")),
+            false => Err(bad("is outside the directories that this build may read")),
         }
     }
 }
@@ -91,7 +91,7 @@ impl Source {
 pub fn check_word(word: &str) -> Result<(), Failure> {
     match word.is_empty() || word.starts_with('-') || word.contains(['\0', '\n']) {
         true => Err(Failure::new(format!(
-            "{word:?} is neither an address nor a revision of a repository"
+            "{word:?} is not a valid repository URL or revision"
         ))),
         false => Ok(()),
     }

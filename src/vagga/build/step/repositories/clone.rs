@@ -40,7 +40,7 @@ pub fn updated(program: &Program, dir: &Path, wanted: &Wanted) -> Result<Commit,
 }
 
 fn locked(path: &Path, url: &str) -> Result<Lock, Failure> {
-    let say = || crate::tell!("Other process is updating the clone of {url}. Waiting...");
+    let say = || crate::tell!("Another process is updating the clone of {url}. Waiting...");
     lock_waiting(path, say).at("lock", path)
 }
 

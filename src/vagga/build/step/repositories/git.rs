@@ -8,15 +8,15 @@ use crate::config::schema::ABSOLUTE;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Checks out a repository, with its submodules.
+    /// Checks out a Git repository, including its submodules.
     pub struct Git {
-        /// Address, or a directory of the project (`./NAME`).
+        /// Repository URL, or a directory in the project (`./NAME`).
         url: String,
-        /// Commit or tag.
+        /// Commit or tag to check out.
         revision: Option<String>,
-        /// Branch, where no revision is given; each build takes its newest commit.
+        /// Branch to check out if `revision` is not set. Each build uses its latest commit.
         branch: Option<String>,
-        /// Directory to write to.
+        /// Destination directory in the container.
         path: PathBuf as ABSOLUTE,
     }
 }

@@ -10,14 +10,14 @@ use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoCo
 use crate::vagga::config::Project;
 
 keys! {
-    /// Makes what `git describe` says a part of the version.
+    /// Includes the output of `git describe` in the container's version hash.
     #[scalar(output_file)]
     pub struct GitDescribe {
-        /// Repository, relative to the project.
+        /// Path of the repository, relative to the project.
         repo: PathBuf = "/work",
-        /// Writes what git says to this file.
+        /// File in the container to write the output of `git describe` to.
         output_file: Option<PathBuf> as ABSOLUTE,
-        /// Considers only tags that match.
+        /// Considers only tags that match this pattern.
         pattern: Option<String>,
     }
 }
@@ -62,8 +62,8 @@ impl GitDescribe {
         let output = git(project, &dir, self.pattern.as_deref())
             .output()
             .map_err(|e| match e.kind() {
-                std::io::ErrorKind::NotFound => "git is not found on this machine: install it".to_string(),
-                _ => format!("can't run git: {e}"),
+                std::io::ErrorKind::NotFound => "git is not installed on the host; install it".to_string(),
+                _ => format!("cannot run git: {e}"),
             })?;
         let text = String::from_utf8_lossy(&output.stdout).trim_end().to_string();
         if output.status.success() && !text.is_empty() {
@@ -71,7 +71,7 @@ impl GitDescribe {
         }
         let why = String::from_utf8_lossy(&output.stderr);
         Err(format!(
-            "can't describe repository {:?}: {}",
+            "git describe failed in repository {:?}: {}",
             self.repo,
             why.lines().next().unwrap_or("git failed").trim()
         ))
@@ -80,9 +80,10 @@ impl GitDescribe {
 
 /// The host directory of a repository below `/work`, to which links of the project may lead.
 fn repository(project: &Project, repo: &Path) -> Result<PathBuf, String> {
-    let below = below_work(repo).ok_or_else(|| format!("repository {repo:?} is not below /work"))?;
+    let below = below_work(repo)
+        .ok_or_else(|| format!("repository {repo:?} must be inside /work (the project directory)"))?;
     if below.components().any(|c| c == Component::ParentDir) {
-        return Err(format!("repository {repo:?} leads out of the project"));
+        return Err(format!("repository {repo:?} points outside the project"));
     }
     project.file(below).map_err(|e| e.message)
 }

@@ -10,17 +10,17 @@ use crate::vagga::build::keeping;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError, MAKE_INSTALL};
 
 keys! {
-    /// Checks out a repository to a temporary directory and runs a script there.
+    /// Checks out a Git repository to a temporary directory and runs a script there.
     pub struct GitInstall {
-        /// Address, or a directory of the project (`./NAME`).
+        /// Repository URL, or a directory in the project (`./NAME`).
         url: String,
-        /// Commit or tag.
+        /// Commit or tag to check out.
         revision: Option<String>,
-        /// Branch, where no revision is given; each build takes its newest commit.
+        /// Branch to check out if `revision` is not set. Each build uses its latest commit.
         branch: Option<String>,
-        /// Directory to run the script in.
+        /// Directory in the repository to run the script in.
         subdir: PathBuf as RELATIVE = ".",
-        /// Script for `/bin/sh -ex`.
+        /// Shell script, run with `/bin/sh -ex`.
         script: String = MAKE_INSTALL,
     }
 }

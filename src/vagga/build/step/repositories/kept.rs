@@ -29,7 +29,7 @@ pub fn keep(project: &Project, storage: &Storage, s: &Repository, refresh: bool)
     let program = Program::new(&wanted.source, project.settings.proxy_env_vars);
     let commit = clone::updated(&program, &clones, &wanted)?;
     let parent = storage.checkouts();
-    let scratch = Scratch::new(&parent, ".tmp").at("make a temporary directory in", &parent)?;
+    let scratch = Scratch::new(&parent, ".tmp").at("create a temporary directory in", &parent)?;
     let fresh = scratch.path().join("files");
     fs::create_dir(&fresh).at("create", &fresh)?;
     export(&program, &commit, &Root::open(&fresh).at("open", &fresh)?)?;

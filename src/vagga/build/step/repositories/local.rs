@@ -37,11 +37,11 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
         return Ok(());
     }
     let failed = |e: io::Error| match leads_out(&e) || dir.is_relative() {
-        true => Failure::new(format!("{url}: the repository is outside of the project")).with_hint(
-            "write ./NAME for a directory of the project, or name the directory in external-volumes of your \
-             settings and write /volumes/NAME",
+        true => Failure::new(format!("{url}: the repository is outside the project")).with_hint(
+            "use ./NAME for a directory in the project, or add the directory to `external-volumes` in your \
+             settings and use /volumes/NAME",
         ),
-        false => Failure::new(format!("{url}: can't read the repository: {e}")),
+        false => Failure::new(format!("{url}: cannot read the repository: {e}")),
     };
     if dir.is_relative() {
         return Err(failed(io::ErrorKind::NotFound.into()));
@@ -54,10 +54,10 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
     }
     parts(&top, &dir).map_err(|e| match leads_out(&e) {
         true => Failure::new(format!(
-            "{url}: parts of the repository are outside of the project"
+            "{url}: parts of the repository are stored outside the project"
         ))
-        .with_hint("git clone --no-local the repository into the project"),
-        false => Failure::new(format!("{url}: can't read the repository: {e}")),
+        .with_hint("clone the repository into the project with `git clone --no-local`"),
+        false => Failure::new(format!("{url}: cannot read the repository: {e}")),
     })
 }
 

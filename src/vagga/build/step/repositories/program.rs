@@ -151,5 +151,5 @@ fn guarded() -> Command {
 }
 
 fn missing(error: &std::io::Error) -> Failure {
-    Failure::new(format!("can't run git: {error}")).with_hint("install the package git on this machine")
+    Failure::new(format!("cannot run git: {error}")).with_hint("install git on the host")
 }

@@ -62,7 +62,8 @@ pub fn with_own_cache(storage: &Storage) -> Result<Storage, Failure> {
             own.shared = own.cache.clone();
         }
         log::warn!(
-            "git has brought {:?}, which vagga has not made: it is not used (to get rid of it: git rm -r .vagga)",
+            "ignoring the cache {:?} because it is tracked by git and was not created by vagga; remove it \
+             with `git rm -r .vagga`",
             storage.cache
         );
     }

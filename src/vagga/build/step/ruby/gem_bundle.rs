@@ -13,14 +13,14 @@ use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoCo
 const POLICIES: [&str; 3] = ["LowSecurity", "MediumSecurity", "HighSecurity"];
 
 keys! {
-    /// Installs what a `Gemfile.lock` pins.
+    /// Installs the gem versions pinned in `Gemfile.lock`.
     #[scalar(gemfile)]
     pub struct GemBundle {
-        /// The Gemfile, relative to the project.
+        /// Path of the Gemfile, relative to the project.
         gemfile: PathBuf = "Gemfile",
-        /// Groups to leave out.
+        /// Gem groups to skip.
         without: Vec<String>,
-        /// `LowSecurity`, `MediumSecurity` or `HighSecurity`.
+        /// Gem trust policy: `LowSecurity`, `MediumSecurity` or `HighSecurity`.
         trust_policy: Option<String>,
     }
 }
@@ -44,7 +44,7 @@ impl BuildStep for GemBundle {
         match e.work.stat(&lock) {
             Ok(_) => e.raw(text.as_bytes()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(VersionError::failed(format!("can't read {lock:?}: {error}"))),
+            Err(error) => return Err(VersionError::failed(format!("cannot read {lock:?}: {error}"))),
         }
         significant(&text).for_each(|line| e.field("line", line));
         if !self.without.is_empty() {
@@ -85,7 +85,7 @@ impl BuildStep for GemBundle {
         b.run(&command)?;
         if !locked && lock.exists() {
             b.progress.hint(&format!(
-                "bundler has written {:?}: commit it, so that everybody gets the same gems",
+                "bundler created {:?}; commit it so that everyone gets the same gem versions",
                 lock_file(&self.gemfile)
             ));
         }
@@ -134,8 +134,8 @@ impl GemBundle {
 fn check_policy(policy: Option<&str>) -> Result<(), Failure> {
     match policy {
         Some(bad) if !POLICIES.contains(&bad) => Err(Failure::new(format!(
-            "Value of 'GemBundle.trust_policy' must be 'LowSecurity', 'MediumSecurity' or 'HighSecurity', \
-             '{bad}' given"
+            "`trust-policy` of !GemBundle must be `LowSecurity`, `MediumSecurity` or `HighSecurity`, not \
+             {bad:?}"
         ))),
         _ => Ok(()),
     }

@@ -3,13 +3,13 @@
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Settings of gem for the steps after it.
+    /// Configures RubyGems for the following steps.
     pub struct GemConfig {
-        /// Installs ruby, headers and compiler; otherwise those of the container are taken.
+        /// Installs Ruby, headers and a compiler. If false, the container's own are used.
         install_ruby: bool = true,
-        /// The gem command; by default `/usr/bin/gem`. Another one is never updated.
+        /// Path of the gem executable. Defaults to `/usr/bin/gem`. A custom executable is never updated.
         gem_exe: Option<String>,
-        /// Updates rubygems first, where the base system allows it (Debian and Ubuntu do not).
+        /// Updates RubyGems first if the base system allows it (Debian and Ubuntu do not).
         update_gem: bool = true,
     }
 }

@@ -5,7 +5,7 @@ use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs gems: `name` or `name:version`.
+    /// Installs Ruby gems, given as `name` or `name:version`.
     pub struct GemInstall(Vec<String>);
 }
 

@@ -38,7 +38,7 @@ fn read(project: &Root, path: &Path) -> Result<String, String> {
         .open_read(path)
         .and_then(|mut file| file.read_to_string(&mut text));
     read.map(|_| text)
-        .map_err(|e| format!("can't read {path:?}: {e}"))
+        .map_err(|e| format!("cannot read {path:?}: {e}"))
 }
 
 /// Files that a Gemfile in `dir` names by plain strings.

@@ -51,12 +51,15 @@ pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
     let dir = b
         .output_of(&GuestCommand::new([gem.as_str(), "env", "gemdir"]))
         .map_err(|e| {
-            e.or_hint("`install-ruby: false` needs ruby in the container: set `gem-exe` to its gem command")
+            e.or_hint(
+                "`install-ruby: false` requires Ruby in the container; set `gem-exe` to the path of its \
+                 gem executable",
+            )
         })?;
     let dir = PathBuf::from(String::from_utf8_lossy(&dir).trim());
     if !dir.is_absolute() {
         return Err(Failure::new(format!(
-            "`{gem} env gemdir` answers {dir:?}, not a path"
+            "`{gem} env gemdir` printed {dir:?}, which is not an absolute path"
         )));
     }
     b.mount_cache(&dir.join("cache"), Path::new("gems-cache"))?;
@@ -76,7 +79,11 @@ fn is_apt(b: &mut Builder) -> bool {
 /// Updates rubygems itself.
 fn update(b: &mut Builder, gem: &str) -> Result<(), Failure> {
     b.run(&GuestCommand::new([gem, "update", "--system", "--no-document"]))
-        .map_err(|e| e.or_hint("`!GemConfig { update-gem: false }` keeps the rubygems of the base system"))
+        .map_err(|e| {
+            e.or_hint(
+                "add `!GemConfig { update-gem: false }` to keep the RubyGems version of the base system",
+            )
+        })
 }
 
 pub fn version_of(b: &mut Builder, gem: &str) -> Result<String, Failure> {

@@ -4,7 +4,8 @@ use crate::vagga::build::alpine::system;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs a minimal Alpine: a release like v3.22, `edge` or `latest-stable`.
+    /// Installs a minimal Alpine base system. The value is a release, such as `v3.22`, `edge` or
+    /// `latest-stable`.
     pub struct Alpine(String);
 }
 

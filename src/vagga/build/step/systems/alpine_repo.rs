@@ -6,19 +6,19 @@ use crate::vagga::build::alpine::system::AlpineSystem;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Adds a repository of Alpine.
+    /// Adds an Alpine package repository.
     pub struct AlpineRepo {
-        /// Address; by default the mirror.
+        /// Repository URL. Defaults to the configured mirror.
         url: Option<String>,
-        /// Branch; by default that of the container.
+        /// Alpine branch. Defaults to the container's release.
         branch: Option<String>,
-        /// Name, such as community.
+        /// Repository name, such as `community`.
         repo: String,
-        /// Takes packages from it only as `name@tag`.
+        /// Repository tag. Packages from a tagged repository are installed only when requested as `name@tag`.
         tag: Option<String>,
-        /// Files of the project with its public keys.
+        /// Files in the project that contain the repository's public keys.
         keys: Vec<String>,
-        /// Goes on without a valid signature.
+        /// Trusts the repository without a valid signature.
         trusted: bool,
     }
 }

@@ -17,7 +17,7 @@ pub fn with_apt(
         match distribution.as_apt() {
             Some(system) => call(system, b),
             None => Err(Failure::new(format!(
-                "step !{step} needs Ubuntu or Debian, but this container is {name}"
+                "step !{step} requires Ubuntu or Debian, but the container is based on {name}"
             ))),
         }
     })
@@ -32,7 +32,7 @@ pub fn with_ubuntu(
     with_apt(b, step, |system, b| match system.family() {
         Family::Ubuntu => call(system, b),
         Family::Debian => Err(Failure::new(format!(
-            "step !{step} needs Ubuntu, but this container is Debian {}",
+            "step !{step} requires Ubuntu, but the container is based on Debian {}",
             system.codename()
         ))),
     })

@@ -7,11 +7,11 @@ use crate::vagga::build::debian::keys::trust;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Adds keys that apt trusts, each in a file of its own.
+    /// Adds trusted signing keys for apt. Each key is stored in its own file.
     pub struct AptTrust {
-        /// Key server; by default that of Ubuntu.
+        /// Key server. Defaults to the Ubuntu key server.
         server: Option<String>,
-        /// Fingerprints, or paths of key files of the project.
+        /// Key fingerprints, or paths of key files in the project.
         keys: Vec<String>,
     }
 }

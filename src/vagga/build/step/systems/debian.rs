@@ -6,7 +6,7 @@ use crate::vagga::build::debian::system::AptSystem;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs a minimal Debian of this release.
+    /// Installs a minimal Debian base system of the given release.
     pub struct Debian(String);
 }
 

@@ -11,22 +11,22 @@ use crate::vagga::build::debian::variant::Variant;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Installs a minimal Debian, with options.
+    /// Installs a minimal Debian base system, with additional options.
     #[scalar(codename)]
     pub struct DebianRelease {
-        /// Release, such as trixie or stable.
+        /// Release name, such as `trixie` or `stable`.
         codename: String,
-        /// Address of the archive.
+        /// URL of the Debian mirror.
         mirror: Option<String>,
-        /// Architecture; by default that of the machine.
+        /// CPU architecture. Defaults to the host's architecture.
         arch: Option<String>,
-        /// `essential`, `apt`, `minbase`, `buildd` or `standard`; by default `minbase`.
+        /// Initial package set: `essential`, `apt`, `minbase`, `buildd` or `standard`. Defaults to `minbase`.
         variant: Option<String>,
-        /// Components of the archive.
+        /// Repository components to enable.
         components: Vec<String> = Default::Words(&["main"]),
-        /// File of the project with the keys to trust.
+        /// File in the project that contains the trusted signing keys.
         keyring: Option<PathBuf>,
-        /// Goes on without a valid signature.
+        /// Trusts the repository without a valid signature.
         trusted: bool,
     }
 }
@@ -71,7 +71,7 @@ impl DebianRelease {
         if let Some(name) = &self.variant {
             release.variant = Variant::parse(name).ok_or_else(|| {
                 Failure::new(format!("unknown variant {name:?}"))
-                    .with_hint("variants are essential, apt, minbase, buildd and standard")
+                    .with_hint("use essential, apt, minbase, buildd or standard")
             })?;
         }
         if let Some(arch) = &self.arch {

@@ -9,7 +9,7 @@ use crate::vagga::build::debian::system::AptSystem;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
 
 keys! {
-    /// Installs a minimal Ubuntu of this release.
+    /// Installs a minimal Ubuntu base system of the given release.
     pub struct Ubuntu(String);
 }
 

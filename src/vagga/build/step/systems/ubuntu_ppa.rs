@@ -5,7 +5,7 @@ use crate::vagga::build::debian::keys::add_ppa;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Adds a PPA, `OWNER/NAME`, with its key.
+    /// Adds an Ubuntu PPA, given as `OWNER/NAME`, and its signing key.
     pub struct UbuntuPPA(String);
 }
 

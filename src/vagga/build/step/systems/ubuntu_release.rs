@@ -13,24 +13,24 @@ use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, IoContext, VersionError};
 
 keys! {
-    /// Installs a minimal Ubuntu, with options.
+    /// Installs a minimal Ubuntu base system, with additional options.
     pub struct UbuntuRelease {
-        /// Release, such as noble.
+        /// Release name, such as `noble`.
         codename: Option<String>,
-        /// Number of the release, such as 24.04, instead of the codename.
+        /// Release number, such as `24.04`. Deprecated in favor of `codename`.
         version: Option<String>,
-        /// Archive of a root file system, instead of packages.
+        /// URL of a root file system archive to unpack instead of installing packages.
         url: Option<String>,
-        /// Architecture.
+        /// CPU architecture.
         arch: String = "amd64",
-        /// Leaves `chfn` as it is; by default it does nothing.
+        /// Keeps the real `chfn` command. By default, it is replaced with a no-op.
         keep_chfn_command: bool,
-        /// Does not sync the disk during the build.
+        /// Skips disk syncs (fsync) during the build.
         eatmydata: bool = true,
-        /// File of the project with the keys to trust.
+        /// File in the project that contains the trusted signing keys.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         keyring: Option<PathBuf>,
-        /// Goes on without a valid signature.
+        /// Trusts the repository without a valid signature.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         trusted: bool,
     }
@@ -52,7 +52,7 @@ impl BuildStep for UbuntuRelease {
         }
         if self.version.is_some() {
             b.progress
-                .warn("option `version` of !UbuntuRelease is deprecated: write `codename`");
+                .warn("`version` of !UbuntuRelease is deprecated; use `codename`");
         }
         bootstrap::bootstrap(b, &with_locales(self.release()?))?;
         finish(b, self.keep_chfn_command)
@@ -85,7 +85,7 @@ impl UbuntuRelease {
             (None, None) if self.url.is_some() => "unknown".to_string(),
             (None, None) => {
                 return Err(Failure::new(
-                    "!UbuntuRelease needs one of codename, version and url",
+                    "!UbuntuRelease requires one of `codename`, `version` or `url`",
                 ));
             }
         };
@@ -120,7 +120,8 @@ impl UbuntuRelease {
 
 fn codename_of(version: &str) -> Result<&'static str, Failure> {
     releases::ubuntu_codename(version).ok_or_else(|| {
-        Failure::new(format!("unknown Ubuntu version {version:?}")).with_hint("write `codename`, e.g. noble")
+        Failure::new(format!("unknown Ubuntu version {version:?}"))
+            .with_hint("use `codename` instead, for example `codename: noble`")
     })
 }
 
@@ -134,5 +135,5 @@ fn codename_in_root(b: &Builder) -> Result<String, Failure> {
     text.lines()
         .find_map(|line| line.strip_prefix("DISTRIB_CODENAME="))
         .map(|name| name.trim_matches('"').to_string())
-        .ok_or_else(|| Failure::new("/etc/lsb-release of the image has no DISTRIB_CODENAME"))
+        .ok_or_else(|| Failure::new("/etc/lsb-release in the image has no DISTRIB_CODENAME"))
 }

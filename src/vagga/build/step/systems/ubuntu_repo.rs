@@ -4,15 +4,15 @@ use super::apt::with_apt;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
 keys! {
-    /// Adds a repository for apt.
+    /// Adds an apt package repository.
     pub struct UbuntuRepo {
-        /// Address; by default the mirror.
+        /// Repository URL. Defaults to the configured mirror.
         url: Option<String>,
-        /// Suite; by default the release of the container.
+        /// Repository suite. Defaults to the container's release.
         suite: Option<String>,
-        /// Its components; at least one.
+        /// Repository components to enable. At least one is required.
         components: Vec<String>,
-        /// Goes on without a valid signature.
+        /// Trusts the repository without a valid signature.
         trusted: bool,
     }
 }
@@ -32,7 +32,8 @@ impl BuildStep for UbuntuRepo {
         let more_in_url = self.url.as_deref().is_some_and(|url| url.trim().contains(' '));
         let is_flat = self.suite.as_deref().is_some_and(|suite| suite.ends_with('/'));
         if self.components.is_empty() && !more_in_url && !is_flat {
-            return Err(Failure::new("!UbuntuRepo needs components").with_hint("e.g. `components: [main]`"));
+            return Err(Failure::new("!UbuntuRepo requires `components`")
+                .with_hint("for example, add `components: [main]`"));
         }
         let (url, suite) = (self.url.as_deref(), self.suite.as_deref());
         with_apt(b, "UbuntuRepo", |system, b| {

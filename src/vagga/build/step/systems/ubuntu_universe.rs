@@ -10,7 +10,7 @@ pub struct UbuntuUniverse;
 
 impl Typed for UbuntuUniverse {
     const KIND: Kind = Kind::Nothing;
-    const ABOUT: &'static str = "Adds the component universe.";
+    const ABOUT: &'static str = "Enables Ubuntu's `universe` component.";
 }
 
 impl BuildStep for UbuntuUniverse {

@@ -19,21 +19,22 @@ pub const FIXED_TIME: Time = Time { sec: 1, nsec: 0 };
 const UMASK: Form = Form::Mode { max: 0o777 };
 
 keys! {
-    /// Copies a file or directory, with hard links; with `preserve-permissions` also extended attributes.
+    /// Copies a file or directory into the container, preserving hard links. With `preserve-permissions`,
+    /// extended attributes are preserved too.
     pub struct Copy {
-        /// What to copy: files of the project are below `/work`, other paths are those of the container.
+        /// File or directory to copy. Project files are under `/work`; other paths refer to the container.
         source: PathBuf,
-        /// Where the copy goes.
+        /// Destination path in the container.
         path: PathBuf as ABSOLUTE,
-        /// Owner of all copies; by default that of each source.
+        /// User ID that owns the copied files. Defaults to the owner of each source file.
         owner_uid: Option<u32>,
-        /// Group of all copies; by default that of each source.
+        /// Group ID of the copied files. Defaults to the group of each source file.
         owner_gid: Option<u32>,
-        /// Permissions that the copies do not get.
+        /// Permission bits to clear on the copied files.
         umask: u32 as UMASK = 0o002,
-        /// Keeps permissions as they are, whatever `umask` says.
+        /// Preserves the original permissions and ignores `umask`.
         preserve_permissions: bool,
-        /// Keeps times; otherwise all copies have the same fixed one.
+        /// Preserves timestamps. Otherwise, all copied files get the same fixed timestamp.
         preserve_times: bool,
         ..filter: Filter,
     }
@@ -65,7 +66,7 @@ impl BuildStep for Copy {
             let place = Path::new("/work").join(&self.source);
             match in_project {
                 true => e.with_hint(format!(
-                    "the project is at /work: write `source: {}`",
+                    "the project is mounted at /work; use `source: {}`",
                     place.display()
                 )),
                 false => e,
@@ -125,7 +126,8 @@ impl Copy {
         }
         if let Ok(target) = project.read_link(relative) {
             b.progress.warn(&format!(
-                "{:?} is copied as a symbolic link, because its target {target:?} is not a file of the project",
+                "{:?} is copied as a symbolic link because its target {target:?} is not a file in the \
+                 project",
                 self.source
             ));
         }
@@ -203,7 +205,7 @@ pub fn make_parent(root: &Root, target: &Path) -> Result<(), Failure> {
     match root.stat(parent) {
         Ok(stat) if stat.kind() == Kind::Dir => Ok(()),
         Ok(_) => Err(Failure::new(format!(
-            "can't create {target:?}: {parent:?} is not a directory"
+            "cannot create {target:?}: {parent:?} is not a directory"
         ))),
         Err(_) => root.mkdir_all(parent, 0o755).at("create directory", parent),
     }
@@ -211,7 +213,7 @@ pub fn make_parent(root: &Root, target: &Path) -> Result<(), Failure> {
 
 fn decide(selection: &Selection, path: &Path, stat: &Stat) -> io::Result<Verdict> {
     let Some(text) = path.to_str() else {
-        let why = format!("the name {path:?} is not valid UTF-8");
+        let why = format!("the file name {path:?} is not valid UTF-8");
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     };
     if is_passing(path, stat) {
@@ -227,13 +229,13 @@ fn decide(selection: &Selection, path: &Path, stat: &Stat) -> io::Result<Verdict
 /// Warnings about what could not be copied completely.
 pub fn report(b: &mut Builder, stats: &CopyStats) {
     let losses = [
-        (stats.skipped_owners, "owners could not be set"),
-        (stats.skipped_devices, "devices could not be made"),
+        (stats.skipped_owners, "file owners could not be set"),
+        (stats.skipped_devices, "device nodes could not be created"),
         (stats.skipped_xattrs, "extended attributes could not be set"),
     ];
     for (count, what) in losses {
         if count > 0 {
-            b.progress.warn(&format!("{count} {what} in the copy"));
+            b.progress.warn(&format!("{count} {what} while copying"));
         }
     }
 }

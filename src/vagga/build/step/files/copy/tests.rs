@@ -149,7 +149,7 @@ fn mistakes_are_told() {
         result.unwrap_err()
     };
     let e = failed("/missing", "/x");
-    assert!(e.message.starts_with("can't read \"/missing\""), "{e}");
+    assert!(e.message.starts_with("cannot read \"/missing\""), "{e}");
     fs::write(t.0.join("file"), "").unwrap();
     let e = failed("/dir", "/file/x");
     assert!(e.message.contains("\"/file\" is not a directory"), "{e}");

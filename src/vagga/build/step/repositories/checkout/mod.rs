@@ -58,7 +58,7 @@ fn check_out_modules(b: &mut Builder, wanted: &Wanted, path: &Path, depth: u32) 
         let place = path.join(&module.path);
         let Some(url) = &module.url else {
             b.progress.warn(&format!(
-                "submodule {:?} of {} has no address in .gitmodules: it is left empty",
+                "submodule {:?} of {} has no URL in .gitmodules; leaving it empty",
                 module.path, wanted.source.url
             ));
             continue;
@@ -93,7 +93,7 @@ pub fn export(program: &Program, commit: &Commit, dir: &Root) -> Result<(), Fail
     let options = Options::default();
     let unpacked = match running.stdout.take() {
         Some(stream) => Writer::new(dir, Path::new("/"), &options).and_then(|w| unpack_tar(stream, w)),
-        None => Err(ArchiveError::new("git gave no output")),
+        None => Err(ArchiveError::new("git produced no output")),
     };
     let status = running.wait()?;
     unpacked.map_err(|e| unpack::failed(&e).about(program.url()))?;
