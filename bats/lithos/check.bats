@@ -85,7 +85,7 @@ alone() {
     alone 'not declared' $'executable: /bin/x\narguments: ["@{x}"]'
     alone LISTEN_FDS $'executable: /bin/x\nvariables: {p: !TcpPort {activation: systemd}}\nenviron: {LISTEN_FDS: 1}'
     alone 'write 512M for' $'executable: /bin/x\nmemory-limit: 512MB'
-    alone 'names are not looked up' $'executable: /bin/x\nuser-id: www-data'
+    alone 'user and group names are not supported' $'executable: /bin/x\nuser-id: www-data'
     printf 'executable: /bin/x\nkill-timeout: 5s\nvolumes: {/a: !Tmpfs {mode: 0700}}\n' > c.yaml
     passes --check-container c.yaml
     printf 'executable: /bin/x\nvariables:\n  x: !TcpPort\narguments: ["@{x}", "@{lithos:name}"]\nenviron: {P: "@{lithos:pid}"}\n' > c.yaml

@@ -20,7 +20,7 @@ metric() { python3 "$VAGGA_BATS/fixtures/metrics.py" "$L/run/metrics" "$@"; }
         "lithos_switch --master $none app $L/processes/app.yaml" "lithos_cmd --master $none app sh"; do
         run $tool
         [ "$status" -eq 1 ] || { echo "$tool: $status"; false; }
-        contains "$output" "$none: Error reading file: No such file or directory (os error 2); an empty file there means the defaults"
+        contains "$output" "$none: cannot read the file: No such file or directory (os error 2); an empty file there means the defaults"
     done
 }
 

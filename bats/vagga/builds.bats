@@ -75,7 +75,7 @@ YAML
     for arguments in "_build nosuch" "_run nosuch ls" "_version_hash nosuch"; do
         run --separate-stderr vagga $arguments
         [ "$status" -eq 121 ]
-        contains "$stderr" 'Container "nosuch" not found'
+        contains "$stderr" 'container "nosuch" not found'
     done
     run vagga _build
     [ "$status" -eq 121 ]

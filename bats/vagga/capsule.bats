@@ -44,7 +44,7 @@ YAML
     [ "$status" -eq 33 ]
     run -127 --separate-stderr vagga vagga _capsule melt
     [ "$status" -eq 127 ]
-    contains "$stderr" 'Unknown command "melt"'
+    contains "$stderr" 'unknown subcommand "melt"'
     run --separate-stderr vagga vagga _capsule build
     [ "$status" -eq 122 ]
 }

@@ -24,7 +24,7 @@ commands:
 YAML
     run --separate-stderr vagga _check
     [ "$status" -eq 0 ]
-    contains "$output" "$PROJECT/vagga.yaml:3:3: Warning: container \"spare\" is used by no command"
+    contains "$output" "$PROJECT/vagga.yaml:3:3: Warning: container \"spare\" is not used by any command"
     contains "$output" '"./nowhere.tar" does not exist'
     [ "$stderr" = 'vagga: 0 errors, 2 warnings' ]
     run --separate-stderr vagga _check --strict
@@ -38,8 +38,8 @@ YAML
 YAML
     run --separate-stderr vagga _check
     [ "$status" -eq 126 ]
-    contains "$output" 'vagga.yaml:10:10: Validation Error: `run` must contain'
-    contains "$output" 'bad boolean "yes"'
+    contains "$output" 'vagga.yaml:10:10: Validation Error: `run` is an empty list'
+    contains "$output" 'invalid boolean "yes"'
     contains "$output" 'vagga.yaml:12:28: Error: container "gone" of command "c" is not defined'
     contains "$output" 'prerequisite "d" of command "c" is not defined'
     contains "$output" '                              ^'
@@ -62,11 +62,11 @@ YAML
     contains "$output" 'vagga.yaml:'
     run vagga _check missing.yaml
     [ "$status" -eq 126 ]
-    contains "$output" 'Error reading file'
+    contains "$output" 'cannot read the file'
     cd "$BATS_TEST_TMPDIR"
     run vagga _check
     [ "$status" -eq 126 ]
-    contains "$output" 'Config not found'
+    contains "$output" 'no vagga.yaml found'
 }
 
 @test "_check reads the settings of the project too" {

@@ -86,7 +86,7 @@ YAML
     [ "$(vagga plain)" = '0 /work blue' ]
     run --separate-stderr vagga none
     [ "$status" -eq 124 ]
-    contains "$stderr" 'names no program to run'
+    contains "$stderr" 'has no entrypoint or command'
     run --separate-stderr vagga nobody
     [ "$status" -eq 124 ]
     contains "$stderr" 'the image has no user "nosuch"'
@@ -270,12 +270,12 @@ CASES
     folder
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
-    contains "$stderr" 'create this file'
+    contains "$stderr" 'create the file'
     for case in 'package.json|_init' 'Procfile|_import' 'compose.yaml|_import'; do
         echo '{}' > "${case%|*}"
         run --separate-stderr vagga up
         [ "$status" -eq 126 ]
-        contains "$stderr" "there is ${case%|*}: \`vagga ${case#*|}\`"
+        contains "$stderr" "found ${case%|*}; run \`vagga ${case#*|}\`"
     done
 }
 
@@ -320,12 +320,12 @@ EOF
     contains "$output" 'network: { ip: 172.23.0.2, ports: { 28418: 80 } }'
     run vagga _import
     [ "$status" -eq 0 ] || { echo "$output"; false; }
-    contains "$output" 'Begin with: vagga up'
+    contains "$output" 'To get started, run: vagga up'
     run vagga _check
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     run --separate-stderr vagga _import
     [ "$status" -eq 121 ]
-    contains "$stderr" 'exists already'
+    contains "$stderr" 'already exists'
     vagga up > out 2> err &
     pid=$!
     within 60 curl -s --noproxy '*' -o page http://127.0.0.1:28418/ || { cat out err; false; }

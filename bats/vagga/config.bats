@@ -12,7 +12,7 @@ refused() {
 
 @test "no configuration in any parent: a hint" {
     cd "$BATS_TEST_TMPDIR"
-    refused 'Config not found in path'
+    refused 'no vagga.yaml found in'
     contains "$stderr" "$BATS_TEST_TMPDIR"
 }
 
@@ -29,7 +29,7 @@ refused() {
 @test "a vagga.yml is pointed out as a typo" {
     mkdir "$BATS_TEST_TMPDIR/typo" && cd "$BATS_TEST_TMPDIR/typo"
     : > vagga.yml
-    refused 'Config not found'
+    refused 'no vagga.yaml found'
     contains "$stderr" 'vagga.yml'
     contains "$stderr" 'vagga.yaml'
 }
@@ -40,7 +40,7 @@ refused() {
     touch vagga.yml vagga.local.yml .vagga.settings.yml home/.vagga.yml
     run -127 --separate-stderr vagga
     for name in vagga.yml vagga.local.yml .vagga.settings.yml home/.vagga.yml; do
-        contains "$stderr" "$name\", probably a typo"
+        contains "$stderr" "$name\"; rename it"
     done
 }
 
@@ -94,18 +94,18 @@ commands:
   x: !Command
     container: c
 YAML
-    refused 'Validation Error: Field run is expected'
+    refused 'Validation Error: required key run is missing'
 }
 
 @test "a misspelt command tag, and none" {
     write_project <<'YAML'
 commands: { x: !Comand { container: c, run: [a] } }
 YAML
-    refused 'The tag Comand is not expected'
+    refused 'unknown tag !Comand'
     write_project <<'YAML'
 commands: { x: { container: c, run: [a] } }
 YAML
-    refused 'One of the tags'
+    refused 'expected one of the tags'
     contains "$stderr" 'Supervise'
     contains "$stderr" 'CapsuleCommand'
 }
@@ -115,7 +115,7 @@ YAML
 foo: 1
 _foo: 1
 YAML
-    refused 'Keys {"foo"} are not expected'
+    refused 'unknown key "foo"'
     printf '_foo: 1\n' > vagga.yaml
     run -127 vagga
     [ "$status" -eq 127 ]
@@ -126,8 +126,8 @@ YAML
 containers: { c: { setup: [], volumes: { /t: !Tmpfs { mode: 99999 } } } }
 commands: { x: !Command { container: c, run: [a], user-id: -1 } }
 YAML
-    refused 'Value must be at least 0'
-    contains "$stderr" 'Value must be at most'
+    refused 'value must be at least 0'
+    contains "$stderr" 'value must be at most'
 }
 
 @test "wrong types: boolean, empty run, relative mount point" {
@@ -135,7 +135,7 @@ YAML
 containers: { c: { setup: [] } }
 commands: { x: !Command { container: c, run: [a], isolate-network: yes } }
 YAML
-    refused 'bad boolean'
+    refused 'invalid boolean'
     write_project <<'YAML'
 containers: { c: { setup: [] } }
 commands: { x: !Command { container: c, run: [] } }
@@ -144,7 +144,7 @@ YAML
     write_project <<'YAML'
 containers: { c: { setup: [], volumes: { tmp: !Empty } } }
 YAML
-    refused 'Path must be absolute'
+    refused 'path must be absolute'
 }
 
 @test "an error names file, line and column and shows the line with a caret" {
@@ -168,7 +168,7 @@ YAML
     refused 'Duplicate key'
     contains "$stderr" ':3:'
     printf '_a: &a {}\ncontainers:\n  <<: *a\n  <<: *a\n' > vagga.yaml
-    refused 'write one `<<` for all'
+    refused 'merge several anchors with a single `<<`'
     printf 'containers:\n\tc: {}\n' > vagga.yaml
     refused 'Tokenizer Error'
     printf 'containers: *x\n' > vagga.yaml
@@ -201,7 +201,7 @@ minimum-vagga: 9999.0.0
 containers: { c: { setup: [ !Unheard x ] } }
 YAML
     refused 'Unheard'
-    contains "${stderr_lines[0]}" 'Minimum Vagga Error: Please upgrade vagga to at least "9999.0.0"'
+    contains "${stderr_lines[0]}" 'Version Error: this file requires vagga "9999.0.0" or later; upgrade vagga'
     for version in v0.1.0 0.1.0 "$(vagga --version)"; do
         printf 'minimum-vagga: %s\n' "$version" > vagga.yaml
         run -127 vagga
@@ -215,19 +215,19 @@ containers: { crash: { setup: [ !Container crash ] } }
 YAML
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
-    [ "${stderr_lines[-1]}" = 'Container "crash" has cyclic dependency' ]
+    [ "${stderr_lines[-1]}" = 'container "crash" has a circular dependency' ]
     write_project <<'YAML'
 containers:
   a: { setup: [ !Container b ] }
   b: { setup: [ !Container c ] }
   c: { setup: [ !Container b ] }
 YAML
-    refused 'has cyclic dependency'
+    refused 'has a circular dependency'
     write_project <<'YAML'
 containers: { a: { setup: [ !Container nowhere ] } }
 YAML
-    refused 'is not found'
-    contains "$stderr" 'referenced from'
+    refused 'is not defined'
+    contains "$stderr" 'referenced by container'
 }
 
 @test "includes, merges and unpacking" {
@@ -254,11 +254,11 @@ YAML
     write_project <<'YAML'
 containers: !*Include ../x.yaml
 YAML
-    refused 'Only relative paths'
+    refused 'the path must be relative and must not contain `..`'
     write_project <<'YAML'
 containers: !*Include nosuch.yaml
 YAML
-    refused 'Error reading file'
+    refused 'cannot read the file'
     contains "$stderr" 'nosuch.yaml'
 }
 
@@ -279,11 +279,11 @@ YAML
     for name in out sub/top/home/private; do
         write_project <<<"commands: { a: !Command { container: c, run: x, description: !*Include $name } }"
         refused "vagga.yaml:1:"
-        contains "$stderr" "\"$name\" is a link that leads out of \"$PROJECT\""
+        contains "$stderr" "\"$name\" is a symlink that points outside \"$PROJECT\""
         lacks "$stderr" Ann
         run vagga _check
         [ "$status" -eq 126 ]
-        contains "$output" "leads out of \"$PROJECT\""
+        contains "$output" "points outside \"$PROJECT\""
     done
 }
 
@@ -352,11 +352,11 @@ YAML
     write_project <<'YAML'
 containers: { c: { setup: [ !Copy { source: /work/a, path: b } ] } }
 YAML
-    refused 'Path must be absolute'
+    refused 'path must be absolute'
     write_project <<'YAML'
 containers: { c: { setup: [ !Tar { url: x, subdir: /a } ] } }
 YAML
-    refused 'must not be absolute'
+    refused 'path must be relative'
     write_project <<'YAML'
 containers: { c: { setup: [ !Tar { url: x, subdir: ../a } ] } }
 YAML
@@ -380,10 +380,10 @@ YAML
     contains "$output" 'vagga.yaml:4:7: Validation Error: !Debian needs a value: Installs a minimal Debian of this release.'
     printf 'commands:\n  a: !Command\n    environ:\n      PASSWORD:   # not here\n\n      LANG: C\n    container: c\n    run: x\n' > vagga.yaml
     run vagga _check
-    contains "$output" 'vagga.yaml:4:7: Validation Error: Value must be scalar'
+    contains "$output" 'vagga.yaml:4:7: Validation Error: expected a single value, such as a string or a number'
     echo 'containers: { c: { setup: [ !Copy x ] } }' > vagga.yaml
     run vagga _check
-    contains "$output" 'Value must be mapping, with keys like source, path'
+    contains "$output" 'expected a mapping with keys such as source, path'
     cat > vagga.yaml <<'YAML'
 containers:
   short: { setup: [ !Tar ./busybox.tar, !NpmDependencies front/package.json, !YarnDependencies front, !GemBundle Gemfile ] }

@@ -62,7 +62,7 @@ old_filter_works() {
     if old_filter_works; then
         contains "$output" 'ok    nf_tables: '
     else
-        contains "$output" 'warn  nf_tables: making an nf_tables table failed'
+        contains "$output" 'warn  nf_tables: creating an nf_tables table failed'
         contains "$output" 'sudo modprobe -a nf_tables nft_chain_nat nft_nat nft_masq'
     fi
     contains "$output" 'CONFIG_NF_TABLES_BRIDGE'

@@ -60,7 +60,7 @@ value() { sed -n "s/^$1=//p" <<<"$output"; }
     editor_project
     run --separate-stderr vagga -e key=value env
     [ "$status" -eq 126 ]
-    contains "$stderr" "can't contain equals"
+    contains "$stderr" 'cannot contain `=`'
     contains "$stderr" '-E'
     run --separate-stderr vagga -e UNSET_VARIABLE env
     grep -qx 'UNSET_VARIABLE=' <<<"$output"
@@ -126,7 +126,7 @@ containers:
 YAML
     run --separate-stderr vagga _run bb env
     [ "$status" -eq 124 ]
-    contains "$stderr" 'Error reading environment file'
+    contains "$stderr" 'cannot read the environment file'
 }
 
 @test "PATH of the container decides" {

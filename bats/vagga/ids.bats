@@ -25,10 +25,10 @@ subuids() {
     bb
     run --separate-stderr vagga _build huge
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Number of allowed subuids is too small'
+    contains "$stderr" 'too few subuids'
     run --separate-stderr vagga _build hugegids
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Number of allowed subgids is too small'
+    contains "$stderr" 'too few subgids'
 }
 
 # bats test_tags=only:ranges
@@ -60,7 +60,7 @@ YAML
     bb
     run --separate-stderr vagga _run bb sh -c 'cat /proc/self/uid_map; id -u; touch /work/made'
     [ "$status" -eq 0 ]
-    contains "$stderr" 'Could not find the user'
+    contains "$stderr" 'cannot find the user'
     contains "$output" 0
     [ -O made ]
     run vagga _clean --everything
@@ -149,10 +149,10 @@ YAML
 @test "malformed lines and ranges with the user's own id" {
     with_subuid $'# fine\nidtest:abc:65536\n' vagga _build bb
     [ "$status" -eq 121 ]
-    contains "$stderr" '/etc/subuid:2: Bad syntax'
+    contains "$stderr" '/etc/subuid:2: invalid subordinate ID entry'
     with_subuid $'idtest:34000:568\n' vagga _build bb
     [ "$status" -eq 121 ]
-    contains "$stderr" 'includes original id'
+    contains "$stderr" "includes the user's own ID"
     # Lines of others do no harm, whatever they are.
     with_subuid $'ci:1:4294967295\nbroken\nother:x:y\nidtest:400000:65536\n' vagga _run bb id -u
     [ "$status" -eq 0 ]
@@ -193,7 +193,7 @@ C
     chown 34567:34567 "$PROJECT"
     run --separate-stderr vagga _build bb
     [ "$status" -eq 122 ]
-    contains "$stderr" 'You should not run vagga as root'
+    contains "$stderr" 'refusing to run as root'
     run vagga --ignore-owner-check _build bb
     [ "$status" -eq 0 ]
     chown 0:0 "$PROJECT"

@@ -90,7 +90,7 @@ YAML
     twin_result="$status $output"
     run vagga _clean --volumes
     vagga _stop
-    [[ $twin_result == 121*'has the volume "up.db.'* ]]
+    [[ $twin_result == 121*'uses the volume "up.db.'* ]]
     [ "$(cat .vagga/.volumes/up.db.data.*/rows)" = seed ]
 }
 

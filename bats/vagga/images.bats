@@ -494,7 +494,7 @@ YAML
     export VAGGA_SETTINGS='push-image-script: "echo $short_hash > pushed"'
     run --separate-stderr vagga _push_image c
     [ "$status" -eq 121 ]
-    contains "$stderr" 'run it again'
+    contains "$stderr" 'run the command again'
     [ ! -e pushed ]
     rm late
     vagga _push_image c 2>/dev/null

@@ -72,7 +72,7 @@ TEXT
     setup_project listing
     run --separate-stderr vagga nosuch
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Command "nosuch" not found and is not an alias'
+    contains "$stderr" 'unknown command "nosuch"'
     run --separate-stderr vagga biuld
     [ "$status" -eq 121 ]
     contains "$stderr" 'build'

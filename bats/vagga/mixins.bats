@@ -37,7 +37,7 @@ YAML
     printf 'minimum-vagga: 9999.0.0\ncontainers: { n: { setup: [ !FutureStep x ] } }\n' > new.yaml
     run vagga _version_hash test
     [ "$status" -eq 0 ]
-    [ "$(grep -c 'Please upgrade vagga' <<<"$output")" -eq 1 ]
+    [ "$(grep -c 'or later; upgrade vagga' <<<"$output")" -eq 1 ]
     lacks "$output" FutureStep
 }
 
@@ -51,7 +51,7 @@ YAML
     run vagga _list
     [ "$status" -eq 0 ]
     contains "$output" "o                   "
-    [ "$(grep -c 'Skipping mixin' <<<"$output")" -eq 3 ]
+    [ "$(grep -c 'skipping mixin' <<<"$output")" -eq 3 ]
 }
 
 @test "a mixin may be a link to a file of the project, not out of it" {
@@ -65,12 +65,12 @@ YAML
     run --separate-stderr vagga _list
     [ "$status" -eq 0 ]
     [ "${#lines[@]}" -eq 2 ]
-    contains "$stderr" 'Skipping mixin'
+    contains "$stderr" 'skipping mixin'
     contains "$stderr" 'vagga.yaml:1:'
-    contains "$stderr" '"out.yaml" is a link that leads out of'
+    contains "$stderr" '"out.yaml" is a symlink that points outside'
     run vagga _check
     [ "$status" -eq 126 ]
-    contains "$output" 'vagga.yaml:1:23: Error: "out.yaml" is a link that leads out of'
+    contains "$output" 'vagga.yaml:1:23: Error: "out.yaml" is a symlink that points outside'
     # One file alone is still a file of its project.
     printf 'mixins: [in.yaml]\n' > sub/alone.yaml
     run vagga _check sub/alone.yaml

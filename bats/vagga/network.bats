@@ -55,7 +55,7 @@ nothing_is_left() {
     contains "$stderr" '172.23.0.1'
     run --separate-stderr vagga both
     [ "$status" -eq 121 ]
-    contains "$stderr" 'forbidden in conjunction'
+    contains "$stderr" 'isolate-network cannot be combined'
     [ ! -e ran ]
 }
 
@@ -174,7 +174,7 @@ SH
         contains "$output" "$part"
     done
     [ "$(grep -cx b <<<"$output")" -eq 1 ]
-    for part in 'Node "b" is missing' 'Duplicate node "a"' 'Node "nosuch" is not found' 'Unknown kind "melt"'; do
+    for part in 'service "b" is missing; list every service exactly once' 'service "a" is listed more than once' 'unknown service "nosuch"' 'unknown kind "melt"'; do
         contains "$stderr" "$part"
     done
     run --separate-stderr vagga _network fullmesh
@@ -194,7 +194,7 @@ SH
     [ "$status" -eq 0 ]
     contains "$output" 'a-b yes'
     contains "$output" 'status 1'
-    contains "$stderr" 'this kernel lacks nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE), see `vagga _doctor`'
+    contains "$stderr" 'this kernel lacks nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE); run `vagga _doctor` for details'
     nothing_is_left
 }
 
@@ -246,10 +246,10 @@ YAML
     kill "$other"
     [ "$status" -eq 0 ]
     contains "$output" ran
-    contains "$stderr" '127.0.0.1:28419: another program has it'
+    contains "$stderr" '127.0.0.1:28419: the port is already in use; stop the program that uses it, or choose another host port'
     run --separate-stderr vagga _run_in_netns bb true
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Network namespace is not set up'
+    contains "$stderr" 'the gateway network namespace does not exist'
 }
 
 @test "_create_netns --dry-run prints everything and does nothing" {
@@ -287,7 +287,7 @@ ip link set lo up
 vagga _create_netns > create.out
 code=0; vagga _create_netns 2> twice.err || code=$?
 [ $code -eq 121 ]
-grep 'Namespaces already created' twice.err
+grep 'the gateway namespaces already exist' twice.err
 vagga _run_in_netns busybox ip -4 -o addr | grep 172.23.255.2
 nft list tables 2>/dev/null || true
 vagga published > group.out 2>&1 &
@@ -348,7 +348,7 @@ ip -o link | wc -l
 SH
     run --separate-stderr timeout 60 unshare --net --mount --propagation private refuse-syscalls --no-netfilter bash host.sh
     echo "$output" "$stderr"
-    contains "$stderr" 'this kernel lacks nf_tables with address translation, see `vagga _doctor`; ip_tables instead: '
+    contains "$stderr" 'this kernel lacks nf_tables with NAT support; run `vagga _doctor` for details; the fallback to ip_tables also failed: '
     contains "$output" 'status 121'
     [ "${lines[-1]}" = 1 ]
     nothing_is_left
@@ -375,7 +375,7 @@ YAML
     for word in 4194305 0 x -1; do
         run --separate-stderr vagga _run_in_netns --pid "$word" bb true
         [ "$status" -eq 121 ] || { echo "$word: $status $stderr"; false; }
-        contains "$stderr" "Can't use the network namespace of process $word"
+        contains "$stderr" "cannot use the network namespace of process $word"
     done
 }
 
@@ -420,7 +420,7 @@ as() { setpriv --reuid $id --regid $id --clear-groups env "PATH=$PWD/bin:$PATH" 
 as vagga _build busybox
 touch /run/refuse
 ! as vagga _create_netns > refused.out 2> refused.err || false
-grep "Can't set up the network namespace: sudo:" refused.err
+grep "cannot set up the network namespace: sudo:" refused.err
 [ ! -e /run/here/vagga ]
 rm /run/refuse
 as vagga _create_netns > create.out
@@ -452,7 +452,7 @@ SH
     export XDG_RUNTIME_DIR=$BATS_TEST_TMPDIR
     run --separate-stderr vagga _create_netns
     [ "$status" -eq 121 ]
-    contains "$stderr" "Can't set up the network namespace: sudo: "
+    contains "$stderr" "cannot set up the network namespace: sudo: "
     contains "$stderr" 'run `vagga _create_netns` as root'
     [ ! -e "$XDG_RUNTIME_DIR/vagga" ]
     nothing_is_left

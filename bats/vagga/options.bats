@@ -40,7 +40,7 @@ YAML
     [ "$status" -eq 121 ]
     run --separate-stderr vagga broken
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Error parsing `options`'
+    contains "$stderr" 'invalid `options`'
 }
 
 @test "options of a group reach every child" {

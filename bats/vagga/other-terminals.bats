@@ -54,7 +54,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     run --separate-stderr vagga _ps
     [ "$status" -eq 0 ]
     [ -z "$output" ]
-    contains "$stderr" 'nothing of this project runs'
+    contains "$stderr" 'no commands or services are running in this project'
     run --separate-stderr vagga _stop
     [ "$status" -eq 0 ]
     wait
@@ -112,7 +112,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     contains "$stderr" 'nosuch'
     run --separate-stderr vagga _exec setup true
     [ "$status" -eq 121 ]
-    contains "$stderr" '"setup" does not run: finished'
+    contains "$stderr" '"setup" is not running (state: finished)'
     vagga _stop
 }
 
@@ -123,7 +123,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     begin_group other
     run --separate-stderr vagga _exec worker true
     [ "$status" -eq 121 ]
-    contains "$stderr" '"worker" runs several times'
+    contains "$stderr" '"worker" is ambiguous'
     contains "$stderr" 'other/worker'
     vagga _exec other/worker true
     [ "$(vagga _logs other/worker)" = 'worker | other' ]
@@ -135,7 +135,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     for command in '_logs -f' '_exec web sh' '_restart web'; do
         run --separate-stderr vagga $command
         [ "$status" -eq 121 ]
-        contains "$stderr" 'No group of this project runs'
+        contains "$stderr" 'no service groups are running in this project'
     done
 }
 
@@ -148,12 +148,12 @@ YAML
     eventually sh -c 'vagga _ps | grep -v "not ready" | grep -q ready'
     run --separate-stderr vagga up
     [ "$status" -eq 121 ]
-    contains "$stderr" '"up" runs already'
+    contains "$stderr" '"up" is already running'
     contains "$stderr" 'listens on 18127'
     contains "$stderr" 'vagga _stop up'
     begin_group free
     vagga free > /dev/null 2> second 3>&- &
-    eventually grep -q '"free" runs already, as process' second
+    eventually grep -q '"free" is already running as process' second
     vagga _stop
 }
 
@@ -222,7 +222,7 @@ YAML
     vagga shell > out 2> err 3>&- &
     eventually sh -c 'vagga _ps | grep -Eq "^shell +- +[0-9]+ .* running"'
     [ "$(vagga _exec shell sh -c 'echo "$COLOUR"')" = red ]
-    for case in '_logs|it prints in its own terminal alone' '_restart|it is no group'; do
+    for case in '_logs|logs are kept only for service groups; this command prints to its own terminal' '_restart|only services can be restarted'; do
         run --separate-stderr vagga "${case%|*}" shell
         [ "$status" -eq 121 ]
         contains "$stderr" "${case#*|}"

@@ -23,7 +23,7 @@ YAML
     [ -L "$HOME/.vagga/cmd/other-tool" ]
     run -127 "$HOME/.vagga/cmd/other-tool"
     [ "$status" -eq 127 ]
-    contains "$output" "Can't find command"
+    contains "$output" "cannot find a command for the symlink"
 }
 
 @test "_update_symlinks --user-only, without HOME, with names that are none, without the setting" {
@@ -39,7 +39,7 @@ YAML
     [ "$status" -eq 121 ]
     VAGGA_SETTINGS='run-symlinks-as-commands: false' run vagga _update_symlinks
     [ "$status" -eq 0 ]
-    contains "$output" 'run-symlinks-as-commands is off'
+    contains "$output" 'run-symlinks-as-commands setting is off'
     sed -i 's/symlink-name: tool/symlink-name: ..\/..\/evil/' vagga.yaml
     run vagga _update_symlinks
     [ "$status" -eq 121 ]

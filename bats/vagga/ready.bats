@@ -32,11 +32,11 @@ load project
     setup_project shop busybox
     run --separate-stderr timeout 20 vagga forgotten
     [ "$status" -eq 121 ]
-    contains "$stderr" 'tests: had not finished, but migrate has ended'
+    contains "$stderr" 'tests: was still running when its dependency migrate exited'
     contains "$stderr" '`job: true`'
     run --separate-stderr timeout 20 vagga too-early
     [ "$status" -eq 121 ]
-    contains "$stderr" 'tests: has not run: it waited for database'
+    contains "$stderr" 'tests: never started, because it was waiting for database'
 }
 
 @test "a file is noticed when it appears, not when somebody looks again; behind a link somebody looks" {
@@ -63,7 +63,7 @@ s = socket.create_server(("127.0.0.1", 18479)); print("listens", flush=True); ti
     run --separate-stderr timeout 20 vagga on-port
     kill "$other"
     [ "$status" -eq 7 ]
-    contains "$stderr" 'vagga: database: another program of this machine listens on 18479'
+    contains "$stderr" 'vagga: database: another program on this host is already listening on 18479'
     python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("socket")'
     run --separate-stderr timeout 20 vagga on-socket
     [ "$status" -eq 121 ]
@@ -118,14 +118,14 @@ YAML
     run --separate-stderr timeout 20 vagga worker
     [ "$status" -eq 0 ]
     [ "$(wc -l < tries)" -eq 4 ]
-    contains "$stderr" 'vagga: worker: exited with code 1, starts again in 0.1s'
-    contains "$stderr" 'starts again in 0.2s'
-    contains "$stderr" 'starts again in 0.4s'
+    contains "$stderr" 'vagga: worker: exited with code 1, restarting in 0.1s'
+    contains "$stderr" 'restarting in 0.2s'
+    contains "$stderr" 'restarting in 0.4s'
     contains "$output" 'exited with code 0. Shutting down'
     touch jobs
     run --separate-stderr timeout 20 vagga queue
     [ "$status" -eq 3 ]
-    contains "$stderr" 'vagga: worker: exited with code 0, starts again'
+    contains "$stderr" 'vagga: worker: exited with code 0, restarting'
 }
 
 @test "who is started again in an isolated network is where the others are" {
@@ -189,7 +189,7 @@ commands:
 YAML
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
-    contains "$stderr" 'children wait for one another: a -> b -> a'
+    contains "$stderr" 'services have a circular dependency: a -> b -> a'
     sed -i 's/after: \[b\]/ready: { tcp: 80, file: \/x }/' vagga.yaml
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
@@ -197,7 +197,7 @@ YAML
     sed -i 's/tcp: 80, file: .x/tcp: 80, timeout: soon/' vagga.yaml
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
-    contains "$stderr" 'bad duration "soon"'
+    contains "$stderr" 'invalid duration "soon"'
 }
 
 @test "a listening socket outlives its child, a writable copy is kept" {
@@ -216,7 +216,7 @@ group: !Supervise
     b: !Command { container: bb, after: [a], run: "true" }
 YAML
     run script -qec 'vagga group' /dev/null < /dev/null
-    contains "$output" 'waits for a'
+    contains "$output" 'waiting for a'
     contains "$output" 'started'
     contains "$output" 'ready after'
     contains "$output" 'finished'

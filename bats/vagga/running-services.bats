@@ -47,8 +47,8 @@ log() { tr '\n' ' ' < log; }
     [ "$output" = $'up\nstill up' ]
     run --separate-stderr timeout 20 vagga services
     [ "$status" -eq 121 ]
-    contains "$stderr" "\"services\" runs already, as process $services"
-    contains "$stderr" 'child "db" has the volume "db"'
+    contains "$stderr" "\"services\" is already running as process $services"
+    contains "$stderr" 'service "db" uses the volume "db"'
     [ "$(log)" = 'began ' ]
 
     # What they write to is not cleaned away.
@@ -73,7 +73,7 @@ log() { tr '\n' ' ' < log; }
     eventually [ -e in-2 ]
     kill "$services"
     wait "$services" || true
-    eventually grep -q '"services", which process .* ran, has ended' prompt
+    eventually grep -q '"services" (started by process .*) exited' prompt
     touch end-2
     wait "$prompt" || true
     [ "$(log)" = 'began ended ' ]
@@ -145,7 +145,7 @@ YAML
     eventually [ -e began ]
     run --separate-stderr timeout 20 vagga use
     [ "$output" = whole ]
-    contains "$stderr" 'until another process has filled the volume "db"'
+    contains "$stderr" 'for another process to initialize the volume "db"'
     wait $!
     [ "$(cat out)" = whole ]
     [ "$(cat began)" = began ]

@@ -188,7 +188,7 @@ x: !Command { container: nowhere, run: [true] }
 YAML
     run --separate-stderr vagga x
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Container "nowhere" not found'
+    contains "$stderr" 'container "nowhere" not found'
 }
 
 @test "a data container is refused clearly" {

@@ -29,7 +29,7 @@ YAML
             "$1" "$2" "$2" "$3" "$3" "$2" > vagga.yaml
         run --separate-stderr vagga
         [ "$status" -eq 126 ]
-        contains "${stderr_lines[-1]}" 'has cyclic dependency'
+        contains "${stderr_lines[-1]}" 'has a circular dependency'
     done
     cat > vagga.yaml <<'YAML'
 containers:

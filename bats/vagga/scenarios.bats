@@ -9,7 +9,7 @@ dumped() { vagga _dump_config | python3 -c "import json, sys; c = json.load(sys.
     cd "$BATS_TEST_TMPDIR"
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
-    contains "$stderr" 'Config not found in path'
+    contains "$stderr" 'no vagga.yaml found in'
     contains "$stderr" 'vagga.yaml'
     write_project </dev/null
     [ "$(vagga _relative_work_dir | od -An -c | tr -d ' ')" = '\n' ]
@@ -54,7 +54,7 @@ YAML
     printf 'minimum-vagga: 9999.0.0\ncontainers: { n: { setup: [ !FutureStep x ] } }\n' > new.yaml
     run vagga _build test
     [ "$status" -eq 0 ]
-    [ "$(grep -c 'Please upgrade vagga' <<<"$output")" -eq 1 ]
+    [ "$(grep -c 'or later; upgrade vagga' <<<"$output")" -eq 1 ]
     lacks "$output" FutureStep
     run --separate-stderr vagga x
     [ "$output" = ran ]
@@ -210,7 +210,7 @@ YAML
     run --separate-stderr vagga -e key=value env
     [ "$status" -eq 126 ]
     [ -z "$output" ]
-    for part in --use-env "can't contain equals" --environ; do contains "$stderr" "$part"; done
+    for part in --use-env 'cannot contain `=`' --environ; do contains "$stderr" "$part"; done
 }
 
 @test "options of a group with values, -h, too many arguments, empty lists" {
@@ -472,7 +472,7 @@ YAML
     command -v newuidmap >/dev/null || skip "newuidmap is not installed"
     as_idtest with vagga _build bb
     [ "$status" -eq 0 ]
-    contains "$stderr" 'which is different from the owner'
+    contains "$stderr" 'running as user 34567, but'
     rm -rf .vagga
     as_idtest without vagga _build bb
     [ "$status" -eq 0 ] || { echo "$stderr"; false; }

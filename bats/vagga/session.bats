@@ -127,7 +127,7 @@ YAML
     run --separate-stderr vagga other "${files[@]}"
     [ "$status" -eq 124 ]
     contains "$stderr" 'FILES has '
-    contains "$stderr" 'hint: write `run` as text'
+    contains "$stderr" 'hint: write `run` as a string'
 }
 
 @test "a further work tree of git and a submodule have their repository, in commands and in builds" {

@@ -26,7 +26,7 @@ exec(open("begin.py").read())
 shell()
 size(60, 12)
 send("vagga group\n")
-on_screen(lambda l: l[-4].startswith("-- group") and "is not ready yet" in text(l))
+on_screen(lambda l: l[-4].startswith("-- group") and "not ready" in text(l))
 open("up", "w").close()
 lines = on_screen(settled)
 heading, again, server, talker = lines[-4:]

@@ -16,7 +16,7 @@ load project
     [ "$(sort <<<"$output" | tr '\n' ' ')" = 'again hello ' ]
     run -127 --separate-stderr vagga lines --only nosuch
     [ "$status" -eq 127 ]
-    contains "$stderr" 'no children matching'
+    contains "$stderr" 'are selected; check --only and --exclude'
     run --separate-stderr vagga lines extra
     [ "$status" -eq 122 ]
 }
@@ -122,7 +122,7 @@ YAML
     [ "$output" = yes ]
     run --separate-stderr vagga bad
     [ "$status" -eq 121 ]
-    contains "$stderr" 'Error listening "foo"'
+    contains "$stderr" 'cannot listen on "foo"'
 }
 
 @test "isolated network, for this command only" {
@@ -148,6 +148,6 @@ YAML
     lacks "$output" bye
     run vagga _check
     [ "$status" -eq 0 ]
-    contains "$output" '`epilog` of child "b" of command "banners" has no effect: set it for the whole group'
+    contains "$output" '`epilog` of service "b" of command "banners" has no effect; set it on the service group instead'
     contains "$output" '`accepts-arguments` of child "b"'
 }

@@ -9,7 +9,7 @@ load project
     setup_project production
     run --separate-stderr vagga _to_lithos -o out app
     [ "$status" -eq 0 ] || { echo "$stderr"; false; }
-    contains "$stderr" "shell: works in /work, which is empty in production"
+    contains "$stderr" "shell: the working directory is in /work, which is empty in production"
     lacks "$stderr" "migrate:"
     image=$(cd out/images && echo app.*)
     cd "out/images/$image"
@@ -50,7 +50,7 @@ CONFIG
     cd "$PROJECT"
     run --separate-stderr vagga _to_lithos -o out app
     [ "$status" -eq 121 ]
-    contains "$stderr" "out exists already"
+    contains "$stderr" "out already exists"
     [ -z "$(ls -d .tmp.* 2>/dev/null)" ]
     vagga_rm out
 }
@@ -128,8 +128,8 @@ YAML
     [ "$(grep -A2 '^ready' all-port.yaml)" = $'ready:\n  tcp: "8000"\n  timeout: 2' ]
     [ "$(grep -A1 '^ready' all-file.yaml)" = $'ready:\n  file: "/run/here"' ]
     ! grep ready all-command.yaml all-passed.yaml || false
-    [[ "$stderr" == *'all-passed: ready is left out'* ]]
-    [ "$(grep -c 'the command of `ready` has no counterpart' <<< "$stderr")" = 1 ]
+    [[ "$stderr" == *'all-passed: ready is not exported'* ]]
+    [ "$(grep -c 'the `ready` command is not exported' <<< "$stderr")" = 1 ]
     for file in all-*.yaml; do lithos_check --check-container "$file"; done
     cd "$PROJECT"; vagga_rm out
 }
@@ -149,8 +149,8 @@ commands:
 YAML
     run --separate-stderr vagga _to_lithos -o out app
     [ "$status" -eq 0 ] || { echo "$stderr"; false; }
-    for note in 'opt: options have' 'opt: isolate-network has' 'name: pass-tcp-socket: "example.org"' \
-        'all-a: restart on-failure has' 'all-a: network has' 'all-b: after has' 'all-c: a !BridgeCommand has'; do
+    for note in 'opt: options is ignored' 'opt: isolate-network is ignored' 'name: pass-tcp-socket: lithos does not resolve the hostname "example.org"' \
+        'all-a: restart on-failure is ignored' 'all-a: network is ignored' 'all-b: after is ignored' 'all-c: not exported, because lithos does not support !BridgeCommand'; do
         contains "$stderr" "$note"
     done
     [ "$(grep -cE "warning: (opt|name|all-.): " <<< "$stderr")" = 7 ] || { echo "$stderr"; false; }
@@ -184,14 +184,15 @@ YAML
     [ "$(sed 's/: .*image.*//; s/ {.*//' lithos-app/processes/app.yaml | grep -o '^[a-z-]*' | xargs)" = 'all-once fill run-db run-migrate run-other' ] ||
         { cat lithos-app/processes/app.yaml; false; }
     [ "$(grep -A1 '^run-[dm]' lithos-app/processes/app.yaml | grep -o 'Daemon\|Command' | xargs)" = 'Daemon Command' ]
-    for note in 'quick-run: nobody could reach it' 'unit-tests-run: it is for tests' 'serve-db: it is the same as run-db' \
+    for note in 'quick-run: not exported, because its group sets isolate-network' 'unit-tests-run: not exported, because its name indicates a test' \
+        'serve-db: not exported, because it duplicates run-db' \
         'run-migrate: this job is not run automatically; run it as root on the server: lithos cmd app run-migrate' \
-        'all-once: this job is not run automatically' 'run-other: volume /data: fill is not run by itself'; do
+        'all-once: this job is not run automatically' 'run-other: volume /data: the init command fill is not run automatically'; do
         contains "$stderr" "$note"
     done
     grep -qF '[ \"$(ls -A /data)\" ] || /bin/touch /data/made || exit; exec' lithos-app/images/app.*/config/run-db.yaml
     grep -q '/data: !Persistent {.*user: 1, group: 0}' lithos-app/images/app.*/config/run-db.yaml
-    grep -qx '# Once on each machine: mkdir -p /var/lib/lithos/images/app /var/lib/lithos-data/app' lithos-app/sandboxes/app.yaml
+    grep -qx '# Run once on each node: mkdir -p /var/lib/lithos/images/app /var/lib/lithos-data/app' lithos-app/sandboxes/app.yaml
     [ "$(git status --porcelain -uall | sort | xargs)" = '?? busybox.tar ?? vagga.yaml' ]
     [ "$(cat lithos-app/conftest.py)" = 'collect_ignore_glob = ["*"]' ]
     vagga_rm lithos-app
@@ -236,7 +237,7 @@ commands:
   cmd.x: !Command { container: app, work-dir: /, run: "true" }
   a: !Supervise { children: { b: !Command { container: app, run: "true" }, c/d: !Command { container: app, run: "true" } } }
 YAML
-    for case in 'a-b|two processes would be called "a-b"' 'a-c/d|"a-c/d" cannot be the name' 'cmd.x|"cmd.x" cannot be the name'; do
+    for case in 'a-b|two exported processes would have the same name "a-b"' 'a-c/d|"a-c/d" is not a valid lithos process name' 'cmd.x|"cmd.x" is not a valid lithos process name'; do
         # shellcheck disable=SC2086
         run --separate-stderr vagga _to_lithos app ${case%%|*}
         [ "$status" -eq 121 ] || { echo "$case $status"; false; }
@@ -253,7 +254,7 @@ containers:
 commands:
   run: !Command { container: app, run: [nosuch] }
 YAML
-    for case in 'idle|there is nothing to export' 'app other|has no process "other"' 'app|"nosuch" is not found in the image' 'nosuch|not found'; do
+    for case in 'idle|nothing to export' 'app other|has no command or service named "other"' 'app|"nosuch" not found in the image' 'nosuch|not found'; do
         # shellcheck disable=SC2086
         run --separate-stderr vagga _to_lithos ${case%%|*}
         [ "$status" -eq 121 ] || { echo "$case $status"; false; }

@@ -170,7 +170,7 @@ SH
         run --separate-stderr "${old[@]}" vagga _run bb true
         [ "$status" -eq 124 ]
         contains "$stderr" 'copy "secret": Permission denied'
-        contains "$stderr" 'a user that this container does not have, see its `uids`'
+        contains "$stderr" "a user that is not mapped into this container; check the container's \`uids\`"
         sed -i 's/chmod 600/chmod 644/' vagga.yaml
         vagga _build wide
         run --separate-stderr "${old[@]}" vagga _run bb sh /work/look.sh copy
@@ -206,10 +206,10 @@ YAML
     [ "$output" = x ]
     run --separate-stderr vagga empty
     [ "$status" -eq 124 ]
-    contains "${stderr_lines[-1]}" 'mount !CacheDir: path must not be empty'
+    contains "${stderr_lines[-1]}" 'cannot mount !CacheDir: the path must not be empty'
     run --separate-stderr vagga absolute
     [ "$status" -eq 124 ]
-    contains "${stderr_lines[-1]}" 'mount !CacheDir "/cache": path must not be absolute'
+    contains "${stderr_lines[-1]}" 'cannot mount !CacheDir "/cache": the path must be relative'
 }
 
 @test "another container, read-only and with nothing mounted inside" {
@@ -256,7 +256,7 @@ YAML
     [ -e git/ignores/made ]
     run --separate-stderr vagga lost
     [ "$status" -eq 124 ]
-    contains "$stderr" '"/work/nosuch" is not there'
+    contains "$stderr" '"/work/nosuch" does not exist'
     [ ! -e nosuch ]
     run --separate-stderr vagga file
     [ "$output" = content ]
@@ -304,7 +304,7 @@ YAML
     [ ! -e .vagga/.volumes/filled ]
     run --separate-stderr vagga --no-prerequisites use
     [ "$status" -eq 124 ]
-    contains "$stderr" 'uninitialized volume "filled"'
+    contains "$stderr" 'volume "filled" is not initialized'
     run --separate-stderr vagga _run init true
     [ "$status" -eq 124 ]
     touch go
@@ -391,7 +391,7 @@ YAML
     rm -rf .vagga/bb; sed -i 's|busybox.tar } \]|busybox.tar }, !EnsureDir /mnt ]|' vagga.yaml
     run vagga volume
     [ "$status" -eq 124 ]
-    contains "$output" 'in the volume above it, /mnt,'
+    contains "$output" 'in the parent volume /mnt,'
 }
 
 # bats test_tags=young

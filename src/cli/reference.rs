@@ -8,7 +8,7 @@ use super::{Arity, Command, Flag, Offer, Positional, Tool, Value};
 pub fn tables<K>(tool: &Tool<K>) -> String {
     let mut text = String::new();
     if !tool.commands.is_empty() {
-        text += "| command | what it does | options |\n|---|---|---|\n";
+        text += "| Command | Description | Options |\n|---|---|---|\n";
     }
     let mut flags: Vec<&Flag<K>> = tool.flags.iter().collect();
     for command in tool.commands {
@@ -30,7 +30,7 @@ pub fn tables<K>(tool: &Tool<K>) -> String {
     if !text.is_empty() {
         text.push('\n');
     }
-    text += "| option | meaning |\n|---|---|\n";
+    text += "| Option | Description |\n|---|---|\n";
     flags.into_iter().for_each(|flag| text += &option(flag));
     text
 }

@@ -73,12 +73,13 @@ impl<'a> Checker<'a> {
                 Ast::Scalar(pos, _, _, text) => self.scalar(text, &pos, scalar),
                 other => {
                     let text = match scalar {
-                        Kind::Path(_) => "Path expected",
+                        Kind::Path(_) => "expected a path",
                         // `run: echo "Error: none"` is a mapping to YAML.
                         _ if matches!(other, Ast::Map(..)) => {
-                            "Value must be scalar; a text with \": \" in it needs quotes around all of it"
+                            "expected a single value, not a mapping; if the value contains \": \", put \
+                             all of it in quotes"
                         }
-                        _ => "Value must be scalar",
+                        _ => "expected a single value, such as a string or a number",
                     };
                     self.invalid_at(self.place_of(&other), text)
                 }
@@ -135,41 +136,42 @@ impl<'a> Checker<'a> {
             Kind::Bool => match text.as_str() {
                 "true" => Value::Bool(true),
                 "false" => Value::Bool(false),
-                _ => self.undecodable(pos, format!("bad boolean {text:?}, write true or false")),
+                _ => self.undecodable(pos, format!("invalid boolean {text:?}; write true or false")),
             },
             Kind::Number { min, max } => self.number(number::parse(&text), &text, pos, (*min, *max)),
             Kind::Mode { max } if number::parse_mode(&text).is_ok_and(|mode| mode > *max) => {
-                self.invalid(pos, format!("Value must be at most 0o{max:o}"))
+                self.invalid(pos, format!("value must be at most 0o{max:o}"))
             }
             Kind::Mode { max } => self.number(number::parse_mode(&text), &text, pos, (0, *max)),
             Kind::Integer { min, max } => {
                 match text.trim_end().trim_end_matches(['i', 'B']).ends_with(['T', 't']) {
                     true => self.invalid(
                         pos,
-                        format!("number error: {text:?} has an unknown unit, use up to G or Gi"),
+                        format!("invalid number {text:?}: unknown unit; the largest units are G and Gi"),
                     ),
                     false => self.number(number::parse(&text), &text, pos, (*min, *max)),
                 }
             }
             Kind::Seconds { max } => {
                 match number::parse_thousandths(&text).or_else(|why| length(&text).ok_or(why)) {
-                    Ok(n) if n > max * 1000 => self.invalid(pos, format!("Value must be at most {max}")),
-                    Ok(n) if n < 0 => self.invalid(pos, "Value must be at least 0"),
+                    Ok(n) if n > max * 1000 => self.invalid(pos, format!("value must be at most {max}")),
+                    Ok(n) if n < 0 => self.invalid(pos, "value must be at least 0"),
                     Ok(n) => Value::Number(n),
-                    Err(why) => self.invalid(pos, format!("number error: {why}: {text:?}")),
+                    Err(why) => self.invalid(pos, format!("invalid number {text:?}: {why}")),
                 }
             }
             Kind::IpAddress if text.parse::<IpAddr>().is_err() => {
                 self.invalid(pos, format!("{text:?} is not an IP address"))
             }
-            Kind::IpNetwork if !is_network(&text) => {
-                self.invalid(pos, format!("{text:?} is not a network like 10.0.0.0/8"))
-            }
+            Kind::IpNetwork if !is_network(&text) => self.invalid(
+                pos,
+                format!("{text:?} is not a network in CIDR notation, such as 10.0.0.0/8"),
+            ),
             Kind::Digits => match text.parse::<u64>() {
                 Ok(number) if text.bytes().all(|b| b.is_ascii_digit()) => Value::Natural(number),
                 _ => self.invalid(
                     pos,
-                    format!("number error: {text:?} is not made of decimal digits"),
+                    format!("invalid number {text:?}: only decimal digits are allowed"),
                 ),
             },
             Kind::Duration { min, max } => self.duration(&text, pos, *min, *max),
@@ -181,7 +183,7 @@ impl<'a> Checker<'a> {
             }
             Kind::IdRange => match id_range(&text) {
                 Ok((start, end)) => Value::of_range(start, end),
-                Err(why) => self.undecodable(pos, format!("Error parsing range {text:?}: {why}")),
+                Err(why) => self.undecodable(pos, format!("invalid range {text:?}: {why}")),
             },
             Kind::Choice(words) => self.choice(&text, pos, words),
             _ => Value::Text(text),
@@ -206,15 +208,18 @@ impl<'a> Checker<'a> {
         (min, max): (i64, i64),
     ) -> Value {
         match read {
-            Ok(n) if n < min => self.invalid(pos, format!("Value must be at least {min}")),
-            Ok(n) if n > max => self.invalid(pos, format!("Value must be at most {max}")),
+            Ok(n) if n < min => self.invalid(pos, format!("value must be at least {min}")),
+            Ok(n) if n > max => self.invalid(pos, format!("value must be at most {max}")),
             Ok(n) => Value::Number(n),
             Err(why) => {
                 let advice = match self.is_name_of_somebody(text) {
-                    true => "; write the number that `id` shows, names are not looked up".into(),
+                    true => {
+                        "; user and group names are not supported, so write the numeric ID that `id` prints"
+                            .into()
+                    }
                     false => number::advice(text, max),
                 };
-                self.invalid(pos, format!("number error: {why}: {text:?}{advice}"))
+                self.invalid(pos, format!("invalid number {text:?}: {why}{advice}"))
             }
         }
     }
@@ -237,11 +242,12 @@ impl<'a> Checker<'a> {
         let seconds = text.parse::<u32>().map(|n| i64::from(n) * 1000);
         let length = seconds.or_else(|_| {
             let parsed = duration::parse(text)?;
-            i64::try_from(parsed.as_millis()).map_err(|_| format!("bad duration {text:?}: it is too long"))
+            i64::try_from(parsed.as_millis())
+                .map_err(|_| format!("invalid duration {text:?}: the value is too large"))
         });
         match length {
-            Ok(n) if n < min => self.invalid(pos, format!("Duration must be at least {min}ms")),
-            Ok(n) if n > max => self.invalid(pos, format!("Duration must be at most {}s", max / 1000)),
+            Ok(n) if n < min => self.invalid(pos, format!("duration must be at least {min}ms")),
+            Ok(n) if n > max => self.invalid(pos, format!("duration must be at most {}s", max / 1000)),
             Ok(n) => Value::Number(n),
             Err(why) => self.invalid(pos, why),
         }
@@ -254,12 +260,12 @@ impl<'a> Checker<'a> {
             Ast::Null(_, _, NullKind::Implicit) => Vec::new(),
             Ast::Scalar(_, _, _, text) => {
                 let advice = as_list(&text).map_or(String::new(), |list| format!(": write {list}"));
-                return self.invalid_at(place, format!("Value must be sequence{advice}"));
+                return self.invalid_at(place, format!("expected a list{advice}"));
             }
-            _ => return self.invalid_at(place, "Value must be sequence"),
+            _ => return self.invalid_at(place, "expected a list"),
         };
         if filled && items.is_empty() {
-            return self.invalid_at(place, "Expected sequence with at least 1 element(s)");
+            return self.invalid_at(place, "expected a list with at least one item");
         }
         let mut values = Vec::with_capacity(items.len());
         for (i, item) in items.into_iter().enumerate() {
@@ -274,17 +280,20 @@ impl<'a> Checker<'a> {
         match ast {
             Ast::Scalar(_, _, _, text) => Value::Tagged("Shell", Box::new(Value::Text(text))),
             Ast::Seq(pos, _, items) if items.is_empty() => {
-                let text = "`run` must contain at least a command (at least one element is required)";
+                let text = "`run` is an empty list; it must contain at least the program to run";
                 self.invalid(&pos, text)
             }
             Ast::Seq(..) => Value::Tagged("Command", Box::new(self.list(ast, &Kind::Text, false))),
-            other => self.invalid_at(self.place_of(&other), "Value must be scalar or sequence"),
+            other => self.invalid_at(self.place_of(&other), "expected a string or a list"),
         }
     }
 
     fn nothing(&mut self, ast: Ast) -> Value {
         if !is_null(&ast) {
-            return self.invalid(&ast.pos(), format!("Null expected, {} found", kind_name(&ast)));
+            return self.invalid(
+                &ast.pos(),
+                format!("expected no value, found {}", kind_name(&ast)),
+            );
         }
         Value::Null
     }
@@ -293,7 +302,7 @@ impl<'a> Checker<'a> {
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
             Ast::Null(pos, _, NullKind::Implicit) => (pos, BTreeMap::new()),
-            other => return self.invalid_at(self.place_of(&other), "Value must be mapping"),
+            other => return self.invalid_at(self.place_of(&other), "expected a mapping"),
         };
         let mut values = Vec::with_capacity(items.len());
         for (key, item) in items {
@@ -317,7 +326,7 @@ impl<'a> Checker<'a> {
             KeyRule::FileName(taken) => name_fault(key, taken),
             KeyRule::Port => match number::parse(key) {
                 Ok(port @ 1..=65535) => return Some(Value::Number(port)),
-                _ => Some(format!("number error: {key:?} is not a port")),
+                _ => Some(format!("invalid port {key:?}: expected a number from 1 to 65535")),
             },
         };
         if let Some(fault) = fault {
@@ -343,7 +352,7 @@ impl<'a> Checker<'a> {
                 (pos, BTreeMap::from([(name, item)]))
             }
             other => {
-                let text = format!("Value must be mapping, with keys like {}", some_keys(structure));
+                let text = format!("expected a mapping with keys such as {}", some_keys(structure));
                 return self.invalid_at(self.place_of(&other), text);
             }
         };
@@ -384,7 +393,7 @@ impl<'a> Checker<'a> {
     fn missing(&mut self, key: &Key, place: Place) {
         let place = self.sources.settle(place);
         let lines = [
-            (Stage::Validation, format!("Field {} is expected", key.name)),
+            (Stage::Validation, format!("required key {} is missing", key.name)),
             (
                 Stage::Decode(self.path_text()),
                 format!("missing field `{}`", key.name),
@@ -406,11 +415,11 @@ impl<'a> Checker<'a> {
         map: &Pos,
     ) {
         let place = self.key_place(name, map, item);
-        let mut text = format!("Keys {{{name:?}}} are not expected");
+        let mut text = format!("unknown key {name:?}");
         let keys: Vec<String> = structure.iter().map(|k| k.name.replace('_', "-")).collect();
         if let Some(key) = known {
             let other = key.name.replace('_', "-");
-            text.push_str(&format!(" (this is the same key as {other:?})"));
+            text.push_str(&format!(" (it duplicates the key {other:?}; remove one of them)"));
         } else if let Some(hint) = compose_hints::for_key(name, structure) {
             text.push_str(&format!("; {hint}"));
         } else if let Some(close) = closest(name, keys.iter().map(String::as_str)) {
@@ -427,12 +436,12 @@ impl<'a> Checker<'a> {
             _ => {
                 let tags: Vec<&str> = variants.iter().map(|v| v.tag).collect();
                 let advice = without_mark(&ast, &tags).unwrap_or_default();
-                let text = format!("One of the tags {tags:?} expected{advice}");
+                let text = format!("expected one of the tags {tags:?}{advice}");
                 return self.invalid_at(self.place_of(&ast), text);
             }
         };
         let Some(variant) = variants.iter().find(|v| v.tag == tag) else {
-            let mut text = format!("The tag {tag} is not expected");
+            let mut text = format!("unknown tag !{tag}");
             if let Some(hint) = compose_hints::for_tag(tag, variants) {
                 text.push_str(&format!("; {hint}"));
             } else if let Some(close) = closest(tag, variants.iter().map(|v| v.tag)) {

@@ -15,20 +15,21 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("command", "pid1mode", "put the command line in `run`"),
     ("environment", "setup", "set environment variables with `environ`"),
     ("environment", "accepts_arguments", "set environment variables with `environ`"),
-    ("environment", "children", "set environment variables with `environ` on each child or on its container"),
+    ("environment", "children", "set environment variables with `environ` on each service or on its container"),
     ("env_file", "setup", "load environment variables with `environ-file`"),
     ("env_file", "pid1mode", "set `environ-file` on the container"),
     ("depends_on", "after", "to wait for other services of the group, write `after: [db]`"),
-    ("depends_on", "prerequisites", "`prerequisites: [db]` runs other commands first; children of a !Supervise group use `after: [db]`"),
-    ("depends_on", "setup", "order commands with `prerequisites`, and the children of a !Supervise group with `after`"),
+    ("depends_on", "prerequisites", "`prerequisites: [db]` runs other commands first; services of a !Supervise group use `after: [db]`"),
+    ("depends_on", "setup", "order commands with `prerequisites`, and the services of a !Supervise group with `after`"),
     ("healthcheck", "after", "define a readiness check with `ready: { tcp: 5432 }`"),
     ("ports", "network", "services use the host's network by default; to map ports, write `network: { ip: 172.23.0.2, ports: { 8080: 80 } }`"),
     ("ports", "prerequisites", HOST_NETWORK),
     ("ports", "setup", HOST_NETWORK),
 ];
 
-const HOST_NETWORK: &str = "commands use the host's network, so their ports need no mapping; \
-                            a child of a !Supervise group can map ports with `network`";
+const HOST_NETWORK: &str =
+    "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \
+     can map ports with `network`";
 
 /// The unknown tag, a tag that is valid in its place, and the hint.
 const TAGS: &[(&str, &str, &str)] = &[

@@ -93,11 +93,11 @@ impl Document {
     pub fn foreign(&self, name: &str, kind: &Kind) -> Result<Option<Value>, &'static str> {
         let map = match &self.tree {
             Some(Ast::Map(_, _, map)) if self.problems.list.is_empty() => map,
-            _ => return Err("the file is no sound mapping"),
+            _ => return Err("the file is not a valid YAML mapping"),
         };
         let found = map.get(name).or_else(|| map.get(&name.replace('_', "-")));
         found
-            .map(|ast| self.sound(ast, kind).ok_or("is not as it should be"))
+            .map(|ast| self.sound(ast, kind).ok_or("has an invalid value"))
             .transpose()
     }
 
@@ -373,7 +373,7 @@ impl Reader {
             false => place,
         };
         let text = match text == "Duplicate key" && self.sources.borrow().has("<<", place) {
-            true => "Duplicate key: write one `<<` for all, `<<: [*a, *b]`",
+            true => "Duplicate key: merge several anchors with a single `<<`, as in `<<: [*a, *b]`",
             false => text,
         };
         let odd = self.sources.borrow().odd_blank(place);
@@ -381,7 +381,7 @@ impl Reader {
             Some(place) => Problem::new(
                 stage,
                 place,
-                "this is not an ordinary space, but U+00A0 or the like: replace it with a space",
+                "found a non-standard space character, such as U+00A0; replace it with an ordinary space",
             ),
             None => Problem::new(stage, place, text),
         });
@@ -395,9 +395,9 @@ impl Reader {
         };
         let name = match what {
             Include::File { filename } => self.scalars.borrow().text(filename),
-            Include::Sequence { .. } => return refuse("!*IncludeSeq aren't supported yet".into()),
-            Include::Mapping { .. } => return refuse("!*IncludeMap aren't supported yet".into()),
-            _ => return refuse("this kind of include isn't supported".into()),
+            Include::Sequence { .. } => return refuse("!*IncludeSeq is not supported".into()),
+            Include::Mapping { .. } => return refuse("!*IncludeMap is not supported".into()),
+            _ => return refuse("this kind of include is not supported".into()),
         };
         let base = self
             .sources
@@ -405,11 +405,11 @@ impl Reader {
             .get(place.source)
             .and_then(|s| s.base.clone());
         let Some(base) = base else {
-            return refuse("Includes are not supported here".into());
+            return refuse("includes are not supported here".into());
         };
         let Some(relative) = plain_relative(Path::new(&name)) else {
             return refuse(format!(
-                "Only relative paths without parent directories can be included, not {name:?}"
+                "cannot include {name:?}: the path must be relative and must not contain `..`"
             ));
         };
         let path = base.join(relative);
@@ -418,7 +418,7 @@ impl Reader {
         }
         self.includes.set(self.includes.get() + 1);
         if self.includes.get() > MAX_INCLUDES {
-            return refuse(format!("more than {MAX_INCLUDES} includes"));
+            return refuse(format!("too many includes; the limit is {MAX_INCLUDES}"));
         }
         let bytes = match &self.top {
             Some(top) => read_inside(top, &path),
@@ -465,7 +465,7 @@ pub fn read_inside(top: &Path, path: &Path) -> io::Result<Vec<u8>> {
 
 /// What to say of such a file.
 pub fn outside(name: impl fmt::Debug, top: &Path) -> String {
-    format!("{name:?} is a link that leads out of {top:?}: replace it by a copy")
+    format!("{name:?} is a symlink that points outside {top:?}; replace it with a copy of its target")
 }
 
 fn limited(file: File) -> io::Result<Vec<u8>> {

@@ -21,16 +21,17 @@ fn seconds(unit: &str) -> Option<f64> {
 /// Reads a duration: numbers with units, spaces allowed between and within. Errors name the part that is
 /// wrong.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let bad = |why: String| format!("bad duration {text:?}: {why}; write for example 10days or \"2h 30m\"");
+    let bad =
+        |why: String| format!("invalid duration {text:?}: {why}; use a value such as 10days or \"2h 30m\"");
     let mut total = Duration::ZERO;
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(bad("it is empty".to_string()));
+        return Err(bad("the value is empty".to_string()));
     }
     while !rest.is_empty() {
         let (number, after) = split(rest, |c| c.is_ascii_digit());
         let (unit, after) = split(after.trim_start(), |c| c.is_ascii_alphabetic());
-        let too_long = || bad("it is too long".to_string());
+        let too_long = || bad("the value is too large".to_string());
         let count: u32 = match number {
             "" => return Err(bad(format!("expected a number at {rest:?}"))),
             number => number.parse().map_err(|_| too_long())?,
@@ -81,13 +82,13 @@ mod tests {
             "1h,2m",
         ] {
             let e = parse(bad).unwrap_err();
-            assert!(e.contains("bad duration"), "{bad}: {e}");
+            assert!(e.contains("invalid duration"), "{bad}: {e}");
         }
         let reasons = [
             ("5parsecs", "unknown unit \"parsecs\""),
             ("5", "5 has no unit"),
             ("days", "expected a number"),
-            ("99999999999d", "it is too long"),
+            ("99999999999d", "the value is too large"),
         ];
         for (bad, reason) in reasons {
             let e = parse(bad).unwrap_err();

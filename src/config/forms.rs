@@ -11,13 +11,13 @@ use super::schema::{PathRule, Variant};
 pub fn path_fault(text: &str, rule: PathRule) -> Option<String> {
     let absolute = text.starts_with('/');
     match rule {
-        PathRule::Absolute if !absolute => Some(format!("Path must be absolute: {text:?}")),
+        PathRule::Absolute if !absolute => Some(format!("path must be absolute: {text:?}")),
         PathRule::Home if !absolute && text != "~" && !text.starts_with("~/") => {
-            Some(format!("Path must be absolute: {text:?}"))
+            Some(format!("path must be absolute: {text:?}"))
         }
-        PathRule::Relative if absolute => Some(format!("Path must not be absolute: {text:?}")),
+        PathRule::Relative if absolute => Some(format!("path must be relative: {text:?}")),
         PathRule::Relative if text.split('/').any(|part| part == "..") => {
-            Some(format!("The /../ is not allowed in path {text:?}"))
+            Some(format!("path must not contain `..`: {text:?}"))
         }
         _ => None,
     }
@@ -28,14 +28,14 @@ pub fn path_fault(text: &str, rule: PathRule) -> Option<String> {
 pub fn name_fault(name: &str, taken: &[&str]) -> Option<String> {
     let why = match name {
         "" => "it is empty",
-        "." | ".." => "it means a directory",
+        "." | ".." => "it is a special directory name",
         _ if name.contains('/') => "it contains a slash",
-        _ if name.contains(char::is_control) => "it contains a line end or another control character",
-        _ if taken.contains(&name) => "vagga has a file of this name",
+        _ if name.contains(char::is_control) => "it contains a newline or another control character",
+        _ if taken.contains(&name) => "vagga reserves it for one of its own files",
         _ => return None,
     };
     Some(format!(
-        "{name:?} cannot be the name of a directory, since {why}: choose another name"
+        "{name:?} cannot be used as a directory name because {why}; choose another name"
     ))
 }
 
@@ -61,7 +61,7 @@ pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
     let number = |text: &str| {
         text.trim()
             .parse::<u32>()
-            .map_err(|_| "expected N or N-M, numbers of ids or ports")
+            .map_err(|_| "expected an ID or port number N, or a range N-M")
     };
     let (start, last) = match text.split_once('-') {
         Some((start, last)) => (number(start)?, number(last)?),
@@ -70,7 +70,7 @@ pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
     if last < start {
         return Err("the range ends before it starts");
     }
-    let end = last.checked_add(1).ok_or("the id is too large")?;
+    let end = last.checked_add(1).ok_or("the ID is too large")?;
     Ok((start, end))
 }
 

@@ -185,7 +185,7 @@ impl Writer {
         }
         let names = spellings(key);
         if let [dashed, underscored] = &names[..] {
-            let text = format!("The same as {dashed}.");
+            let text = format!("Alternative spelling of {dashed}.");
             let other = json!({ "description": text, "doNotSuggest": true, "allOf": [schema] });
             properties.insert(underscored.clone(), other);
         }

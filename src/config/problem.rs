@@ -61,7 +61,7 @@ impl Problem {
         Problem {
             stage: Stage::Reading,
             place,
-            text: format!("Error reading file: {reason}"),
+            text: format!("cannot read the file: {reason}"),
             excerpt: false,
             subject: Some(name.into()),
         }
@@ -153,7 +153,7 @@ impl fmt::Display for Problems {
                 Stage::Tokenizer => write!(f, "{label}: Tokenizer Error: {}", p.text)?,
                 Stage::Parse => write!(f, "{label}: Parse Error: {}", p.text)?,
                 Stage::Preprocess => write!(f, "{label}: Preprocess Error: {}", p.text)?,
-                Stage::Version => write!(f, "{label}: Minimum Vagga Error: {}", p.text)?,
+                Stage::Version => write!(f, "{label}: Version Error: {}", p.text)?,
                 Stage::Validation => write!(f, "{label}: Validation Error: {}", p.text)?,
                 Stage::Finding { error: true } => write!(f, "{label}: Error: {}", p.text)?,
                 Stage::Finding { error: false } => write!(f, "{label}: Warning: {}", p.text)?,

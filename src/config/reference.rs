@@ -7,12 +7,12 @@ use super::schema::{KeyRule, Variant};
 
 /// First lines of every table.
 #[cfg(any(test, feature = "internals"))]
-pub const HEAD: &str = "| key | value | default | meaning |\n|---|---|---|---|\n";
+pub const HEAD: &str = "| Key | Type | Default | Description |\n|---|---|---|---|\n";
 
 /// A kind in a few words.
 pub fn value(kind: &Kind) -> String {
     match kind {
-        Kind::Text => "text".into(),
+        Kind::Text => "string".into(),
         Kind::Bool => "true or false".into(),
         Kind::Number { .. } | Kind::Integer { .. } | Kind::Seconds { .. } | Kind::Digits => "number".into(),
         Kind::Mode { .. } => "mode".into(),
@@ -21,7 +21,7 @@ pub fn value(kind: &Kind) -> String {
         Kind::Anything => "anything".into(),
         Kind::Duration { .. } => "duration".into(),
         Kind::Path(PathRule::Absolute) => "absolute path".into(),
-        Kind::Path(PathRule::Home) => "absolute path, or one that begins with ~/".into(),
+        Kind::Path(PathRule::Home) => "absolute path, or path starting with ~/".into(),
         Kind::Path(PathRule::Relative) => "relative path".into(),
         Kind::Path(PathRule::Any) | Kind::PathDefault(_) => "path".into(),
         Kind::IdRange => "N or N-M".into(),
@@ -31,14 +31,14 @@ pub fn value(kind: &Kind) -> String {
         }
         Kind::List(kind) | Kind::FilledList(kind) => format!("list of {}", value(kind)),
         Kind::Map(_, kind) => format!("mapping to {}", value(kind)),
-        Kind::Nullable(kind) => format!("{}, or nothing", value(kind)),
-        Kind::ShellOrCommand => "text or list of text".into(),
+        Kind::Nullable(kind) => format!("{}, or null", value(kind)),
+        Kind::ShellOrCommand => "string or list of strings".into(),
         Kind::Or(kind, variants) => {
             let tags = variants.iter().map(|variant| format!(", or !{}", variant.tag));
             value(kind) + &tags.collect::<String>()
         }
         Kind::Structure(structure) => match structure.scalar {
-            Some(key) => format!("mapping, or {} alone", dashed(key)),
+            Some(key) => format!("mapping, or just the value of {}", dashed(key)),
             None => "mapping".into(),
         },
         Kind::Tagged { .. } => "tag".into(),

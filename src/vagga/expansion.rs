@@ -21,7 +21,8 @@ impl Budget {
         self.spent.set(self.spent.get().saturating_add(bytes));
         match self.spent.get() > MAX_EXPANDED_BYTES {
             true => Err(format!(
-                "the file expands to more than {} MiB; look for definitions that repeat one another",
+                "the file expands to more than {} MiB; check for definitions that include each other \
+                 repeatedly",
                 MAX_EXPANDED_BYTES >> 20
             )),
             false => Ok(()),

@@ -47,11 +47,11 @@ impl Failure {
         }
     }
 
-    /// An operation on a path failed: `can't VERB "PATH": why`.
+    /// An operation on a path failed: `cannot VERB "PATH": why`.
     pub fn io(verb: &str, path: impl AsRef<Path>, error: &io::Error) -> Failure {
         Failure {
             hint: hint_for(error),
-            ..Failure::new(format!("can't {verb} {:?}: {error}", path.as_ref()))
+            ..Failure::new(format!("cannot {verb} {:?}: {error}", path.as_ref()))
         }
     }
 
@@ -113,7 +113,7 @@ impl From<io::Error> for Failure {
 fn hint_for(error: &io::Error) -> Option<String> {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            Some("free some space: `vagga _clean --unused --tmp` removes images that are not needed".into())
+            Some("free some disk space; `vagga _clean --unused --tmp` removes unused images".into())
         }
         _ => None,
     }
@@ -121,7 +121,7 @@ fn hint_for(error: &io::Error) -> Option<String> {
 
 /// Adds to the result of an operation what was being done to which path.
 pub trait IoContext<T> {
-    /// `can't VERB "PATH": why`
+    /// `cannot VERB "PATH": why`
     fn at(self, verb: &str, path: impl AsRef<Path>) -> Result<T, Failure>;
 }
 
@@ -141,9 +141,9 @@ mod tests {
             .at("write", "/a b")
             .unwrap_err();
         assert!(
-            e.message.starts_with("can't write \"/a b\": No space left"),
+            e.message.starts_with("cannot write \"/a b\": No space left"),
             "{e}"
         );
-        assert!(e.report().contains("\nhint: free some space: `vagga _clean"));
+        assert!(e.report().contains("\nhint: free some disk space; `vagga _clean"));
     }
 }

@@ -73,7 +73,7 @@ impl Program {
     /// Becomes the program. Returns only on failure: exit 124 with the reason.
     pub fn exec(&self, environ: &Variables) -> Failure {
         let Some(name) = self.argv.first() else {
-            return Failure::new("Command is empty").with_exit(exit::SETUP);
+            return Failure::new("the command is empty").with_exit(exit::SETUP);
         };
         let variables: Vec<_> = environ.iter().map(|(n, v)| (n.clone(), v.clone())).collect();
         if !self.search {
@@ -85,7 +85,7 @@ impl Program {
             .map_or("".as_ref(), OsString::as_os_str);
         let (dirs, skipped) = search_path(path);
         for dir in skipped {
-            log::warn!("relative path {dir:?} in PATH is skipped");
+            log::warn!("ignoring the relative path {dir:?} in PATH");
         }
         let mut failed = Vec::new();
         for dir in dirs {
@@ -100,11 +100,13 @@ impl Program {
         match failed.iter().find(|(candidate, _)| candidate.exists()) {
             Some((candidate, e)) => explain(candidate, e),
             None => {
-                let failure =
-                    Failure::new(format!("Command {name:?} not found in {path:?}")).with_exit(exit::SETUP);
+                let failure = Failure::new(format!(
+                    "program {name:?} not found in the container's PATH {path:?}"
+                ))
+                .with_exit(exit::SETUP);
                 match elsewhere(name, environ.get(OsStr::new("HOME"))) {
                     Some(dir) => failure.with_hint(format!(
-                        "it is in {}: add this to PATH in `environ` of the container",
+                        "the program is in {}; add that directory to PATH in the container's `environ`",
                         dir.display()
                     )),
                     None => failure,
@@ -129,23 +131,26 @@ fn search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
 
 /// Why execve(2) failed, in words.
 fn explain(path: &Path, e: &io::Error) -> Failure {
-    let failure = Failure::new(format!("Can't execute {path:?}: {e}")).with_exit(exit::SETUP);
+    let failure = Failure::new(format!("cannot execute {path:?}: {e}")).with_exit(exit::SETUP);
     match e.raw_os_error() {
-        Some(libc::ENOENT) if is_of_windows(path) => failure
-            .with_hint("its lines end as on Windows, so that no interpreter has the name in the first one: save it with line ends of Unix (LF)"),
+        Some(libc::ENOENT) if is_of_windows(path) => failure.with_hint(
+            "the script has Windows line endings (CRLF), which break its `#!` line; save it with \
+                 Unix line endings (LF)",
+        ),
         Some(libc::ENOENT) if path.exists() => failure
             .with_hint("the program exists, but its interpreter (`#!` line or dynamic loader) does not"),
         Some(libc::ENOENT) => {
-            Failure::new(format!("Command {path:?} not found in the container")).with_exit(exit::SETUP)
+            Failure::new(format!("program {path:?} not found in the container")).with_exit(exit::SETUP)
         }
         Some(libc::E2BIG) => failure.with_hint(
-            "arguments and variables are longer than the kernel allows: pass fewer at once, as xargs does",
+            "the arguments and environment variables exceed the kernel's size limit; pass fewer at once, \
+             for example with xargs",
         ),
-        Some(libc::ENOEXEC) => {
-            failure.with_hint("it is not a program of this architecture, and a script must begin with `#!`")
-        }
+        Some(libc::ENOEXEC) => failure.with_hint(
+            "the file is not an executable for this architecture; if it is a script, add a `#!` line",
+        ),
         Some(libc::EACCES) if is_noexec(path) => failure.with_hint(
-            "its file system is mounted noexec: move the project, or set storage-dir in your settings",
+            "the file system is mounted noexec; move the project, or set storage-dir in your settings",
         ),
         _ => failure,
     }

@@ -24,7 +24,10 @@ pub struct Places {
 /// Errors: exit 121: a name that is not a plain file name, no `HOME`, directories that cannot be written to.
 pub fn update(project: &Project, places: Places, home: Option<&str>) -> Result<(), Failure> {
     if !project.settings.run_symlinks_as_commands {
-        log::warn!("the setting run-symlinks-as-commands is off: the links will run plain vagga");
+        log::warn!(
+            "the run-symlinks-as-commands setting is off, so the symlinks will run vagga itself instead \
+             of their commands"
+        );
     }
     let names = names(project)?;
     let binary = binary()?;
@@ -36,8 +39,9 @@ pub fn update(project: &Project, places: Places, home: Option<&str>) -> Result<(
     }
     if places.home {
         let home = home.filter(|home| Path::new(home).is_absolute()).ok_or_else(|| {
-            Failure::new("the variable HOME is not set to a directory")
-                .with_hint("make links for this project only: vagga _update_symlinks --local-only")
+            Failure::new("HOME is not set to an absolute path").with_hint(
+                "to create symlinks for this project only, run `vagga _update_symlinks --local-only`",
+            )
         })?;
         let dir = Path::new(home).join(".vagga/cmd");
         let root = open(Path::new(home), Path::new(".vagga/cmd"), &dir)?;
@@ -58,7 +62,7 @@ fn names(project: &Project) -> Result<BTreeSet<&str>, Failure> {
             return Err(Failure::new(text));
         }
         if !names.insert(name) {
-            log::warn!("symlink-name {name:?} of command {command:?} belongs to another command already");
+            log::warn!("symlink-name {name:?} of command {command:?} is already used by another command");
         }
     }
     Ok(names)
@@ -70,14 +74,14 @@ fn fault(name: &str) -> Option<&'static str> {
     match plain {
         false => Some("is not a plain file name"),
         true if name == "vagga" || name.starts_with("vagga_") => {
-            Some("would be taken for vagga itself: choose a name that does not begin with it")
+            Some("is reserved for vagga itself; choose a name that does not start with \"vagga\"")
         }
         true => None,
     }
 }
 
 fn binary() -> Result<PathBuf, Failure> {
-    std::env::current_exe().map_err(|e| Failure::new(format!("Can't find the binary of vagga: {e}")))
+    std::env::current_exe().map_err(|e| Failure::new(format!("cannot locate the vagga executable: {e}")))
 }
 
 /// Opens a directory below `base`, making it if it is missing.
@@ -119,7 +123,7 @@ fn remove_stale(root: &Root, names: &BTreeSet<&str>, dir: &Path) -> Result<(), F
 }
 
 fn fail(path: &Path, e: &io::Error) -> Failure {
-    Failure::new(format!("Can't make links in {path:?}: {e}"))
+    Failure::new(format!("cannot create symlinks in {path:?}: {e}"))
 }
 
 #[cfg(test)]

@@ -178,7 +178,7 @@ fn deep_nesting_is_refused() {
     ];
     for text in texts {
         let error = refused(&text);
-        assert!(error.contains("Nested deeper"), "{error}");
+        assert!(error.contains("is nested more than"), "{error}");
     }
 }
 
@@ -198,12 +198,12 @@ fn alias_bombs_are_refused() {
         (0..90).map(|i| format!("&a{i} [")).collect::<String>(),
         "]".repeat(90)
     );
-    for (text, fragment) in [(bomb, "nodes"), (chain, "Nested deeper")] {
+    for (text, fragment) in [(bomb, "nodes"), (chain, "is nested more than")] {
         let error = refused(&text);
         assert!(error.contains(fragment), "{error}");
     }
     let error = refused(&nested);
-    assert!(error.contains("Keys {\"x\"}"), "{error}");
+    assert!(error.contains("unknown key \"x\""), "{error}");
     let wide = format!(
         "x: {}{}{}",
         "&a [".repeat(50),
@@ -227,14 +227,14 @@ fn large_files_are_refused() {
 #[test]
 fn broken_texts_are_ordinary_errors() {
     let texts: [(&[u8], &str); 12] = [
-        (b"a: {", "Unclosed"),
-        (b"a: [1, {b: 2]", "Expected '}' before ']'"),
-        (b"a: ]", "Unexpected"),
-        (b"a: \"x", "Unclosed double-quoted"),
-        (b"a: 'x''", "Unclosed quoted"),
-        (b"a: \x00", "Unacceptable character U+0000"),
+        (b"a: {", "unclosed"),
+        (b"a: [1, {b: 2]", "expected '}' before ']'"),
+        (b"a: ]", "unexpected"),
+        (b"a: \"x", "unclosed double-quoted"),
+        (b"a: 'x''", "unclosed single-quoted"),
+        (b"a: \x00", "character U+0000 is not allowed in YAML"),
         (b"a: \xff", "UTF-8"),
-        (b"\ta: 1", "Tab character"),
+        (b"\ta: 1", "tab characters"),
         (b"a: |\n    x\n  y\n", "indented less"),
         (b"|\n  a\n\xd1\x8f\n", "indented less"),
         (b"a: *x", "Unknown alias \"x\""),

@@ -102,7 +102,7 @@ fn without_a_configuration() {
     let dir = Dir::new(&[("vagga.yml", "")]);
     let failure = dir.load().expect_err("nothing is there");
     assert_eq!(failure.exit, 126);
-    assert!(failure.message.contains("Config not found in path"));
+    assert!(failure.message.contains("no vagga.yaml found in"));
     assert!(failure.hint.is_some());
     assert!(logged()
         .iter()
@@ -139,7 +139,7 @@ fn a_missing_key_is_told_in_the_last_two_lines() {
     assert_eq!(
         lines,
         [
-            "vagga.yaml:5:5: Validation Error: Field run is expected",
+            "vagga.yaml:5:5: Validation Error: required key run is missing",
             "vagga.yaml:5:5: Decode error at .commands.test: missing field `run`",
         ]
     );
@@ -148,8 +148,8 @@ fn a_missing_key_is_told_in_the_last_two_lines() {
 #[test]
 fn messages_show_the_place() {
     let text = "commands:\n  test: !Command\n    contianer: c\n    container: c\n    run: x\n";
-    let expected = "vagga.yaml:3:5: Validation Error: Keys {\"contianer\"} are not expected (did you mean \
-                    \"container\"?) container: Container to run in; it is built if need be.\n        contianer: c\n        ^\n";
+    let expected = "vagga.yaml:3:5: Validation Error: unknown key \"contianer\" (did you mean \
+                    \"container\"?) container: Container to run in. It is built first if necessary.\n        contianer: c\n        ^\n";
     assert_eq!(error_of(text), expected);
 }
 
@@ -157,35 +157,35 @@ fn messages_show_the_place() {
 fn what_is_refused() {
     let c = "containers: {c: {}}\ncommands:\n  x: ";
     let cases = [
-        ("commands: {x: !Comand {container: c, run: y}}", "The tag Comand is not expected (did you mean !Command?)"),
-        ("commands: {x: {container: c, run: y}}", "One of the tags [\"Command\", \"Supervise\", \"CapsuleCommand\"] expected"),
-        ("_foo: 1\nfoo: 2", "1: Validation Error: Keys {\"foo\"} are not expected"),
-        ("commands:\n  x: !Command\n    run: y\n    container: c\n    isolate-network: yes", "Decode error at .commands.x.isolate_network: bad boolean \"yes\""),
-        ("commands: {x: !Command {container: c, run: []}}", "`run` must contain at least a command"),
-        ("containers: {c: {volumes: {tmp: !Empty }}}", "Path must be absolute"),
+        ("commands: {x: !Comand {container: c, run: y}}", "unknown tag !Comand (did you mean !Command?)"),
+        ("commands: {x: {container: c, run: y}}", "expected one of the tags [\"Command\", \"Supervise\", \"CapsuleCommand\"]"),
+        ("_foo: 1\nfoo: 2", "1: Validation Error: unknown key \"foo\""),
+        ("commands:\n  x: !Command\n    run: y\n    container: c\n    isolate-network: yes", "Decode error at .commands.x.isolate_network: invalid boolean \"yes\""),
+        ("commands: {x: !Command {container: c, run: []}}", "`run` is an empty list"),
+        ("containers: {c: {volumes: {tmp: !Empty }}}", "path must be absolute"),
         ("a: 1\nb: 2\na: 3", "vagga.yaml:3:1: Parse Error: Duplicate key"),
         ("a:\n\tb: 1", "vagga.yaml:2:1: Tokenizer Error: Tab"),
         ("containers: *nope", "Unknown alias \"nope\""),
-        ("containers: {crash: {setup: [!Container crash]}}", "Container \"crash\" has cyclic dependency"),
-        ("containers: {a: {setup: [!Container b]}, b: {setup: [!Container c]}, c: {setup: [!Build {container: b}]}}", "has cyclic dependency"),
-        ("containers: {a: {setup: [!Container nope]}}", "Container \"nope\" referenced from \"a\" is not found"),
-        ("containers: {a: {uids: [5-1]}}", "Error parsing range \"5-1\""),
-        ("containers: {a: {uids: [x]}}", "Error parsing range \"x\""),
-        ("containers: {a: {setup: [!Frobnicate x]}}", "The tag Frobnicate is not expected"),
-        ("containers: {a: {setup: [!Install foo]}}", "Value must be sequence: write [foo]\n"),
-        ("containers: {a: {setup: [!Install foo bar]}}", "Value must be sequence: write [foo, bar]\n"),
+        ("containers: {crash: {setup: [!container crash]}}", "container \"crash\" has a circular dependency"),
+        ("containers: {a: {setup: [!Container b]}, b: {setup: [!Container c]}, c: {setup: [!Build {container: b}]}}", "has a circular dependency"),
+        ("containers: {a: {setup: [!container nope]}}", "container \"nope\", referenced by container \"a\", is not defined"),
+        ("containers: {a: {uids: [5-1]}}", "invalid range \"5-1\""),
+        ("containers: {a: {uids: [x]}}", "invalid range \"x\""),
+        ("containers: {a: {setup: [!Frobnicate x]}}", "unknown tag !Frobnicate"),
+        ("containers: {a: {setup: [!Install foo]}}", "expected a list: write [foo]\n"),
+        ("containers: {a: {setup: [!Install foo bar]}}", "expected a list: write [foo, bar]\n"),
         ("containers:\n  a:\n    setup:\n    - Alpine: v3.22", "expected; write !Alpine, without a colon\n"),
         ("containers: {a: {setup: [alpine v3.22]}}", "expected; write !Alpine\n"),
         ("containers:\n  a:\n    setup: []\n    auto-clean\n\n", "vagga.yaml:4:5: Parse Error: Expected colon"),
-        ("containers: {a: {setup: [!Cmd []]}}", "at least 1 element"),
-        ("containers: {a: {setup: [!Copy {source: /work/a, path: /b, colour: red}]}}", "Keys {\"colour\"} are not expected"),
-        ("containers: {a: {setup: [!Copy {source: /work/a, path: b}]}}", "Path must be absolute"),
-        ("containers: {a: {setup: [!Tar {url: x, subdir: /a}]}}", "Path must not be absolute"),
-        ("containers: {a: {setup: [!Tar {url: x, subdir: ../a}]}}", "The /../ is not allowed"),
-        ("containers: {a: !*Include ../x.yaml }", "Only relative paths without parent directories"),
-        ("containers: {a: !*Include x.yaml }", "x.yaml: Error reading file"),
-        ("containers: {a: !*IncludeSeq x.yaml }", "aren't supported yet"),
-        ("containers: {a: {setup: [!*Unpack [x]]}}", "must be sequence"),
+        ("containers: {a: {setup: [!Cmd []]}}", "at least one item"),
+        ("containers: {a: {setup: [!Copy {source: /work/a, path: /b, colour: red}]}}", "unknown key \"colour\""),
+        ("containers: {a: {setup: [!Copy {source: /work/a, path: b}]}}", "path must be absolute"),
+        ("containers: {a: {setup: [!Tar {url: x, subdir: /a}]}}", "path must be relative"),
+        ("containers: {a: {setup: [!Tar {url: x, subdir: ../a}]}}", "path must not contain `..`"),
+        ("containers: {a: !*Include ../x.yaml }", "the path must be relative and must not contain `..`"),
+        ("containers: {a: !*Include x.yaml }", "x.yaml: cannot read the file"),
+        ("containers: {a: !*IncludeSeq x.yaml }", "!*IncludeSeq is not supported"),
+        ("containers: {a: {setup: [!*Unpack [x]]}}", "expected a list"),
         ("commands: {", "Unclosed"),
     ];
     for (text, fragment) in cases {
@@ -198,7 +198,7 @@ fn what_is_refused() {
     let error = error_of(&format!(
         "{c}!Command {{container: c, run: y, network: {{ip: 172.23.0.1}}}}"
     ));
-    assert!(error.contains("Keys {\"network\"} are not expected"), "{error}");
+    assert!(error.contains("unknown key \"network\""), "{error}");
 }
 
 #[test]
@@ -206,8 +206,8 @@ fn all_violations_are_told() {
     let error = error_of(
         "containers: {c: {volumes: {/x: !Tmpfs {mode: 99999}}}}\ncommands: {x: !Command {container: c, run: y, user-id: -1}}",
     );
-    assert!(error.contains("Value must be at most 0o1777"), "{error}");
-    assert!(error.contains("Value must be at least 0"), "{error}");
+    assert!(error.contains("value must be at most 0o1777"), "{error}");
+    assert!(error.contains("value must be at least 0"), "{error}");
 }
 
 #[test]
@@ -216,11 +216,11 @@ fn the_version_comes_first() {
     let mut lines = error.lines();
     let first = lines.next().expect("a line");
     assert!(
-        first.ends_with("Minimum Vagga Error: Please upgrade vagga to at least \"9999.0.0\""),
+        first.ends_with("Version Error: this file requires vagga \"9999.0.0\" or later; upgrade vagga"),
         "{first}"
     );
     let second = lines.next().expect("a second line");
-    assert!(second.contains("The tag Frobnicate is not expected"), "{second}");
+    assert!(second.contains("unknown tag !Frobnicate"), "{second}");
     let own = env!("CARGO_PKG_VERSION");
     for version in [own.to_string(), format!("v{own}"), "v0.8.1".into()] {
         project_of(&format!("minimum-vagga: {version}"));
@@ -232,7 +232,7 @@ fn a_cycle_is_the_last_line() {
     let error = error_of("containers: {crash: {setup: [!Container crash]}}");
     assert_eq!(
         error.lines().last(),
-        Some("Container \"crash\" has cyclic dependency")
+        Some("container \"crash\" has a circular dependency")
     );
 }
 
@@ -287,7 +287,7 @@ fn problems_in_included_files_name_them() {
     ];
     let error = Dir::new(&files).error();
     assert!(
-        error.contains("sub/x.yaml:2:3: Validation Error: The tag Shh"),
+        error.contains("sub/x.yaml:2:3: Validation Error: unknown tag !Shh"),
         "{error}"
     );
     let error = Dir::new(&[("vagga.yaml", "containers: !*Include vagga.yaml\n")]).error();
@@ -299,12 +299,12 @@ fn columns_are_those_of_the_file() {
     let error =
         error_of("commands: {'it''s a long name of a command': !Command {container: c, run: x, bad: 1}}");
     assert!(
-        error.starts_with("vagga.yaml:1:78: Validation Error: Keys {\"bad\"}"),
+        error.starts_with("vagga.yaml:1:78: Validation Error: unknown key \"bad\""),
         "{error}"
     );
     let error = error_of("containers: {a: {setup: [!UbuntuUniverse, !Sh \"\\x41\", !Bad x]}}");
     assert!(
-        error.starts_with("vagga.yaml:1:55: Validation Error: The tag Bad"),
+        error.starts_with("vagga.yaml:1:55: Validation Error: unknown tag !Bad"),
         "{error}"
     );
 }
@@ -341,11 +341,11 @@ fn mixins_by_rank() {
     assert_eq!(description("m").as_deref(), Some("second"));
     assert_eq!(description("n").as_deref(), Some("outer"));
     let warnings = logged();
-    let skipped = warnings.iter().filter(|line| line.contains("Skipping mixin"));
+    let skipped = warnings.iter().filter(|line| line.contains("skipping mixin"));
     assert_eq!(skipped.count(), 4, "{warnings:#?}");
     let upgrade: Vec<_> = warnings
         .iter()
-        .filter(|line| line.contains("Please upgrade vagga"))
+        .filter(|line| line.contains("or later; upgrade vagga"))
         .collect();
     assert_eq!(upgrade.len(), 1);
     assert!(!upgrade[0].contains("Future"));
@@ -432,11 +432,10 @@ fn project_settings_stay_in_the_project() {
     ];
     for text in refused {
         let error = Dir::new(&[("vagga.yaml", ""), (".vagga/settings.yaml", text)]).error();
-        assert!(
-            error.contains("settings.yaml:1:1: Validation Error: Keys {"),
-            "{error}"
-        );
-        assert!(error.contains("is not allowed in project settings"), "{error}");
+        let key = text.split(':').next().unwrap().replace('_', "-");
+        let expected =
+            format!("settings.yaml:1:1: Validation Error: {key:?} is not allowed in project settings");
+        assert!(error.contains(&expected), "{error}");
     }
     let dir = Dir::new(&[
         ("vagga.yaml", ""),
@@ -452,7 +451,7 @@ fn project_settings_stay_in_the_project() {
     assert_eq!(failure.exit, 126);
     assert!(failure
         .message
-        .contains("<env:VAGGA_SETTINGS>:1:1: Validation Error: Keys {\"nope\"}"));
+        .contains("<env:VAGGA_SETTINGS>:1:1: Validation Error: unknown key \"nope\""));
 }
 
 #[test]

@@ -138,10 +138,13 @@ impl<'a> Counter<'a> {
 
     fn check(&self, token: &Token) -> Result<(), Refusal> {
         if self.depth > MAX_DEPTH {
-            return Err(refuse(token, format!("Nested deeper than {MAX_DEPTH} levels")));
+            return Err(refuse(
+                token,
+                format!("the YAML is nested more than {MAX_DEPTH} levels deep"),
+            ));
         }
         if self.nodes.saturating_add(self.copies) > MAX_NODES {
-            let text = format!("More than {MAX_NODES} nodes, counting each alias with what it stands for");
+            let text = format!("the YAML has more than {MAX_NODES} nodes after expanding aliases");
             return Err(refuse(token, text));
         }
         Ok(())

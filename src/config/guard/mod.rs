@@ -137,7 +137,7 @@ fn unprintable(text: &str) -> Option<Refusal> {
     let before = text.get(..offset).unwrap_or("");
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
-    let message = format!("Unacceptable character U+{:04X}", u32::from(bad));
+    let message = format!("character U+{:04X} is not allowed in YAML", u32::from(bad));
     Some(refusal(Stage::Tokenizer, line, column, message))
 }
 

@@ -102,7 +102,11 @@ fn unescape(escape: char, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) 
         'x' => numeric(2, chars)?,
         'u' => unicode(chars)?,
         'U' => numeric(8, chars)?,
-        other => return Err(format!("bad character escape: {other:?}")),
+        other => {
+            return Err(format!(
+                "invalid escape sequence: {other:?} cannot follow a backslash"
+            ))
+        }
     })
 }
 
@@ -110,7 +114,7 @@ fn digits(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) ->
     let mut code: u32 = 0;
     for _ in 0..count {
         let digit = chars.next().and_then(|c| c.to_digit(16));
-        let digit = digit.ok_or_else(|| format!("an escape needs {count} hexadecimal digits"))?;
+        let digit = digit.ok_or_else(|| format!("this escape sequence needs {count} hexadecimal digits"))?;
         code = code.checked_mul(16).map_or(u32::MAX, |high| high | digit);
     }
     Ok(code)
@@ -118,24 +122,24 @@ fn digits(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) ->
 
 fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let code = digits(count, chars)?;
-    char::from_u32(code).ok_or_else(|| format!("there is no character U+{code:04X}"))
+    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character"))
 }
 
 /// Four digits; a pair of surrogates, as JSON writes it, is one character.
 fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let high = digits(4, chars)?;
     if !(0xd800..0xdc00).contains(&high) {
-        return char::from_u32(high).ok_or_else(|| format!("there is no character U+{high:04X}"));
+        return char::from_u32(high).ok_or_else(|| format!("U+{high:04X} is not a valid Unicode character"));
     }
     if chars.next() != Some('\\') || chars.next() != Some('u') {
-        return Err(format!("the surrogate U+{high:04X} has no partner"));
+        return Err(format!("unpaired UTF-16 surrogate U+{high:04X}"));
     }
     let low = digits(4, chars)?;
     if !(0xdc00..0xe000).contains(&low) {
-        return Err(format!("the surrogate U+{high:04X} has no partner"));
+        return Err(format!("unpaired UTF-16 surrogate U+{high:04X}"));
     }
     let code = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
-    char::from_u32(code).ok_or_else(|| format!("there is no character U+{code:04X}"))
+    char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character"))
 }
 
 #[cfg(test)]

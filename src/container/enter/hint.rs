@@ -16,17 +16,21 @@ pub(super) fn of(before: &[Op], op: &Op, error: &io::Error) -> Option<String> {
     // What was being copied is named in the error, which has no number then.
     if matches!(op, Op::Snapshot { .. }) && error.kind() == io::ErrorKind::PermissionDenied {
         return Some(
-            "it belongs to a user that this container does not have, see its `uids` and `gids`".into(),
+            "the path belongs to a user that is not mapped into this container; check the container's \
+             `uids` and `gids`"
+                .into(),
         );
     }
     let text = match error.raw_os_error()? {
         libc::ENOENT | libc::EROFS if is_resolver(op) => {
-            "the image has no such file; set resolv-conf-path or hosts-file-path of the container to where it is, or to \
-             null"
+            "this file does not exist in the image; set the container's resolv-conf-path or \
+             hosts-file-path to the correct path, or to null"
         }
         libc::ENOENT => return Some(missing(above(before, op.target()))),
         libc::ENOTDIR => "a directory can only be mounted on a directory, and a file on a file",
-        libc::ENOSPC if matches!(op, Op::Snapshot { .. }) => "the copy is larger than the volume's `size`",
+        libc::ENOSPC if matches!(op, Op::Snapshot { .. }) => {
+            "the snapshot does not fit in the volume; increase its `size`"
+        }
         _ => return None,
     };
     Some(text.into())
@@ -36,12 +40,12 @@ pub(super) fn of(before: &[Op], op: &Op, error: &io::Error) -> Option<String> {
 fn missing(above: Option<&Path>) -> String {
     match above {
         Some(volume) => format!(
-            "the mount point must exist in the volume above it, {}, which is read-only",
+            "the mount point must already exist in the parent volume {}, which is read-only",
             volume.display()
         ),
-        None => {
-            "the mount point must exist in the image; in a container of vagga `!EnsureDir` makes it".into()
-        }
+        None => "the mount point must exist in the image; in vagga.yaml, create it with the `!EnsureDir` \
+             build step"
+            .into(),
     }
 }
 
@@ -85,8 +89,8 @@ mod tests {
             let error = io::Error::from_raw_os_error(libc::ENOENT);
             of(&volumes, &Op::read_only("/host/y", target), &error).unwrap_or_default()
         };
-        assert!(hint("/data/y").contains("in the volume above it, /data,"));
-        assert!(hint("/data/x/y").contains("in the volume above it, /data/x,"));
+        assert!(hint("/data/y").contains("in the parent volume /data,"));
+        assert!(hint("/data/x/y").contains("in the parent volume /data/x,"));
         assert!(hint("/srv").contains("in the image") && hint("/database").contains("in the image"));
         let resolver = Op::read_only("/etc/resolv.conf", "/etc/resolv.conf");
         let error = io::Error::from_raw_os_error(libc::EROFS);

@@ -45,7 +45,7 @@ impl fmt::Display for OpError {
             error,
             ..
         } = self;
-        write!(f, "mount {}: {error} ({operation})", path.display())
+        write!(f, "cannot mount {}: {error} ({operation})", path.display())
     }
 }
 
@@ -389,7 +389,7 @@ impl Builder {
             // The procfs we see has parts hidden (we are in a container ourselves), and the kernel does not
             // let us uncover them. The outer one shows more processes, but serves.
             Err(e) if e.raw_os_error() == Some(libc::EPERM) && !self.strict => {
-                log::info!("a procfs of its own is forbidden here, using the outer one");
+                log::info!("mounting a new procfs is not permitted; using the host's /proc");
                 let outer = open_host(Path::new("/proc")).map_err(|(_, e)| e)?;
                 mount::bind(outer.as_fd(), &self.root, target, true, Flags::empty())?;
             }

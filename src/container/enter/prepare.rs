@@ -147,7 +147,7 @@ fn null() -> io::Result<OwnedFd> {
     let device = (libc::major(stat.rdev), libc::minor(stat.rdev));
     if stat.kind() != Kind::CharDevice || device != NULL_DEVICE {
         return Err(io::Error::other(format!(
-            "{NULL} of the host is not the null device (character device 1:3)"
+            "{NULL} on the host is not the null device (character device 1:3)"
         )));
     }
     mount::detach(source.as_fd(), Flags::READ_ONLY)
@@ -169,7 +169,7 @@ impl Builder {
             Kind::Dir => Ok(()),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "the image must have an ordinary directory here",
+                "this path must be a real directory in the image",
             )),
         }
     }
@@ -182,7 +182,7 @@ impl Builder {
         match kind == PROC_SUPER_MAGIC || kind == SYSFS_MAGIC {
             true => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "volumes cannot cover parts of /proc and /sys",
+                "volumes cannot be mounted inside /proc or /sys",
             )),
             false => Ok(place),
         }

@@ -144,8 +144,8 @@ pub fn absolute(path: &str) -> io::Result<PathBuf> {
 pub fn read_master(path: &Path) -> Result<(Master, String), String> {
     let fail = |why: String| format!("{}: {why}", path.display());
     let bytes = read_limited(path).map_err(|e| match e.kind() {
-        std::io::ErrorKind::NotFound => fail(format!("Error reading file: {e}{}", Master::IF_MISSING)),
-        _ => fail(format!("Error reading file: {e}")),
+        std::io::ErrorKind::NotFound => fail(format!("cannot read the file: {e}{}", Master::IF_MISSING)),
+        _ => fail(format!("cannot read the file: {e}")),
     })?;
     let text = String::from_utf8(bytes).map_err(|e| fail(e.to_string()))?;
     Ok((parse_master(path, &text)?, text))

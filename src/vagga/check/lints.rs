@@ -52,12 +52,12 @@ fn command_findings(config: &Config, name: &str, command: &MainCommand, list: &m
     }
     if let MainCommand::Supervise(group) = command {
         if group.children.is_empty() {
-            let text = format!("command {name:?} has no children");
+            let text = format!("command {name:?} has no services in `children`");
             list.push(trail.to("children").finding(Severity::Fails, text));
         }
         for (child, info) in &group.children {
             let trail = trail.to("children").to(child);
-            let whose = format!("child {child:?} of command {name:?}");
+            let whose = format!("service {child:?} of command {name:?}");
             child_findings(&trail, &whose, info.info(), list);
             process_findings(config, &trail, &whose, info.info(), list);
         }
@@ -96,7 +96,8 @@ fn without_text(config: &Config, list: &mut Vec<Finding>) {
         let shell = &container.default_shell;
         if !shell.is_empty() && !shell.iter().any(|word| word == CMDLINE) {
             let text = format!(
-                "`default-shell` of container {name:?} has no `{CMDLINE}`: the text of `run` is not used"
+                "`default-shell` of container {name:?} does not contain `{CMDLINE}`, so the script in \
+                 `run` is ignored"
             );
             let at = Trail::of("containers", name).to("default_shell");
             list.push(at.finding(Severity::Fails, text));
@@ -116,7 +117,7 @@ fn process_findings(
     let container = config.containers.get(&info.container);
     if container.is_some_and(Container::is_data_container) {
         let text = format!(
-            "container {:?} of {whose} has `data-dirs`: no command can run in it",
+            "container {:?} of {whose} sets `data-dirs`, so it cannot run commands",
             info.container
         );
         list.push(trail.to("container").finding(Severity::Fails, text));
@@ -129,7 +130,8 @@ fn process_findings(
     let awaited = info.ready.as_ref().and_then(|ready| port(ready.tcp.as_deref()?));
     if awaited.is_some() && awaited == info.common.pass_tcp_socket.as_deref().and_then(port) {
         let text = format!(
-            "`ready` of {whose} is true from the start: vagga itself listens on the port, because of `pass-tcp-socket`"
+            "the `ready` check of {whose} always passes, because `pass-tcp-socket` makes vagga itself \
+             listen on the port"
         );
         list.push(trail.to("ready").finding(Severity::Doubtful, text));
     }
@@ -144,8 +146,8 @@ fn not_replaced(trail: &Trail, environ: &BTreeMap<String, String>, list: &mut Ve
     };
     for (name, value) in environ.iter().filter(|(_, value)| names(value)) {
         let text = format!(
-            "{name} is {value:?} as it stands: variables in `environ` are not replaced. Write their values, or set it \
-             in the script of `run`"
+            "{name} is set to the literal string {value:?}, because variables are not expanded in \
+             `environ`; write the full value, or set it in the `run` script"
         );
         list.push(trail.to("environ").to(name).finding(Severity::Doubtful, text));
     }
@@ -162,7 +164,7 @@ fn child_findings(trail: &Trail, whose: &str, info: &CommandInfo, list: &mut Vec
     ];
     for (key, _) in set.iter().filter(|(_, set)| *set) {
         let text = format!(
-            "`{}` of {whose} has no effect: set it for the whole group",
+            "`{}` of {whose} has no effect; set it on the service group instead",
             key.replace('_', "-")
         );
         list.push(trail.to(key).finding(Severity::Doubtful, text));
@@ -181,7 +183,7 @@ fn unused(config: &Config, list: &mut Vec<Finding>) {
             .keys()
             .filter(|name| !used.contains(name.as_str()))
         {
-            let text = format!("container {name:?} is used by no command, volume or container");
+            let text = format!("container {name:?} is not used by any command, volume or container");
             list.push(Trail::of("containers", name).finding(Severity::Doubtful, text));
         }
     }

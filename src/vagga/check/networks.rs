@@ -20,7 +20,8 @@ pub fn findings(config: &Config, list: &mut Vec<Finding>) {
         let elsewhere = |other: &&&str| network(config, other, &mut BTreeSet::new()) != mine;
         if let Some(other) = rest.iter().find(elsewhere) {
             let text = format!(
-                "prerequisites of command {name:?}: {first:?} and {other:?} are in different networks, and a command can only be in one"
+                "prerequisites {first:?} and {other:?} of command {name:?} use different networks, but a \
+                 command can join only one"
             );
             let at = Trail::of("commands", name).to("prerequisites");
             list.push(at.finding(Severity::Fails, text));

@@ -78,8 +78,8 @@ commands:
     let (report, lines) = check(&[("vagga.yaml", text)]);
     let expected = [
         "vagga.yaml:5:16: Warning: !Depends of container \"unused\": \"nothing.txt\" does not exist",
-        "vagga.yaml:6:18: Error: Container \"missing\" referenced from \"unused\" is not found",
-        "vagga.yaml:7:3: Error: Container \"ring\" has cyclic dependency",
+        "vagga.yaml:6:18: Error: container \"missing\", referenced by container \"unused\", is not defined",
+        "vagga.yaml:7:3: Error: container \"ring\" has a circular dependency",
         "vagga.yaml:11:16: Error: container \"nowhere\" of command \"test\" is not defined",
         "vagga.yaml:12:21: Error: prerequisite \"nobody\" of command \"test\" is not defined",
         "vagga.yaml:16:18: Warning: alias \"test\" of command \"other\" has no effect: another command has this name",
@@ -88,14 +88,11 @@ commands:
         assert!(lines.contains(&line.to_string()), "{line}\n{lines:#?}");
     }
     let has = |part: &str| lines.iter().any(|l| l.contains(part));
+    assert!(has("unknown key \"rum\" (did you mean \"run\"?)"), "{lines:#?}");
+    assert!(has("\"b\" is not a service of this group"));
+    assert!(has("invalid `options` in command \"other\""));
     assert!(
-        has("Keys {\"rum\"} are not expected (did you mean \"run\"?)"),
-        "{lines:#?}"
-    );
-    assert!(has("\"b\" is not a child of this group"));
-    assert!(has("Error parsing `options` in command \"other\""));
-    assert!(
-        !has("container \"unused\" is used by"),
+        !has("container \"unused\" is not used by"),
         "a broken command may use it"
     );
     assert_eq!((report.errors, report.warnings), (8, 2), "{}", report.text);
@@ -112,7 +109,7 @@ fn what_nothing_uses_is_a_warning() {
     // A hidden command is for users who know it.
     assert_eq!((report.errors, report.warnings), (0, 1), "{lines:?}");
     assert!(
-        lines[0].contains(":1:30: Warning: container \"d\" is used by no command"),
+        lines[0].contains(":1:30: Warning: container \"d\" is not used by any command"),
         "{lines:?}"
     );
 }
@@ -132,10 +129,10 @@ commands:
 ";
     let (report, lines) = check(&[("vagga.yaml", text)]);
     for (line, part) in [
-        (2, "has no `$cmdline`"),
+        (2, "does not contain `$cmdline`"),
         (5, "together with `options`"),
         (6, "`data-dirs`"),
-        (9, "from the start"),
+        (9, "always passes"),
     ] {
         let start = format!("vagga.yaml:{line}:");
         assert!(
@@ -154,13 +151,13 @@ fn mixins_are_checked_in_their_own_files() {
     assert_eq!(report.errors, 3, "{lines:?}");
     assert!(lines
         .iter()
-        .any(|l| l.starts_with("m.yaml:1:") && l.contains("referenced from")));
+        .any(|l| l.starts_with("m.yaml:1:") && l.contains("referenced by container")));
     assert!(lines
         .iter()
         .any(|l| l.starts_with("vagga.yaml:1:") && l.contains("up.yaml")));
     assert!(lines
         .iter()
-        .any(|l| l.starts_with("gone.yaml: Error reading file")));
+        .any(|l| l.starts_with("gone.yaml: cannot read the file")));
 }
 
 #[test]

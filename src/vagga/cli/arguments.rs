@@ -209,8 +209,7 @@ mod tests {
         let e = read("cmd", &MainCommand::Command(info), &[]).unwrap_err();
         assert_eq!(e.exit, 121);
         assert!(
-            e.message
-                .starts_with("Error parsing `options` in command \"cmd\": "),
+            e.message.starts_with("invalid `options` in command \"cmd\": "),
             "{e}"
         );
     }

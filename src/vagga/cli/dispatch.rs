@@ -51,7 +51,7 @@ pub fn project() -> Result<Project, Failure> {
 /// The current directory. Errors: exit 126.
 pub fn current_dir() -> Result<PathBuf, Failure> {
     env::current_dir().map_err(|e| {
-        Failure::new(format!("Can't determine the current directory: {e}")).with_exit(exit::CONFIG)
+        Failure::new(format!("cannot determine the current directory: {e}")).with_exit(exit::CONFIG)
     })
 }
 
@@ -64,11 +64,11 @@ fn by_link(name: &str, args: Vec<OsString>) -> Result<u8, Failure> {
     owner::check(&project)?;
     let linked = |(_, c): &(&String, &_)| command_link(c) == Some(name);
     let Some((command, _)) = project.config.commands.iter().find(linked) else {
-        let message = format!("Can't find command {name:?}");
+        let message = format!("cannot find a command for the symlink {name:?}");
         return Err(Failure::new(message)
             .with_exit(exit::NO_COMMAND)
             .with_hint(format!(
-                "no command of {:?} has symlink-name: {name}",
+                "no command in {:?} sets symlink-name: {name}",
                 project.root
             )));
     };
@@ -177,7 +177,7 @@ pub fn overview(project: &Project) -> Result<u8, Failure> {
 fn multi(project: &Project, globals: Globals, several: Vec<String>) -> Result<u8, Failure> {
     for typed in &several {
         if BuiltIn::find(typed).is_some() && project.config.command(typed).is_none() {
-            let message = format!("Command {typed:?} is built in and cannot be used with --run-multi");
+            let message = format!("built-in command {typed:?} cannot be used with --run-multi");
             return Err(Failure::new(message));
         }
     }

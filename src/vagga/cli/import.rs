@@ -28,10 +28,13 @@ pub fn finish(dir: &Path, written: &Written, parsed: &Parsed) -> Result<u8, Fail
         let settings = load_project(dir, &dispatch::variable).map(|project| project.settings);
         let registry = settings.ok().and_then(|settings| settings.image_registry);
         if let Err(e) = Known::of_host().places(image, registry.as_deref()) {
-            output::err(&format!("Before that: {}\n", e.report()));
+            output::err(&format!("Fix this before the first run: {}\n", e.report()));
         }
     }
-    output::out(&format!("vagga.yaml is written. Begin with: {}\n", written.first))
+    output::out(&format!(
+        "Created vagga.yaml. To get started, run: {}\n",
+        written.first
+    ))
 }
 
 /// Where there is no configuration, what is there instead and the command that takes it over.
@@ -45,6 +48,6 @@ pub fn advised(failure: Failure, dir: &Path) -> Failure {
         None => return failure,
     };
     failure.with_hint(format!(
-        "there is {name}: `vagga {command}` writes a vagga.yaml for it"
+        "found {name}; run `vagga {command}` to generate a vagga.yaml from it"
     ))
 }

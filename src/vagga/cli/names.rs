@@ -25,7 +25,7 @@ pub fn is_hidden(name: &str) -> bool {
 /// [`Config::command`], or the error for an unknown command (exit 121) with the nearest name.
 pub fn find<'a>(config: &'a Config, typed: &str) -> Result<(&'a str, &'a MainCommand), Failure> {
     config.command(typed).ok_or_else(|| {
-        let failure = Failure::new(format!("Command {typed:?} not found and is not an alias"));
+        let failure = Failure::new(format!("unknown command {typed:?}"));
         with_suggestion(failure, typed, config)
     })
 }
@@ -40,7 +40,7 @@ pub fn with_suggestion(failure: Failure, typed: &str, config: &Config) -> Failur
     let known = commands.chain(commands::ALL.iter().map(|b| b.name));
     match suggest::closest(typed, known) {
         Some(near) => failure.with_hint(format!("Did you mean {near:?}?")),
-        None => failure.with_hint("`vagga` without arguments lists the commands"),
+        None => failure.with_hint("run `vagga` without arguments to list the commands"),
     }
 }
 
@@ -49,11 +49,11 @@ pub fn check_container(config: &Config, name: &str) -> Result<(), Failure> {
     if config.containers.contains_key(name) {
         return Ok(());
     }
-    let failure = Failure::new(format!("Container {name:?} not found"));
+    let failure = Failure::new(format!("container {name:?} not found"));
     let known = config.containers.keys().map(String::as_str);
     Err(match suggest::closest(name, known) {
         Some(near) => failure.with_hint(format!("Did you mean {near:?}?")),
-        None => failure.with_hint("`vagga _list --containers` lists the containers"),
+        None => failure.with_hint("run `vagga _list --containers` to list the containers"),
     })
 }
 
@@ -91,7 +91,7 @@ mod tests {
         let c = config([("build", with_aliases(&[]))]);
         let e = find(&c, "biuld").unwrap_err();
         assert_eq!(e.exit, 121);
-        assert_eq!(e.message, "Command \"biuld\" not found and is not an alias");
+        assert_eq!(e.message, "unknown command \"biuld\"");
         assert_eq!(e.hint.as_deref(), Some("Did you mean \"build\"?"));
         assert_eq!(
             find(&c, "_lits").unwrap_err().hint.as_deref(),
@@ -100,7 +100,7 @@ mod tests {
         assert!(check_container(&c, "c").is_ok());
         assert_eq!(
             check_container(&c, "qqqqq").unwrap_err().message,
-            "Container \"qqqqq\" not found"
+            "container \"qqqqq\" not found"
         );
     }
 }

@@ -6,7 +6,7 @@ use crate::vagga::failure::{exit, Failure};
 /// Prints on stdout; the exit code is 0. Errors: exit 121 when stdout is full or broken, but not when its
 /// reader has closed it.
 pub fn out(text: &str) -> Result<u8, Failure> {
-    let fail = |e| Failure::new(format!("Can't write to stdout: {e}"));
+    let fail = |e| Failure::new(format!("cannot write to stdout: {e}"));
     output::print(text).map(|()| 0).map_err(fail)
 }
 

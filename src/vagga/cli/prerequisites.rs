@@ -56,7 +56,8 @@ impl Expansion<'_> {
     /// Adds what must run before the command.
     fn before(&mut self, name: &str, arguments: &Arguments, depth: usize) -> Result<(), Failure> {
         if depth > MAX_DEPTH {
-            let message = format!("Prerequisites of {name:?} are chained more than {MAX_DEPTH} deep");
+            let message =
+                format!("the prerequisites of {name:?} are nested more than {MAX_DEPTH} levels deep");
             return Err(Failure::new(message));
         }
         let (name, command) = names::find(self.config, name)?;
@@ -94,7 +95,7 @@ impl Expansion<'_> {
             None => "not found",
         };
         Err(Failure::new(format!(
-            "Command {name:?} {why} (init-command of the volume {volume:?})"
+            "command {name:?} {why} (it is the init-command of volume {volume:?})"
         )))
     }
 }

@@ -78,7 +78,7 @@ fn aliases_are_resolved_and_unknown_names_refused() {
     c.commands.insert("one".into(), MainCommand::Command(one));
     assert_eq!(order(&c, "two"), "one two");
     assert_eq!(order(&c, "three"), "one three");
-    let lost = "121 Command \"nosuch\" not found and is not an alias (a prerequisite of \"lost\")";
+    let lost = "121 unknown command \"nosuch\" (a prerequisite of \"lost\")";
     assert_eq!(order(&c, "two lost"), lost);
     assert_eq!(order(&c, "far"), lost);
 }
@@ -170,7 +170,7 @@ fn init_commands_must_exist_and_be_commands() {
         c.commands.insert(name.into(), MainCommand::Command(info));
     }
     assert!(order_with(&c, vec![task("a")], &["v"]).contains("is not a !Command"));
-    assert!(order_with(&c, vec![task("b")], &["v"]).contains("(init-command of the volume \"v\")"));
+    assert!(order_with(&c, vec![task("b")], &["v"]).contains("(it is the init-command of volume \"v\")"));
     assert_eq!(order_with(&c, vec![task("b")], &[]), "b");
 }
 
@@ -203,7 +203,7 @@ fn containers_of_volumes_come_first() {
     c.commands.insert("g".into(), MainCommand::Supervise(g));
     assert_eq!(
         containers(&c, &task("g")).unwrap_err().message,
-        "Container \"lost\" not found"
+        "container \"lost\" not found"
     );
     let only_a = Task {
         name: "g".into(),

@@ -201,10 +201,10 @@ fn check_use_env(globals: &Globals) -> Result<(), Failure> {
         None => Ok(()),
         Some(name) => {
             let message =
-                format!("Error propagating environment: -e/--use-env {name:?} can't contain equals");
+                format!("invalid argument {name:?} for -e/--use-env: a variable name cannot contain `=`");
             Err(Failure::new(message)
                 .with_exit(exit::CONFIG)
-                .with_hint("to set a variable use -E/--env/--environ NAME=VALUE"))
+                .with_hint("to set an environment variable, use -E/--env/--environ NAME=VALUE"))
         }
     }
 }
@@ -223,8 +223,8 @@ mod tests {
         let e = check_use_env(&globals("key=value")).unwrap_err();
         assert_eq!(e.exit, 126);
         for part in [
-            "Error propagating environment:",
-            "can't contain equals",
+            "invalid argument",
+            "cannot contain `=`",
             "-e",
             "--use-env",
             "-E",

@@ -29,22 +29,25 @@ pub fn faults(group: &SuperviseInfo) -> Vec<Fault> {
         };
         let info = child.info();
         for other in info.after.iter().filter(|o| !group.children.contains_key(*o)) {
-            fault("after", format!("{other:?} is not a child of this group"));
+            fault("after", format!("{other:?} is not a service of this group"));
         }
         if let Some(text) = info.ready.as_deref().and_then(ready_fault) {
             fault("ready", text);
         }
         if info.job && info.ready.is_some() {
-            let text = "a `job` is ready when it has ended with 0, not before: leave out one of the two";
+            let text =
+                "`ready` cannot be combined with `job`, because a job is ready only when it exits with \
+                 code 0; remove one of them";
             fault("ready", text.into());
         }
         if info.job && info.restart == Restart::always {
-            let text = "with `always` a `job` never ends; `on-failure` repeats it until it succeeds";
+            let text =
+                "a `job` with `always` would never finish; use `on-failure` to retry it until it succeeds";
             fault("restart", text.into());
         }
     }
     if let Some(ring) = waiting_ring(&group.children) {
-        let text = format!("children wait for one another: {}", ring.join(" -> "));
+        let text = format!("services have a circular dependency: {}", ring.join(" -> "));
         found.push(Fault {
             child: ring.first().map(ToString::to_string).unwrap_or_default(),
             key: "after",
@@ -57,12 +60,12 @@ pub fn faults(group: &SuperviseInfo) -> Vec<Fault> {
 fn ready_fault(ready: &Ready) -> Option<String> {
     let given = [ready.tcp.is_some(), ready.file.is_some(), ready.command.is_some()];
     if given.iter().filter(|g| **g).count() != 1 {
-        return Some("exactly one of `tcp`, `file` and `command` is expected".into());
+        return Some("set exactly one of `tcp`, `file` and `command`".into());
     }
     let tcp = ready.tcp.as_ref()?;
     tcp_addresses(tcp, None)
         .is_none()
-        .then(|| format!("`tcp` is a port, or an address with a port like 127.0.0.1:80, not {tcp:?}"))
+        .then(|| format!("`tcp` must be a port or an address such as 127.0.0.1:80, not {tcp:?}"))
 }
 
 /// Where a `tcp` value says to connect to. A port alone means both loopback addresses and the child's `own`.
@@ -147,11 +150,11 @@ mod tests {
             + &child("f", "job: true, restart: always");
         let all = found(&text);
         assert_eq!(all.len(), 6, "{all:?}");
-        assert!(all[4].starts_with("e.ready: a `job` is ready when"));
+        assert!(all[4].starts_with("e.ready: `ready` cannot be combined with `job`"));
         assert!(all[5].starts_with("f.restart: with `always`"));
         assert!(all[0].starts_with("a.ready: exactly one"));
         assert!(all[2].contains("\"localhost:80\""));
-        assert!(all[3].contains("d.after: \"nobody\" is not a child"));
+        assert!(all[3].contains("d.after: \"nobody\" is not a service"));
     }
 
     #[test]
@@ -159,7 +162,7 @@ mod tests {
         let text = child("a", "after: [b]") + &child("b", "after: [c]") + &child("c", "after: [b]");
         assert_eq!(
             found(&text),
-            ["b.after: children wait for one another: b -> c -> b"]
+            ["b.after: services have a circular dependency: b -> c -> b"]
         );
         assert!(found(&child("a", "after: [a]"))[0].ends_with("a -> a"));
     }

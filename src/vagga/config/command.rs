@@ -11,23 +11,23 @@ use crate::config::keys::{keys, split, Typed};
 use crate::config::schema::{Default, Key, Kind, Structure, Variant, ABSOLUTE};
 
 keys! {
-    /// A command by its tag.
+    /// A command. The tag selects its kind.
     pub enum MainCommand {
-        /// A process in a container.
+        /// Runs a process in a container.
         Command(CommandInfo as COMMAND),
-        /// A group of processes.
+        /// Runs a group of services together.
         Supervise(SuperviseInfo as SUPERVISE),
-        /// A process outside of all containers.
+        /// Runs a process outside the project's containers, where it can call `vagga _capsule`.
         CapsuleCommand(CapsuleInfo as CAPSULE),
     }
 }
 
 keys! {
-    /// A child of `!Supervise` by its tag.
+    /// A service of a `!Supervise` group. The tag selects its kind.
     pub enum ChildCommand {
-        /// A process in a container.
+        /// Runs a process in a container.
         Command(CommandInfo as CHILD),
-        /// A process in the network of the bridge.
+        /// Runs a process in the network namespace of the group's bridge, where it can reach all services.
         BridgeCommand(CommandInfo as BRIDGE),
     }
 }
@@ -76,16 +76,15 @@ impl Typed for Run {
 }
 
 keys! {
-    /// What the image runs, in its directory and as its user: that of a container made by `!FromImage` or
-    /// `!Dockerfile`.
+    /// Runs the image's own entrypoint and command, with its working directory and user. The container must be
+    /// built with `!FromImage` or `!Dockerfile`.
     #[derive(Default, Eq)]
     pub struct OfImage {
-        /// Program and first arguments, in place of the image's; its command does not count then.
+        /// Overrides the image's entrypoint. If this is set, the image's command is ignored.
         entrypoint: Option<Vec<String>>,
-        /// Arguments for the entry point, in place of the image's command; those of the command line take
-        /// their place in turn.
+        /// Overrides the image's command, which is passed to the entrypoint. Command-line arguments override both.
         command: Option<Vec<String>>,
-        /// User, or `USER:GROUP`, by names or numbers of the image, in place of the image's.
+        /// Overrides the image's user. Write `USER` or `USER:GROUP`, with numeric IDs or names from the image.
         user: Option<String>,
     }
 }
@@ -96,63 +95,63 @@ const RUN: Kind = Kind::Or(
     &[Variant {
         tag: "Image",
         kind: OfImage::KIND,
-        doc: "What the image runs.",
+        doc: "Runs the image's own entrypoint and command.",
     }],
 );
 
 keys! {
-    /// Whether the image may be written to; the copy that can be is thrown away at the end.
+    /// Whether the root file system is read-only, or a writable copy that is discarded on exit.
     pub enum WriteMode = read_only | transient_hard_link_copy;
 }
 
 keys! {
-    /// Whether process 1 is vagga, which ends with the command or waits for every process, or the command
-    /// itself.
+    /// Whether PID 1 is vagga or the command itself. vagga waits either for the command or for all processes.
     pub enum Pid1Mode = wait | wait_all_children | exec;
 }
 
 keys! {
-    /// Whether the first end of a child stops the group, or only the first failure.
+    /// Whether the group stops when any service exits, or only when one fails.
     pub enum SuperviseMode = stop_on_failure | wait_all_successful;
 }
 
 keys! {
-    /// Whether a supervised child is started again when it has ended.
+    /// Restart policy of a service.
     pub enum Restart = never | on_failure | always;
 }
 
 const DIGITS: Kind = Kind::Digits;
 
 keys! {
-    /// Keys that every kind of command has.
+    /// Keys shared by all kinds of commands.
     #[derive(Default)]
     pub struct Common {
-        /// Text of the listing and of `vagga NAME --help`.
+        /// Description shown in the command list and by `vagga NAME --help`.
         description: Option<String>,
-        /// Heading in the listing; commands without one come first.
+        /// Heading under which the command is listed. Commands without a heading come first.
         group: Option<String>,
-        /// Other names. Of two commands with the same alias the first one has it.
+        /// Alternative names. If two commands have the same alias, the first one gets it.
         aliases: Vec<String>,
-        /// Commands to run before.
+        /// Commands to run before this one.
         prerequisites: Vec<String>,
-        /// Text printed when the command has started, on standard error.
+        /// Message printed to stderr after the command starts.
         banner: Option<String>,
-        /// Seconds to wait before the banner; a command that has failed by then has none.
+        /// Seconds to wait before printing the banner. It is not printed if the command has already failed.
         banner_delay: Option<u32>,
-        /// Text printed after success; of a group, not of its children.
+        /// Message printed after the command succeeds. It has no effect on individual services of a group.
         epilog: Option<String>,
-        /// Names for `--only` and `--exclude` of a group.
+        /// Tags for selecting services with `--only` and `--exclude`.
         tags: Vec<String>,
-        /// Name by which the command can be called directly, see `vagga _update_symlinks`.
+        /// Name of a symlink that runs this command directly. Create it with `vagga _update_symlinks`.
         symlink_name: Option<String>,
-        /// Leaves the command only a loopback interface; the children of a group share one.
+        /// Runs the command with only a loopback interface. The services of a group share one isolated network.
         isolate_network: bool,
-        /// Warns if `fs.inotify.max_user_watches` is lower.
+        /// Warns if `fs.inotify.max_user_watches` is below this value.
         expect_inotify_limit: Option<u64> as DIGITS,
-        /// Address such as `127.0.0.1:8080`: descriptor 3 is a socket that listens there, on the machine also
-        /// with `isolate-network`.
+        /// Address such as `127.0.0.1:8080`. vagga listens on it and passes the socket as file descriptor 3. The
+        /// socket is on the host's network, even with `isolate-network`.
         pass_tcp_socket: Option<String>,
-        /// Text that describes options and arguments; not for children.
+        /// Usage text in docopt format that defines the command's options and arguments. Not available for
+        /// services.
         options: Option<String>,
     }
 }
@@ -162,63 +161,63 @@ const ID: Kind = Kind::Number { min: 0, max: 1 << 30 };
 const IDS: Kind = Kind::List(&ID);
 
 keys! {
-    /// A process in a container. The keys from `after` on are those of children.
+    /// A process in a container. `after` and the keys that follow it apply only to services of a group.
     pub struct CommandInfo {
-        /// Container to run in; it is built if need be.
+        /// Container to run in. It is built first if necessary.
         container: String,
-        /// Text for the shell, or a program and its arguments; `!Image` for what the image runs.
+        /// Shell script, or a list of the program and its arguments. `!Image` runs the image's own command.
         run: Run as RUN,
-        /// Passes the arguments of the command line on, to a text as `"$@"`; by default true for a list and
-        /// false for a text.
+        /// Passes command-line arguments to the command; a script receives them as `"$@"`. Defaults to true if
+        /// `run` is a list and false if it is a string.
         accepts_arguments: Option<bool>,
-        /// Directory relative to the project, or an absolute one of the container; by default where you
-        /// started vagga.
+        /// Working directory, either relative to the project root or an absolute path in the container. Defaults to
+        /// the directory where you ran vagga.
         work_dir: Option<PathBuf>,
-        /// Variables; they win over those of the container.
+        /// Environment variables. They override those of the container.
         environ: BTreeMap<String, String>,
-        /// Volumes by mount point; they win over those of the container.
+        /// Volumes by mount point. They override those of the container.
         volumes: BTreeMap<PathBuf, Volume>,
-        /// With `transient-hard-link-copy` the image can be written to; the changes are thrown away at the
-        /// end.
+        /// `transient-hard-link-copy` makes the root file system writable. Changes are discarded on exit.
         write_mode: WriteMode,
-        /// User that the program sees; 0 is you.
+        /// User ID inside the container. ID 0 maps to your user on the host.
         user_id: u32 as ID = 0,
-        /// Group that the program sees.
+        /// Group ID inside the container.
         group_id: u32 as ID = 0,
-        /// Further groups.
+        /// Supplementary group IDs.
         supplementary_gids: Vec<u32> as IDS,
-        /// User of the container to whom the files of the program belong; by default `user-id`.
+        /// Container user ID that owns the files the program creates; 0 is your user on the host. Defaults to
+        /// `user-id`.
         external_user_id: Option<u32> as ID,
-        /// `wait`: the container ends with the program. `wait-all-children`: with the last process. `exec`:
-        /// the program is process 1.
+        /// `wait`: the container exits when the program exits. `wait-all-children`: it exits when the last process
+        /// exits. `exec`: the program runs as PID 1.
         pid1mode: Pid1Mode,
-        /// Children that have to be ready before this one starts.
+        /// Services that must be ready before this one starts.
         #[serde(default)]
         after: Vec<String>,
-        /// How to tell that the child is ready, one of the first three; without it, it is ready as soon as it
-        /// runs.
+        /// Readiness check: one of `tcp`, `file` and `command`. Without a check, the service is ready as soon as it
+        /// starts.
         ready: Option<Box<Ready>>,
-        /// The child does its work and ends: others that wait for it start when it has ended with 0, and the group
-        /// goes on without it.
+        /// Marks a one-off job, such as a migration. Services that depend on it start after it exits with code 0,
+        /// and the group keeps running.
         #[serde(default)]
         job: bool,
-        /// Whether the child is started again when it has ended.
+        /// Whether to restart the service when it exits.
         #[serde(default)]
         restart: Restart,
-        /// A network of its own.
+        /// Gives the service its own network namespace and IP address.
         network: Option<Network>,
         ..common: Common,
     }
 }
 
 keys! {
-    /// The network of a supervised child.
+    /// Network settings of a service.
     pub struct Network {
-        /// Address, from 172.23.0.1 to 172.23.0.253.
+        /// IP address, from 172.23.0.1 to 172.23.0.253.
         ip: String,
-        /// Host name; by default the name of the child.
+        /// Hostname. Defaults to the name of the service.
         hostname: Option<String>,
-        /// Ports of the host, and the ports of the child that they lead to.
+        /// Port forwarding, from host ports to ports of the service.
         ports: BTreeMap<u16, u16>,
     }
 }
@@ -231,17 +230,17 @@ const TIMEOUT: Kind = Kind::Duration {
 const INTERVAL: Kind = Kind::Duration { min: 10, max: 60_000 };
 
 keys! {
-    /// When a supervised child is ready. Exactly one of the first three keys is set, see `config::children`.
+    /// Readiness check of a service. Set exactly one of `tcp`, `file` and `command`.
     pub struct Ready {
-        /// Port, or `ADDRESS:PORT`, on which the child listens.
+        /// Port or `ADDRESS:PORT` that must accept TCP connections.
         tcp: Option<String>,
-        /// Path that exists, as the child sees it.
+        /// Path that must exist in the service's container.
         file: Option<PathBuf> as ABSOLUTE,
-        /// Program that exits with 0 in the container.
+        /// Command that must exit with code 0 in the service's container.
         command: Option<Run>,
-        /// A child that takes longer has failed.
+        /// The service fails if it is not ready within this time.
         timeout: u64 as TIMEOUT = 60_000,
-        /// Longest pause between two attempts.
+        /// Maximum interval between two checks.
         interval: u64 as INTERVAL = 250,
     }
 }
@@ -249,13 +248,14 @@ keys! {
 const PATIENCE: Kind = Kind::Number { min: 1, max: 86400 };
 
 keys! {
-    /// A group of processes.
+    /// A group of services that run together.
     pub struct SuperviseInfo {
-        /// The processes by name: `!Command` or `!BridgeCommand`.
+        /// Services by name: `!Command` or `!BridgeCommand`.
         children: BTreeMap<String, ChildCommand>,
-        /// The first end stops the group, or only a failure does.
+        /// `stop-on-failure` stops the group when any service exits. `wait-all-successful` stops it only when a
+        /// service fails.
         mode: SuperviseMode,
-        /// Seconds between asking children to stop and killing them.
+        /// Seconds to wait for services to stop before killing them with SIGKILL.
         kill_unresponsive_after: u32 as PATIENCE = 2,
         ..common: Common,
     }
@@ -264,20 +264,21 @@ keys! {
 const USUAL_IDS: Default = Default::Ids(65536);
 
 keys! {
-    /// A process outside of all containers.
+    /// A process that runs outside the project's containers.
     pub struct CapsuleInfo {
-        /// Text for the shell, or a program and its arguments.
+        /// Shell script, or a list of the program and its arguments.
         run: Run,
-        /// Passes the arguments of the command line on, to a text as `"$@"`; by default true for a list and
-        /// false for a text.
+        /// Passes command-line arguments to the command; a script receives them as `"$@"`. Defaults to true if
+        /// `run` is a list and false if it is a string.
         accepts_arguments: Option<bool>,
-        /// Directory relative to the project, or an absolute one; by default where you started vagga.
+        /// Working directory, either relative to the project root or absolute. Defaults to the directory where you
+        /// ran vagga.
         work_dir: Option<PathBuf>,
-        /// Variables.
+        /// Environment variables.
         environ: BTreeMap<String, String>,
-        /// User ids that exist for it.
+        /// User IDs to map for the command.
         uids: Vec<IdRange> = USUAL_IDS,
-        /// Group ids that exist for it.
+        /// Group IDs to map for the command.
         gids: Vec<IdRange> = USUAL_IDS,
         ..common: Common,
     }

@@ -14,36 +14,37 @@ const USUAL_IDS: Default = Default::Ids(65536);
 const ABSOLUTE_PATHS: Kind = Kind::List(&ABSOLUTE);
 
 keys! {
-    /// A container.
+    /// A container definition.
     pub struct Container {
-        /// Build steps in their order.
+        /// Build steps, in the order they run.
         setup: Vec<Step>,
-        /// Variables of every command in the container.
+        /// Environment variables for all commands in this container.
         environ: BTreeMap<String, String>,
-        /// File of the container with lines `NAME=VALUE`.
+        /// Path in the container of a file with environment variables, one `NAME=VALUE` per line.
         environ_file: Option<PathBuf>,
-        /// Volumes of every command, by mount point.
+        /// Volumes for all commands in this container, by mount point.
         volumes: BTreeMap<PathBuf, Volume>,
-        /// Interpreter of `run` texts; by default `/bin/sh -c TEXT --`. `$cmdline` stands for the text.
+        /// Shell that runs `run` scripts. `$cmdline` is replaced with the script. Defaults to `/bin/sh -c SCRIPT
+        /// --`.
         default_shell: Vec<String>,
-        /// User ids that must exist in the container.
+        /// User IDs that must exist in the container.
         uids: Vec<IdRange> = USUAL_IDS,
-        /// Group ids that must exist in the container.
+        /// Group IDs that must exist in the container.
         gids: Vec<IdRange> = USUAL_IDS,
         /// Deletes the previous version after a build.
         auto_clean: bool,
-        /// Keeps only these directories after the build: for a container that is used as a volume. It cannot
-        /// run commands.
+        /// Keeps only these directories after the build. Such a data container can be mounted as a volume, but
+        /// cannot run commands.
         data_dirs: Vec<PathBuf> as ABSOLUTE_PATHS,
-        /// Address of a ready image, to be used instead of a build.
+        /// URL of a prebuilt image to download instead of building.
         image_cache_url: Option<String>,
-        /// Digest of the archive at `image-cache-url`.
+        /// SHA-256 digest of the archive at `image-cache-url`.
         image_cache_sha256: Option<String>,
-        /// File of the project with the keys that sign the manifests of ready images.
+        /// Keyring file in the project, used to verify the signed manifests of prebuilt images.
         image_cache_keyring: Option<PathBuf> as RELATIVE,
-        /// Where the host's `resolv.conf` is mounted; `null`: nowhere.
+        /// Path at which the host's `resolv.conf` is mounted. `null` disables the mount.
         resolv_conf_path: Option<PathBuf> as ABSOLUTE = Default::TextOrNull("/etc/resolv.conf"),
-        /// Where the host's `hosts` is mounted; `null`: nowhere.
+        /// Path at which the host's `hosts` file is mounted. `null` disables the mount.
         hosts_file_path: Option<PathBuf> as ABSOLUTE = Default::TextOrNull("/etc/hosts"),
     }
 }

@@ -96,13 +96,13 @@ fn build_findings(config: &Config) -> Vec<Finding> {
                 bases.push(base);
                 continue;
             }
-            let text = format!("Container {base:?} referenced from {name:?} is not found");
+            let text = format!("container {base:?}, referenced by container {name:?}, is not defined");
             let trail = Trail::of("containers", name).to("setup").to(step);
             list.push(trail.finding(Severity::Refused, text));
         }
     }
     while let Some(name) = find_circle(&graph) {
-        let text = format!("Container {name:?} has cyclic dependency");
+        let text = format!("container {name:?} has a circular dependency");
         list.push(Trail::of("containers", name).finding(Severity::Refused, text));
         // Further circles may go elsewhere.
         graph.remove(name);
@@ -173,18 +173,18 @@ fn group_findings(
     for fault in children::faults(group) {
         let at = trail.to("children").to(&fault.child).to(fault.key);
         let text = format!(
-            "`{}` of child {:?} of {whose}: {}",
+            "`{}` of service {:?} of {whose}: {}",
             fault.key, fault.child, fault.text
         );
         list.push(at.finding(Severity::Refused, text));
     }
     if group.common.pass_tcp_socket.is_some() {
-        let text = format!("`pass-tcp-socket` of {whose} has no effect on !Supervise, set it on a child");
+        let text = format!("`pass-tcp-socket` of {whose} has no effect on !Supervise; set it on a service");
         list.push(trail.to("pass_tcp_socket").finding(Severity::Doubtful, text));
     }
     for (child, info) in &group.children {
         let trail = trail.to("children").to(child);
-        let whose = format!("child {child:?} of {whose}");
+        let whose = format!("service {child:?} of {whose}");
         let info = info.info();
         prerequisite_findings(config, &trail, &whose, &info.common.prerequisites, list);
         info_findings(config, &trail, &whose, info, list);
@@ -235,7 +235,7 @@ fn volume_findings(
         let container = container_of(volume);
         if let Some(name) = container.filter(|name| !config.containers.contains_key(*name)) {
             fails(format!(
-                "container {name:?} of a volume of {whose} is not defined"
+                "container {name:?}, used by a volume of {whose}, is not defined"
             ));
         }
         let init = match volume {
@@ -244,7 +244,7 @@ fn volume_findings(
         };
         if let Some(name) = init.filter(|name| !config.commands.contains_key(*name)) {
             fails(format!(
-                "init command {name:?} of a volume of {whose} is not defined"
+                "init command {name:?}, used by a volume of {whose}, is not defined"
             ));
         }
     }
@@ -288,7 +288,7 @@ fn alias_findings(config: &Config, list: &mut Vec<Finding>) {
         for (n, alias) in command.common().aliases.iter().enumerate() {
             match taken.get(alias.as_str()) {
                 Some(first) if *first != name.as_str() => {
-                    let text = format!("alias {alias:?} of command {name:?} belongs to {first:?} already");
+                    let text = format!("alias {alias:?} of command {name:?} is already used by {first:?}");
                     let at = Trail::of("commands", name).to("aliases").to(n);
                     list.push(at.finding(Severity::Doubtful, text));
                 }

@@ -71,7 +71,7 @@ pub fn load_file(mut document: Document) -> Result<Config, Problems> {
         .map(|(v, place)| (v.to_string(), place));
     if let Some((wanted, place)) = demanded {
         if version::compare(&wanted, version::OWN).is_gt() {
-            let text = format!("Please upgrade vagga to at least {wanted:?}");
+            let text = format!("this file requires vagga {wanted:?} or later; upgrade vagga");
             let mut problem = Problem::new(Stage::Version, place, text);
             problem.excerpt = false;
             document.add_problem(problem);
@@ -91,10 +91,10 @@ fn read_all(found: &Found) -> Result<(Config, Origins), Failure> {
         if found.main.as_ref() == Some(&path) {
             return Err(failure(&problems));
         }
-        log::warn!("Skipping mixin: {problems}");
+        log::warn!("skipping mixin: {problems}");
     }
     for refused in &reading.refused {
-        log::warn!("Skipping mixin: {}", refused.problems);
+        log::warn!("skipping mixin: {}", refused.problems);
     }
     Ok((reading.config, reading.origins))
 }
@@ -192,7 +192,7 @@ impl Merge<'_> {
         let base = path.parent().unwrap_or(Path::new("/"));
         for (number, mixin) in config.mixins.iter().enumerate().rev() {
             let Some(relative) = plain_relative(mixin) else {
-                let why = "Only relative paths without parent directories are allowed";
+                let why = "the path must be relative and must not contain `..`";
                 self.refuse(path, number, format!("{mixin:?}: {why}"));
                 continue;
             };
@@ -203,7 +203,11 @@ impl Merge<'_> {
                 continue;
             }
             if self.visited.len() > MAX_MIXINS {
-                self.refuse(path, number, format!("{mixin:?}: more than {MAX_MIXINS} files"));
+                self.refuse(
+                    path,
+                    number,
+                    format!("{mixin:?}: too many mixins; the limit is {MAX_MIXINS} files"),
+                );
                 continue;
             }
             let top = &self.found.top;

@@ -42,7 +42,7 @@ pub fn warn_of_misspelt(dir: &Path, names: &[&str]) {
     for name in names {
         let path = dir.join(name).with_extension("yml");
         if path.symlink_metadata().is_ok() {
-            log::warn!("There is a file {path:?}, probably a typo: only {name:?} is read");
+            log::warn!("ignoring {path:?}; rename it to {name:?} if vagga should read it");
         }
     }
 }
@@ -74,8 +74,8 @@ pub fn find(cwd: &Path) -> Result<Found, Failure> {
             });
         }
     }
-    let message = format!("Config not found in path {cwd:?}");
+    let message = format!("no vagga.yaml found in {cwd:?} or its parent directories");
     Err(Failure::new(message)
         .with_exit(exit::CONFIG)
-        .with_hint("change the directory to a project that has a vagga.yaml, or create this file"))
+        .with_hint("change to a project directory that contains vagga.yaml, or create the file"))
 }

@@ -59,17 +59,17 @@ const CONTAINERS: Kind = Kind::Map(
 );
 
 keys! {
-    /// A whole `vagga.yaml` with its mixins and local files already merged in.
+    /// A complete `vagga.yaml`, merged with its mixins and local overrides.
     #[derive(Default)]
     pub struct Config {
         /// Containers by name.
         containers: BTreeMap<String, Container> as CONTAINERS,
         /// Commands by name: `!Command`, `!Supervise` or `!CapsuleCommand`.
         commands: BTreeMap<String, MainCommand>,
-        /// Files whose containers and commands are taken over; later ones win, and this file wins over all of
-        /// them.
+        /// Files from which to include containers and commands. Later files override earlier ones, and this file
+        /// overrides them all.
         mixins: Vec<PathBuf>,
-        /// An older vagga refuses the file.
+        /// Minimum vagga version. Older versions reject the file.
         minimum_vagga: Option<String>,
     }
 }

@@ -18,7 +18,7 @@ use crate::vagga::failure::{exit, Failure};
 pub fn check(project: &Project) -> Result<(), Failure> {
     let root = &project.root;
     let metadata = fs::metadata(root).map_err(|e| {
-        Failure::new(format!("cannot examine {}: {e}", root.display())).with_exit(exit::CONFIG)
+        Failure::new(format!("cannot check the owner of {}: {e}", root.display())).with_exit(exit::CONFIG)
     })?;
     let caller = nix::unistd::getuid().as_raw();
     decide(root, metadata.uid(), caller)?;
@@ -59,14 +59,14 @@ fn decide(root: &Path, owner: u32, caller: u32) -> Result<(), Failure> {
     }
     if caller == 0 {
         let message = format!(
-            "You should not run vagga as root: {} belongs to user {owner}",
+            "refusing to run as root: {} belongs to user {owner}",
             root.display()
         );
         let hint = "run vagga as that user, or add --ignore-owner-check";
         return Err(Failure::new(message).with_exit(exit::USAGE).with_hint(hint));
     }
     log::warn!(
-        "You are user {caller}, which is different from the owner of {} (user {owner})",
+        "running as user {caller}, but {} belongs to user {owner}",
         root.display()
     );
     Ok(())

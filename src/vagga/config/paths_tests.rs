@@ -176,7 +176,10 @@ fn no_step_reads_what_links_of_the_project_lead_to_outside() {
     }
     // `_check` says so, with the place.
     let text = crate::vagga::check::project(&project, &|_| None).unwrap().text;
-    let lines: Vec<&str> = text.lines().filter(|line| line.contains("leads out")).collect();
+    let lines: Vec<&str> = text
+        .lines()
+        .filter(|line| line.contains("points outside"))
+        .collect();
     let is_said = |n: usize| {
         lines
             .iter()
@@ -259,7 +262,7 @@ fn every_other_path_is_in_the_container_or_checked() {
     symlink("../outside/file", project.join("file")).unwrap();
     fs::write(project.join("vagga.yaml"), LINKS).unwrap();
     let text = crate::vagga::check::project(&project, &|_| None).unwrap().text;
-    assert_eq!(text.matches("leads out").count(), 5, "{text}");
+    assert_eq!(text.matches("points outside").count(), 5, "{text}");
 }
 
 #[test]
@@ -277,7 +280,7 @@ fn a_file_beneath_the_project_with_the_path_of_a_link_does_not_hide_where_it_lea
         ..Project::default()
     };
     let e = project.file(Path::new("out")).unwrap_err();
-    assert!(e.message.contains("leads out"), "{}", e.message);
+    assert!(e.message.contains("points outside"), "{}", e.message);
     for good in ["in", "keys/id", "/keys/id"] {
         assert_eq!(
             project.file(Path::new(good)).unwrap(),

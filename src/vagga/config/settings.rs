@@ -23,79 +23,82 @@ const EPOCH: Kind = Kind::Number {
 const DIRECTORIES: Kind = Kind::Map(KeyRule::Path(PathRule::Relative), &Kind::Path(PathRule::Home));
 
 keys! {
-    /// Where ready images are taken from that have neither signature nor digest: from this host and from
-    /// servers that show a certificate which it trusts, from nowhere, or from anywhere.
+    /// Allowed sources of prebuilt images that have no signature or digest: local files and HTTPS servers with a
+    /// trusted certificate, none, or any.
     pub enum Unsigned = https | never | always;
 }
 
 keys! {
-    /// The merged settings that apply to one project. The keys from `cache_dir` on reach outside of it.
+    /// The merged settings of one project. `cache-dir` and the keys that follow it can affect the host outside the
+    /// project.
     pub struct Settings {
-        /// Variables of every command.
+        /// Environment variables for all commands.
         environ: BTreeMap<String, String>,
-        /// `false`: uses the last built version of a container, whatever the configuration says now.
+        /// If `false`, uses the latest build of each container even if it is outdated.
         version_check: bool = true,
-        /// `false`: builds without layers, so that every build runs every step.
+        /// If `false`, disables the layer cache, so that every build runs all steps.
         layers: bool = true,
-        /// No file of an image is newer (seconds since 1970), so that builds are alike.
+        /// Latest modification time of files in an image, in seconds since 1970. Newer times are clamped to make
+        /// builds reproducible.
         source_date_epoch: i64 as EPOCH = SOURCE_DATE_EPOCH,
-        /// `vagga _build` waits for a build of another vagga instead of failing; commands always do.
+        /// Makes `vagga _build` wait for a concurrent build instead of failing. Project commands always wait.
         build_lock_wait: bool,
-        /// Names unfinished roots `.tmp.NAME.HASH`.
+        /// Names temporary build directories `.tmp.NAME.HASH`.
         versioned_build_dir: bool,
-        /// Keeps old versions, in spite of `auto-clean`, and old layers.
+        /// Keeps old images and layers, even for containers that set `auto-clean`.
         disable_auto_clean: bool,
-        /// Builds show all that the programs of their steps say, not only when a step fails.
+        /// Shows the full output of build steps, even if they succeed.
         verbose: bool,
-        /// `false`: no status lines while a group runs.
+        /// If `false`, hides the status lines while a service group runs.
         status_block: bool = true,
-        /// Where packages of Debian come from; by default as the host's apt has it.
+        /// URL of the Debian package mirror. Defaults to the mirror in the host's apt configuration.
         debian_mirror: Option<String>,
-        /// Where packages of Ubuntu come from.
+        /// URL of the Ubuntu package mirror.
         ubuntu_mirror: Option<String>,
-        /// Where packages of Alpine come from.
+        /// URL of the Alpine package mirror.
         alpine_mirror: Option<String>,
-        /// File or directory with further keys of Alpine repositories.
+        /// File or directory with additional signing keys for Alpine repositories.
         alpine_keys: Option<PathBuf>,
-        /// Registry of names without a host in `!FromImage`; by default where Docker and podman look.
+        /// Registry for `!FromImage` names without a host. Defaults to the registries that Docker and Podman are
+        /// configured to use.
         image_registry: Option<String>,
-        /// vagga called by another name runs the command of that name.
+        /// When vagga is started through a symlink, runs the command with that `symlink-name`.
         run_symlinks_as_commands: bool = true,
-        /// apt takes no locks during the build.
+        /// Disables apt's locking during builds.
         ubuntu_skip_locking: bool,
-        /// `false`: what is fetched for this project stays in it, in spite of `cache-dir`.
+        /// If `false`, keeps this project's downloads in its own cache, even if `cache-dir` is set.
         shared_cache: bool = true,
-        /// One cache for all projects; the directory must exist.
+        /// Cache directory shared by all projects. It must already exist.
         cache_dir: Option<PathBuf>,
-        /// Images of all projects in one place.
+        /// Directory that stores the images of all projects.
         storage_dir: Option<PathBuf>,
-        /// Variable that names the directory of a project there.
+        /// Environment variable that contains the name of the project's subdirectory in `storage-dir`.
         storage_subdir_from_env_var: Option<String>,
-        /// Directories of the machine, as `/volumes/NAME` in volumes.
+        /// Host directories that volumes can mount as `/volumes/NAME`.
         external_volumes: BTreeMap<PathBuf, PathBuf> as DIRECTORIES,
-        /// Variables of yours that commands see, with patterns like `AWS_*`.
+        /// Environment variables to pass from your shell to commands. Patterns such as `AWS_*` are allowed.
         propagate_environ: Vec<String>,
-        /// Forwards proxies: `https_proxy` and the like, in small letters or capitals.
+        /// Passes proxy environment variables such as `https_proxy` to containers, in lower or upper case.
         proxy_env_vars: bool = true,
-        /// Largest size that one archive or image may unpack to.
+        /// Maximum unpacked size of one archive or image.
         max_unpacked_size: u64 = UNPACKED_LIMIT as i64,
-        /// Writes an index after each build, for `_verify`.
+        /// Writes a file index after each build, for use by `_verify`.
         index_all_images: bool,
-        /// Stores identical files once.
+        /// Saves disk space by hard-linking identical files across images.
         hard_link_identical_files: bool,
-        /// The same between projects of a `storage-dir`.
+        /// Also hard-links identical files across the projects in `storage-dir`.
         hard_link_between_projects: bool,
-        /// Script of `_push_image`.
+        /// Shell script that `_push_image` runs to upload an image.
         push_image_script: Option<String>,
-        /// Machines that `_deploy` sends to, the first one that answers.
+        /// Addresses of cluster nodes for `_deploy`, which uses the first reachable one.
         deploy_to: Vec<String>,
-        /// Private key with which `_deploy` signs.
+        /// Private key that `_deploy` uses to sign releases.
         deploy_key: Option<PathBuf>,
-        /// Keys that must have signed the manifests of ready images.
+        /// Keyring used to verify the signed manifests of prebuilt images.
         image_cache_keyring: Option<PathBuf>,
-        /// Where ready images may come from that have neither signature nor digest.
+        /// Allowed sources of prebuilt images that have no signature or digest.
         image_cache_unsigned: Unsigned,
-        /// Raises the limit of `expect-inotify-limit` through sudo instead of warning.
+        /// Uses sudo to raise the inotify limit to `expect-inotify-limit` instead of printing a warning.
         auto_apply_sysctl: bool,
     }
 }
@@ -133,7 +136,7 @@ const OUTSIDE: [Key; GROUPS.1.len()] = unset(GROUPS.1);
 pub const SITES: &[Key] = &[optional(
     "site_settings",
     Kind::Map(KeyRule::Path(PathRule::Home), &SITE_SETTINGS),
-    "Settings for single projects, by their directories.",
+    "Settings for individual projects, by project directory.",
 )];
 
 /// Files of the user and `VAGGA_SETTINGS`.

@@ -80,11 +80,11 @@ fn explain_refusal(mut problems: Problems) -> Problems {
         let refused = GROUPS.1.iter().map(|key| key.name.replace('_', "-"));
         for key in refused.chain(["site-settings".to_string()]) {
             let dashed = problem.text.replace('_', "-");
-            let text = format!("Keys {{{key:?}}} are not expected");
+            let text = format!("unknown key {key:?}");
             if dashed.starts_with(&text) {
                 problem.text = format!(
-                    "{text}: {key:?} is not allowed in project settings, since it reaches outside of the project; \
-                     set it in ~/.vagga.yaml"
+                    "{key:?} is not allowed in project settings, because it affects the host outside the \
+                     project; set it in ~/.vagga.yaml"
                 );
             }
         }
@@ -158,7 +158,7 @@ fn decode(mut merged: Merged, home: Option<&Path>) -> Result<Settings, Failure> 
         merged.remove("cache_dir");
     }
     Settings::of(merged)
-        .map_err(|e| Failure::new(format!("settings cannot be merged: {e}")).with_exit(exit::CONFIG))
+        .map_err(|e| Failure::new(format!("cannot merge the settings: {e}")).with_exit(exit::CONFIG))
 }
 
 /// Replaces `~` at the start.
@@ -169,9 +169,9 @@ fn expand_home(text: &str, home: Option<&Path>) -> Result<String, Failure> {
     };
     match home.and_then(Path::to_str) {
         Some(home) => Ok(format!("{}{rest}", home.trim_end_matches('/'))),
-        None => Err(
-            Failure::new(format!("settings: {text:?} cannot be resolved, HOME is not set"))
-                .with_exit(exit::CONFIG),
-        ),
+        None => Err(Failure::new(format!(
+            "cannot resolve {text:?} in the settings: HOME is not set"
+        ))
+        .with_exit(exit::CONFIG)),
     }
 }

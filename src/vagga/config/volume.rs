@@ -10,27 +10,28 @@ const SUBDIRS: Kind = Kind::Map(KeyRule::Path(PathRule::Relative), &Subdir::KIND
 const FILES: Kind = Kind::Map(KeyRule::Path(PathRule::Relative), &Kind::Nullable(&Kind::Text));
 
 keys! {
-    /// A volume by its tag.
+    /// A volume. The tag selects its kind.
     pub enum Volume {
-        /// A fresh file system in memory.
+        /// An empty in-memory file system.
         Tmpfs(Tmpfs),
-        /// A file or directory of the project (`/work/…`) or of an external volume (`/volumes/NAME`), which
-        /// can be written; a missing directory of the project is made.
+        /// A writable bind mount of a file or directory in the project (`/work/…`) or in an external volume
+        /// (`/volumes/NAME`). A missing project directory is created.
         BindRW(PathBuf),
-        /// A file or directory of the project (`/work/…`) or of an external volume (`/volumes/NAME`),
-        /// read-only.
+        /// A read-only bind mount of a file or directory in the project (`/work/…`) or in an external volume
+        /// (`/volumes/NAME`).
         BindRO(PathBuf),
-        /// A directory of the cache.
+        /// A directory in vagga's cache.
         CacheDir(PathBuf),
-        /// The directory of vagga, for commands that call it.
+        /// The directory that contains the vagga executable, for commands that call vagga.
         VaggaBin,
-        /// An empty directory that cannot be written.
+        /// An empty, read-only directory.
         Empty,
-        /// A private view of what is there: changes are kept in memory until the command ends.
+        /// A private, writable view of the directory. Changes are kept in memory and discarded when the command
+        /// exits.
         Snapshot(Snapshot),
-        /// The whole root of another container, read-only.
+        /// The root file system of another container, read-only.
         Container(String),
-        /// A directory that stays, in `.vagga/.volumes`.
+        /// A directory whose data is kept between runs, in `.vagga/.volumes`.
         Persistent(Persistent),
     }
 }
@@ -38,13 +39,13 @@ keys! {
 keys! {
     /// Options of `!Tmpfs`.
     pub struct Tmpfs {
-        /// Most bytes it can hold; by default half of the memory.
+        /// Maximum size in bytes. Defaults to half of the host's memory.
         size: Option<u64>,
-        /// Permissions of its root.
+        /// Permissions of the root directory.
         mode: u32 as MODE = 0o1777,
-        /// Directories to make in it.
+        /// Directories to create in the volume.
         subdirs: BTreeMap<PathBuf, Subdir> as SUBDIRS,
-        /// Files to make in it, and their contents.
+        /// Files to create in the volume, with their contents.
         files: BTreeMap<PathBuf, Option<String>> as FILES,
     }
 }
@@ -60,13 +61,13 @@ keys! {
 keys! {
     /// Options of `!Snapshot`.
     pub struct Snapshot {
-        /// Most bytes of changes, or of the copy.
+        /// Maximum size in bytes of the changes, or of the whole copy if overlayfs is unavailable.
         size: u64 = 100 << 20,
-        /// Shows the same path of another container.
+        /// Takes the snapshot from the same path in another container.
         container: Option<String>,
-        /// User that everything belongs to.
+        /// User ID that owns all files.
         owner_uid: Option<u32>,
-        /// Group that everything belongs to.
+        /// Group ID that owns all files.
         owner_gid: Option<u32>,
     }
 }
@@ -75,13 +76,13 @@ keys! {
     /// Options of `!Persistent`.
     #[scalar(name)]
     pub struct Persistent {
-        /// Its name; the same name is the same volume.
+        /// Name of the volume. Volumes with the same name share their data.
         name: String,
-        /// Command that fills it the first time.
+        /// Command that initializes the volume before its first use.
         init_command: Option<String>,
-        /// Owner of the new volume.
+        /// User ID that owns the volume when it is created.
         owner_uid: u32 = 0,
-        /// Group of the new volume.
+        /// Group ID that owns the volume when it is created.
         owner_gid: u32 = 0,
     }
 }

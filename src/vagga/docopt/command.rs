@@ -17,6 +17,6 @@ impl Document {
         };
         Document::new(name, common.description.as_deref(), text, section)
             .map(Some)
-            .map_err(|e| Failure::new(format!("Error parsing `options` in command {name:?}: {e}")))
+            .map_err(|e| Failure::new(format!("invalid `options` in command {name:?}: {e}")))
     }
 }

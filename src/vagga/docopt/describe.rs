@@ -108,7 +108,7 @@ pub(super) fn check_letter(letter: char) -> Result<(), String> {
     if letter.is_ascii_graphic() && letter != '-' {
         return Ok(());
     }
-    Err(format!("{:?} cannot be a short option", format!("-{letter}")))
+    Err(format!("{:?} is not a valid short option", format!("-{letter}")))
 }
 
 fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
@@ -116,15 +116,15 @@ fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
         None => Ok(false),
         Some(word) if lexer::positional(word).is_some() => Ok(true),
         Some(word) => Err(format!(
-            "{word:?} in the option description {names:?} is neither ARG nor <arg> \
-             (two spaces must stand before the explanation)"
+            "{word:?} in the option description {names:?} is neither ARG nor <arg>; put two spaces \
+             before the help text"
         )),
     }
 }
 
 fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, what: &str, names: &str) -> Result<(), String> {
     if slot.replace(value).is_some() {
-        return Err(format!("two {what} forms in the option description {names:?}"));
+        return Err(format!("the option description {names:?} has two {what} forms"));
     }
     Ok(())
 }
@@ -177,13 +177,17 @@ fn set_default(elements: &mut Elements, last: Option<usize>, value: &str, line: 
         ..
     }) = element
     else {
-        return Err(format!("a default stands before the first option: {line:?}"));
+        return Err(format!(
+            "a default value appears before the first option: {line:?}"
+        ));
     };
     if !*takes_value {
-        return Err(format!("a default for an option without value: {line:?}"));
+        return Err(format!(
+            "an option that takes no value cannot have a default: {line:?}"
+        ));
     }
     if default.replace(value.to_string()).is_some() {
-        return Err(format!("a second default for the same option: {line:?}"));
+        return Err(format!("the option has more than one default: {line:?}"));
     }
     Ok(())
 }

@@ -36,12 +36,12 @@ impl Section {
     /// The built-in section as it appears in the help.
     fn text(self) -> &'static str {
         match self {
-            Section::Common => "Common options:\n  -h, --help  This help\n",
+            Section::Common => "Common options:\n  -h, --help  Show this help and exit\n",
             Section::Supervise => concat!(
                 "Supervise options:\n",
-                "  -h, --help           This help\n",
-                "  --only <tag> ...     Only run processes with this name or tag (repeatable)\n",
-                "  --exclude <tag> ...  Don't run processes with this name or tag (repeatable)\n",
+                "  -h, --help           Show this help and exit\n",
+                "  --only <tag> ...     Run only the services with this name or tag (repeatable)\n",
+                "  --exclude <tag> ...  Skip the services with this name or tag (repeatable)\n",
             ),
         }
     }

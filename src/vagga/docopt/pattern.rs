@@ -72,10 +72,7 @@ pub(super) fn parse(line: &str, elements: &mut Elements) -> Result<Pattern, Stri
     let pattern = parser.alternatives(0)?;
     match parser.peek() {
         None => Ok(pattern),
-        Some(_) => Err(format!(
-            "closing bracket without opening one in {:?}",
-            line.trim()
-        )),
+        Some(_) => Err(format!("unmatched closing bracket in {:?}", line.trim())),
     }
 }
 
@@ -99,7 +96,7 @@ impl<'a> Parser<'a> {
     /// Sequences separated by bars, up to a closing bracket or the end.
     fn alternatives(&mut self, depth: usize) -> Result<Pattern, String> {
         if depth > MAX_DEPTH {
-            return Err(format!("brackets are nested more than {MAX_DEPTH} deep"));
+            return Err(format!("brackets are nested more than {MAX_DEPTH} levels deep"));
         }
         let mut list = vec![self.sequence(depth)?];
         while self.peek() == Some(Token::Bar) {
@@ -123,7 +120,9 @@ impl<'a> Parser<'a> {
                 None | Some(Token::Close | Token::CloseGroup | Token::Bar) => {
                     return Ok(Pattern::Sequence(list));
                 }
-                Some(Token::Dots) => return Err("`...` must follow something".to_string()),
+                Some(Token::Dots) => {
+                    return Err("`...` must follow an argument, an option or a group".to_string())
+                }
                 Some(Token::Open) => {
                     self.at += 1;
                     self.optional(depth)?
@@ -183,9 +182,7 @@ impl<'a> Parser<'a> {
             return self.stack(rest);
         }
         if word.contains(['<', '>']) && lexer::positional(word).is_none() {
-            return Err(format!(
-                "{word:?} is neither an option, nor ARG, nor <arg>, nor a command"
-            ));
+            return Err(format!("{word:?} is not an option, ARG, <arg> or a command"));
         }
         let kind = match lexer::positional(word) {
             Some(name) => Kind::Positional(name.to_string()),
@@ -207,7 +204,9 @@ impl<'a> Parser<'a> {
                 .add(Element::option(None, Some(name.to_string()), value.is_some())),
         };
         if value.is_some() && !self.elements.takes_value(id) {
-            return Err(format!("\"--{name}\" is described without a value"));
+            return Err(format!(
+                "\"--{name}\" has a value in the usage line, but not in its description"
+            ));
         }
         if value.is_none() && self.elements.takes_value(id) {
             self.value_follows(&format!("--{name}"))?;
@@ -235,7 +234,9 @@ impl<'a> Parser<'a> {
                 break;
             }
             if angle {
-                return Err(format!("\"-{letter}\" is described without a value"));
+                return Err(format!(
+                    "\"-{letter}\" has a value in the usage line, but not in its description"
+                ));
             }
         }
         Ok(match list.pop() {

@@ -135,7 +135,7 @@ fn help_needs_options_in_some_usage_line() {
             Ok(Reading::Help(text)) => {
                 assert!(text.starts_with("vagga t\n\nUsage: vagga t [options]"), "{text}");
                 assert!(
-                    text.ends_with("Common options:\n  -h, --help  This help\n"),
+                    text.ends_with("Common options:\n  -h, --help  Show this help and exit\n"),
                     "{text}"
                 );
             }
@@ -277,7 +277,7 @@ fn broken_texts_are_explained() {
         ("Usage:\n\n", "no usage line"),
         ("Usage: vagga t [<x>", "`]` is missing"),
         ("Usage: vagga t <x>]", "closing bracket"),
-        ("Usage: vagga ... t", "must follow something"),
+        ("Usage: vagga ... t", "must follow an argument"),
         ("Usage: vagga t <x", "`<` without `>`"),
         (
             "Usage: vagga t [options]\n\n  -x words here",
@@ -286,7 +286,7 @@ fn broken_texts_are_explained() {
         ("Usage: vagga t [options]\n\n  -x  A\n  -x  B", "described twice"),
         (
             "Usage: vagga t [options]\n\n  -x  A [default: 1]",
-            "without value",
+            "takes no value",
         ),
         (
             "Usage: vagga t --y\n\n  --y <x>  A",

@@ -37,24 +37,27 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
     out.push(program(
         "signature checker",
         facts.signature_checker.as_ref(),
-        "neither gpgv nor sqv: Debian and Ubuntu containers cannot be verified",
-        "sudo apt install gpgv (or the package gnupg2, gnupg, sqv)",
+        "neither gpgv nor sqv is installed, so Debian and Ubuntu packages cannot be verified",
+        "sudo apt install gpgv (or install gnupg2, gnupg or sqv)",
     ));
     out.push(program(
         "git",
         facts.git.as_ref(),
         "not found: !Git, !GitInstall and !GitDescribe will fail",
-        "sudo apt install git (or the package git of your distribution)",
+        "sudo apt install git (or your distribution's git package)",
     ));
     out.extend(facts.borrowed.as_ref().map(|path| {
-        let what = format!("uses objects in {path:?}, which containers do not see: git fails in containers");
+        let what = format!(
+            "the repository uses objects in {path:?}, which is not mounted in containers, so git will \
+             fail there"
+        );
         let remedy = "git repack -a -d && rm .git/objects/info/alternates".to_string();
         finding(Level::Warn, "repository", what, Some(remedy))
     }));
     out.push(program(
         "certificates",
         facts.certificates.as_ref(),
-        "no bundle found: downloads by https will fail",
+        "no CA bundle found: HTTPS downloads will fail",
         "sudo apt install ca-certificates (or set SSL_CERT_FILE)",
     ));
     if facts.trial.as_ref().is_some_and(|trial| trial.clone.is_ok()) {
@@ -89,7 +92,10 @@ fn kernel(facts: &Facts) -> Finding {
         Some(v) if v < OVERLAY_KERNEL => finding(
             Level::Warn,
             "kernel",
-            format!("{what}: older than 5.11, transient copies are made file by file"),
+            format!(
+                "{what} is older than 5.11, so writable containers are copied file by file instead of \
+                 using overlayfs"
+            ),
             Some("use Linux 5.11 or later".to_string()),
         ),
         _ => finding(Level::Ok, "kernel", what, None),
@@ -117,21 +123,21 @@ fn namespaces(facts: &Facts) -> Finding {
         None => finding(
             Level::Warn,
             CHECK,
-            "not tried, as there is a problem with the subordinate ids",
+            "not checked; fix the subordinate IDs first",
             None,
         ),
     }
 }
 
 fn subordinate_ids(facts: &Facts) -> Finding {
-    const CHECK: &str = "subordinate ids";
+    const CHECK: &str = "subordinate IDs";
     match &facts.ids {
         Err(e) => finding(Level::Fail, CHECK, e.message.clone(), e.hint.clone()),
         Ok((maps, warnings)) if maps.is_single() => finding(
             Level::Warn,
             CHECK,
-            "only user id 0 in containers: programs that change their user will fail",
-            (!facts.surroundings.root && warnings.iter().any(|w| w.starts_with("Could not find")))
+            "containers have only user ID 0, so programs that switch users will fail",
+            (!facts.surroundings.root && warnings.iter().any(|w| w.starts_with("cannot find the user")))
                 .then(|| ids::remedy(&facts.user)),
         ),
         Ok((maps, warnings)) => {
@@ -141,7 +147,7 @@ fn subordinate_ids(facts: &Facts) -> Finding {
             } else {
                 Level::Warn
             };
-            let mut what = format!("{count} user ids for {:?}", facts.user);
+            let mut what = format!("{count} user IDs for {:?}", facts.user);
             for warning in warnings {
                 what.push_str("; ");
                 what.push_str(warning);
@@ -165,14 +171,14 @@ fn helpers(facts: &Facts) -> Option<Finding> {
         _ => finding(
             Level::Warn,
             CHECK,
-            "not found: only user id 0 in containers",
+            "not found, so containers have only user ID 0",
             Some(ids::PACKAGES.to_string()),
         ),
     })
 }
 
 fn maps(facts: &Facts, trial: &Trial) -> Option<Finding> {
-    const CHECK: &str = "id maps";
+    const CHECK: &str = "ID maps";
     trial.clone.ok()?;
     Some(match &trial.maps {
         Err(message) => finding(
@@ -199,7 +205,7 @@ fn mounts(facts: &Facts, trial: &Trial, stage: Stage) -> Option<Finding> {
     let (check, good, level) = match stage {
         Stage::Overlay => ("overlay", "works in user namespaces", Level::Warn),
         Stage::Proc => ("proc", "can be mounted", Level::Fail),
-        _ => ("mounts", "can be made in user namespaces", Level::Fail),
+        _ => ("mounts", "can be created in user namespaces", Level::Fail),
     };
     Some(match errno {
         0 => finding(Level::Ok, check, good, None),
@@ -216,7 +222,7 @@ fn inotify(facts: &Facts) -> Option<Finding> {
         finding(
             Level::Warn,
             "inotify",
-            format!("{what}: few for tools that watch source trees"),
+            format!("{what}: may be too few for tools that watch source files"),
             Some(remedy),
         )
     } else {
@@ -237,10 +243,7 @@ fn storage_overlay(disk: &Disk) -> Option<Finding> {
                 disk.path,
                 std::io::Error::from_raw_os_error(errno)
             ),
-            Some(
-                "keep images on another file system (ext4, xfs, btrfs): setting storage-dir in ~/.vagga.yaml"
-                    .into(),
-            ),
+            Some("set storage-dir in ~/.vagga.yaml to a directory on ext4, xfs or btrfs".into()),
         ),
     })
 }
@@ -250,7 +253,7 @@ fn cgroups(cgroups: Cgroups) -> Finding {
     let what = match cgroups {
         Cgroups::None => "not mounted (vagga does not need them)",
         Cgroups::V1 => "version 1 (vagga does not need them)",
-        Cgroups::Hybrid => "version 1 with the unified hierarchy beside (vagga does not need them)",
+        Cgroups::Hybrid => "hybrid of version 1 and 2 (vagga does not need them)",
         Cgroups::V2 => "version 2",
     };
     finding(Level::Ok, "cgroups", what, None)
@@ -262,7 +265,7 @@ fn disk(disk: &Disk) -> Finding {
         return finding(
             Level::Fail,
             "disk",
-            format!("{what}, but it is mounted noexec: programs of images cannot run"),
+            format!("{what}, but the file system is mounted noexec, so programs in images cannot run"),
             Some("set storage-dir in ~/.vagga.yaml to a directory on another file system".to_string()),
         );
     }
@@ -381,10 +384,10 @@ mod tests {
             "{text}"
         );
         assert!(
-            text.contains("remedy: ") && text.contains("kernel.unprivileged_userns_clone=1"),
+            text.contains("fix: ") && text.contains("kernel.unprivileged_userns_clone=1"),
             "{text}"
         );
-        assert_eq!(line(&facts, "id maps"), "");
+        assert_eq!(line(&facts, "ID maps"), "");
     }
 
     #[test]
@@ -408,15 +411,15 @@ mod tests {
             .with_hint("fix it"));
         facts.trial = None;
         assert_eq!(
-            line(&facts, "subordinate ids"),
-            "fail  subordinate ids: /etc/subuid:2: Bad syntax; remedy: fix it"
+            line(&facts, "subordinate IDs"),
+            "fail  subordinate IDs: /etc/subuid:2: Bad syntax; fix: fix it"
         );
         let mut facts = healthy();
         if let Ok((maps, warnings)) = &mut facts.ids {
             maps.method = MapMethod::SingleId;
-            warnings.push("Could not find the user".to_string());
+            warnings.push("cannot find the user".to_string());
         }
-        assert!(line(&facts, "subordinate ids").contains("usermod --add-subuids 100000-165535"));
+        assert!(line(&facts, "subordinate IDs").contains("usermod --add-subuids 100000-165535"));
         facts.helpers.newgidmap = None;
         assert!(line(&facts, "newuidmap, newgidmap").contains("apt install uidmap"));
     }

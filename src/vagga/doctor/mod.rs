@@ -50,7 +50,7 @@ impl fmt::Display for Finding {
         };
         write!(f, "{level:<5} {}: {}", self.check, self.what)?;
         match &self.remedy {
-            Some(remedy) => write!(f, "; remedy: {remedy}"),
+            Some(remedy) => write!(f, "; fix: {remedy}"),
             None => Ok(()),
         }
     }
@@ -75,7 +75,8 @@ pub fn run(storage: &Path) -> u8 {
 /// Whether an overlay can be mounted and used in a container. Errors: exit 122 when no container can be made
 /// at all.
 pub fn overlay_support() -> Result<bool, Failure> {
-    let setup = |why: String| Failure::new(format!("Can't set up a container: {why}")).with_exit(exit::USAGE);
+    let setup =
+        |why: String| Failure::new(format!("cannot set up a container: {why}")).with_exit(exit::USAGE);
     let trial = probe::attempt(&super::ids::maximal().map_err(|f| setup(f.message))?);
     if let Err(errno) = trial.clone {
         return Err(setup(io::Error::from_raw_os_error(errno).to_string()));
@@ -90,6 +91,8 @@ pub fn overlay_support() -> Result<bool, Failure> {
     };
     match errno(Stage::Overlay) {
         Some(errno) => Ok(errno == 0),
-        None => Err(setup("mounts are forbidden (see `vagga _doctor`)".into())),
+        None => Err(setup(
+            "mounting is not permitted; run `vagga _doctor` for details".into(),
+        )),
     }
 }

@@ -119,19 +119,19 @@ fn failed(check: &'static str, stage: Stage, errno: i32, s: &Surroundings) -> Fi
 /// What does not work without it.
 fn lost(stage: Stage) -> &'static str {
     match stage {
-        Stage::Filter => "children with `network` cannot reach the outside",
-        Stage::BridgeFilter => "`vagga _network` cannot cut connections",
-        Stage::Network => "isolate-network and children with `network` will fail",
-        _ => "children with `network` will fail",
+        Stage::Filter => "services with `network` cannot reach external hosts",
+        Stage::BridgeFilter => "`vagga _network` cannot simulate network partitions",
+        Stage::Network => "isolate-network and services with `network` will fail",
+        _ => "services with `network` will fail",
     }
 }
 
 fn device((stage, errno): (Stage, i32), s: &Surroundings) -> Finding {
     let (check, good) = match stage {
-        Stage::Bridge => ("bridge", "can be made in network namespaces"),
-        Stage::Cable => ("veth", "can be made in network namespaces"),
-        Stage::BridgeFilter => ("nf_tables bridge", "filters what crosses bridges"),
-        _ => ("nf_tables", "translates addresses in network namespaces"),
+        Stage::Bridge => ("bridge", "can be created in network namespaces"),
+        Stage::Cable => ("veth", "can be created in network namespaces"),
+        Stage::BridgeFilter => ("nf_tables bridge", "can filter bridged traffic"),
+        _ => ("nf_tables", "NAT works in network namespaces"),
     };
     match errno {
         0 => finding(Level::Ok, check, good, None),
@@ -146,22 +146,23 @@ fn gateway(facts: &Networks, s: &Surroundings) -> Finding {
         (true, Some(0)) => finding(
             Level::Warn,
             CHECK,
-            "set up, but net.ipv4.ip_forward is 0: children with `network` do not reach the outside",
+            "set up, but net.ipv4.ip_forward is 0, so services with `network` cannot reach external hosts",
             Some(remedy::sysctl("net.ipv4.ip_forward", 1)),
         ),
         (true, _) => finding(Level::Ok, CHECK, "set up", None),
         (false, _) if !s.root && facts.sudo.is_none() => finding(
             Level::Warn,
             CHECK,
-            "not set up, and sudo, which `vagga _create_netns` needs, is not found",
+            "not set up; `vagga _create_netns` requires sudo, which is not installed",
             Some(
-                "apt install sudo, as root (only for `ports` and internet of children with `network`)".into(),
+                "apt install sudo, as root (needed only if services with `network` require internet access)"
+                    .into(),
             ),
         ),
         (false, _) => finding(
             Level::Ok,
             CHECK,
-            "not set up (`vagga _create_netns`, only for `ports` and internet of children with `network`)",
+            "not set up (run `vagga _create_netns` if services with `network` require internet access)",
             None,
         ),
     }

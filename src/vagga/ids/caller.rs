@@ -116,7 +116,7 @@ fn subordinate(file: &str, options: &[&str], (uid, name): (u32, &str)) -> IdFile
             IdFile::Content(lines.collect::<String>().into_bytes())
         }
         Err(e) => {
-            log::warn!("getsubids, which knows the subordinate ids of this host, cannot be run: {e}");
+            log::warn!("cannot run getsubids to look up the subordinate IDs: {e}");
             found
         }
     }

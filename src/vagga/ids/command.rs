@@ -49,24 +49,25 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
     if terminal {
         seccomp::refuse_typing().map_err(|e| {
             fail(format!(
-                "Can't keep the command from typing into the terminal: {e}"
+                "cannot block terminal input injection (TIOCSTI) for the command: {e}"
             ))
         })?;
     }
     // Kernels and sandboxes without keyrings have no keys to hide.
     let _ = keyring::forget_session();
-    process::reset_signals().map_err(|e| fail(format!("Can't reset signals: {e}")))?;
+    process::reset_signals().map_err(|e| fail(format!("cannot reset signals: {e}")))?;
     let (uid, gid, groups) = ids;
     process::set_ids(uid, gid, groups).map_err(|e| {
         let groups = groups.unwrap_or_default();
         fail(format!(
-            "Can't become user {uid} group {gid} groups {groups:?} (see `uids` and `gids` of the container): {e}"
+            "cannot switch to user {uid}, group {gid} and supplementary groups {groups:?} (check the \
+             container's `uids` and `gids`): {e}"
         ))
     })?;
     descriptors::close_at_exec(first_closed);
     // The kernel forgets it when ids change.
     process::set_parent_death_signal(libc::SIGKILL)
-        .map_err(|e| fail(format!("Can't set the parent death signal: {e}")))
+        .map_err(|e| fail(format!("cannot set the parent death signal: {e}")))
 }
 
 impl Ids {
@@ -83,10 +84,13 @@ impl Ids {
     ) -> Result<(), Failure> {
         if let Some(external) = self.external {
             self.nest(external, maps)
-                .map_err(|e| fail(format!("Can't map external-user-id {external}: {e}")))?;
+                .map_err(|e| fail(format!("cannot map external-user-id {external}: {e}")))?;
         }
-        std::env::set_current_dir(work_dir)
-            .map_err(|e| fail(format!("Can't change to the working directory {work_dir:?}: {e}")))?;
+        std::env::set_current_dir(work_dir).map_err(|e| {
+            fail(format!(
+                "cannot change to the working directory {work_dir:?}: {e}"
+            ))
+        })?;
         if (self.uid, self.external) != (0, None) {
             share_streams();
         }

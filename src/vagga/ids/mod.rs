@@ -36,12 +36,13 @@ const FIRST_SAFE: u32 = 65536;
 
 /// How to get newuidmap and newgidmap.
 pub const PACKAGES: &str =
-    "sudo apt install uidmap (Debian, Ubuntu; elsewhere the package shadow-utils, shadow or shadow-subids)";
+    "sudo apt install uidmap (on distributions other than Debian and Ubuntu, install shadow-utils, \
+     shadow or shadow-subids)";
 
 /// Why root without capabilities cannot even have one id (user_namespaces(7), since Linux 5.12).
 pub const LACKS_SETFCAP: &str =
-    "root needs the capability SETFCAP to be root of a container (docker: --cap-add=SETFCAP); or run vagga \
-                                 as an ordinary user";
+    "root needs the SETFCAP capability to map itself into a container; grant it (docker: \
+     --cap-add=SETFCAP), or run vagga as an ordinary user";
 
 /// The maps of one container and the way to install them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,10 +79,10 @@ impl IdMaps {
     /// Installs the maps in the user namespace of `pid`.
     pub fn write(&self, pid: i32) -> Result<(), Failure> {
         namespace::write_maps(pid, &self.uid, &self.gid, &self.method).map_err(|e| {
-            fail(format!("error setting uid/gid mappings: {e}")).with_hint(match self.method {
+            fail(format!("cannot set the uid/gid mappings: {e}")).with_hint(match self.method {
                 MapMethod::Helpers { .. } => {
-                    "newuidmap and newgidmap must be set-user-id root (or carry file capabilities) and their file system \
-                     not mounted nosuid; `vagga _doctor` checks this"
+                    "newuidmap and newgidmap must be setuid root or have file capabilities, and their \
+                     file system must not be mounted nosuid; `vagga _doctor` checks this"
                 }
                 MapMethod::SingleId if self.reach_root() => LACKS_SETFCAP,
                 _ => "run `vagga _doctor`",
@@ -281,7 +282,8 @@ fn allowed(caller: &Caller, warnings: &mut Vec<String>) -> Result<Allowed, Failu
     let is_root = caller.uid == 0;
     if is_root && !caller.is_mighty {
         warnings.push(
-            "root without the capabilities SETUID and SETGID: only the user id 0 will exist in containers"
+            "running as root without the SETUID and SETGID capabilities, so containers will have only \
+             user ID 0"
                 .to_string(),
         );
         return Ok(Allowed::Nothing);
@@ -315,8 +317,7 @@ fn of_own_namespace(caller: &Caller, warnings: &mut Vec<String>) -> Allowed {
     let gids = ranges::mapped_except(&caller.own_gid_map, caller.gid);
     if uids.is_empty() && gids.is_empty() {
         warnings.push(
-            "Only the user id 0 exists in this user namespace: containers get no other ids either"
-                .to_string(),
+            "the current user namespace has only user ID 0, so containers will have no other IDs".to_string(),
         );
         return Allowed::Nothing;
     }
@@ -335,7 +336,7 @@ fn read_files(
 ) -> Result<Option<(Vec<IdRange>, Vec<IdRange>)>, Failure> {
     let mut read = |kind, file| {
         ranges::of_user(caller, kind, file).inspect_err(|_| {
-            warnings.push("Could not read /etc/subuid or /etc/subgid".to_string());
+            warnings.push("cannot read /etc/subuid or /etc/subgid".to_string());
         })
     };
     let uids = read(Kind::User, &caller.subuid)?;
@@ -355,12 +356,13 @@ fn check_ranges(
         let text = ranges::show(&[*r]);
         if (r.start..r.end).contains(&own) {
             return Err(fail(format!(
-                "{}: range {text} of {:?} includes original id {own}",
+                "{}: range {text} of {:?} includes the user's own ID {own}",
                 kind.file(),
                 caller.name
             ))
             .with_hint(format!(
-                "give {:?} a range in {} that no user or group of this machine has, as {}",
+                "give {:?} a range in {} that does not overlap any user or group ID on this host, such \
+                 as {}",
                 caller.name,
                 kind.file(),
                 ranges::SUGGESTED
@@ -368,7 +370,8 @@ fn check_ranges(
         }
         if r.start < FIRST_SAFE {
             warnings.push(format!(
-                "{}: range {text} of {:?} starts below {FIRST_SAFE}: it may contain ids of real users",
+                "{}: range {text} of {:?} starts below {FIRST_SAFE}, so it may overlap the IDs of real \
+                 users",
                 kind.file(),
                 caller.name
             ));
@@ -379,7 +382,7 @@ fn check_ranges(
 
 fn find_helpers(helpers: &Helpers, warnings: &mut Vec<String>) -> Option<MapMethod> {
     if helpers.fallback {
-        warnings.push("Can't find `newuidmap` or `newgidmap` in PATH".to_string());
+        warnings.push("cannot find `newuidmap` or `newgidmap` in PATH".to_string());
     }
     match (&helpers.newuidmap, &helpers.newgidmap) {
         (Some(newuidmap), Some(newgidmap)) => Some(MapMethod::Helpers {
@@ -388,7 +391,8 @@ fn find_helpers(helpers: &Helpers, warnings: &mut Vec<String>) -> Option<MapMeth
         }),
         _ => {
             warnings.push(format!(
-                "Can't find `newuidmap` or `newgidmap`: only the user id 0 will exist in containers. To have more: {PACKAGES}"
+                "cannot find `newuidmap` or `newgidmap`, so containers will have only user ID 0; to fix \
+                 this, run: {PACKAGES}"
             ));
             None
         }
@@ -397,8 +401,8 @@ fn find_helpers(helpers: &Helpers, warnings: &mut Vec<String>) -> Option<MapMeth
 
 fn not_found(caller: &Caller) -> String {
     format!(
-        "Could not find the user {:?} in /etc/subuid and /etc/subgid: only the user id 0 will exist in containers. \
-         To have more: {}",
+        "cannot find the user {:?} in /etc/subuid and /etc/subgid, so containers will have only user ID \
+         0; to fix this, run: {}",
         caller.name,
         remedy(&caller.name)
     )
@@ -412,14 +416,14 @@ pub fn remedy(name: &str) -> String {
 
 fn too_small(caller: &Caller, kind: Kind, required: &[IdRange], have: &[IdRange]) -> Failure {
     fail(format!(
-        "Number of allowed {} is too small (required [{}], allowed [{}])",
+        "too few {} (required [{}], allowed [{}])",
         kind.plural(),
         ranges::show(required),
         ranges::show(have)
     ))
     .with_hint(format!(
-        "either raise the number of ids of {:?} in {} (at least {} besides id 0), or list fewer ids in `uids` and \
-         `gids` of the container in vagga.yaml",
+        "give {:?} more IDs in {} (at least {} in addition to ID 0), or list fewer IDs in the \
+         container's `uids` and `gids` in vagga.yaml",
         caller.name,
         kind.file(),
         ranges::wanted(required)
@@ -432,9 +436,9 @@ fn check_lines(maps: &IdMaps) -> Result<(), Failure> {
         return Ok(());
     }
     Err(fail(format!(
-        "error setting uid/gid mappings: {lines} ranges of ids, the kernel takes {MAX_LINES}"
+        "cannot set the uid/gid mappings: {lines} ID ranges exceed the kernel's limit of {MAX_LINES}"
     ))
-    .with_hint("list fewer and longer ranges in `uids`, `gids`, /etc/subuid and /etc/subgid"))
+    .with_hint("use fewer, larger ranges in `uids`, `gids`, /etc/subuid and /etc/subgid"))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub fn vfork_fixed<T>(
         Some(Ok(started)) => started,
         _ => {
             if let Some(Err(e)) = locked {
-                log::info!("programs of the container cannot mount: {e}");
+                log::info!("programs in the container will not be able to mount file systems: {e}");
             }
             capability::forbid_mounting()?;
             descriptors::hide()?;
@@ -38,7 +38,7 @@ pub fn fix_mounts(maps: &IdMaps, may_mount: bool) -> io::Result<()> {
     if may_mount && !maps.reach_root() {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {
             Ok(()) => return Ok(()),
-            Err(e) => log::info!("programs of the container cannot mount: {e}"),
+            Err(e) => log::info!("programs in the container will not be able to mount file systems: {e}"),
         }
     }
     capability::forbid_mounting()

@@ -22,9 +22,11 @@ pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
     };
     // Lines of the container that span two lines of the spawner come apart first.
     let lines: Option<Vec<_>> = map.split_by(&ours).0.iter().map(translate).collect();
-    lines
-        .map(IdMap)
-        .ok_or_else(|| io::Error::other(format!("ids of a container are not available: {map}")))
+    lines.map(IdMap).ok_or_else(|| {
+        io::Error::other(format!(
+            "the container's IDs are not available in this user namespace: {map}"
+        ))
+    })
 }
 
 /// The line read in the other direction.

@@ -13,13 +13,13 @@ pub(super) fn of_user(caller: &Caller, kind: Kind, file: &IdFile) -> Result<Vec<
     let path = kind.file();
     let content = match file {
         IdFile::Missing => return Ok(Vec::new()),
-        IdFile::Unreadable(e) => return Err(fail(format!("Error reading uidmap: {path}: {e}"))),
+        IdFile::Unreadable(e) => return Err(fail(format!("cannot read {path}: {e}"))),
         IdFile::Content(content) => content,
     };
     let number = caller.uid.to_string();
     let mine = parse_subids(content, &[&caller.name, &number]).map_err(|bad| {
-        fail(format!("Error reading uidmap: {path}:{}: Bad syntax", bad.line))
-            .with_hint("each line is NAME:START:COUNT, with COUNT above zero")
+        fail(format!("{path}:{}: invalid subordinate ID entry", bad.line))
+            .with_hint("each line must be NAME:START:COUNT, with COUNT greater than zero")
     })?;
     Ok(disjoint(mine.iter().map(|line| IdRange {
         start: line.start,

@@ -102,19 +102,13 @@ fn too_few_ids_name_both_sides() {
     );
     let e = e.unwrap_err();
     assert_eq!(e.exit, exit::LAUNCHER);
-    assert!(
-        e.message.contains("Number of allowed subuids is too small"),
-        "{e}"
-    );
+    assert!(e.message.contains("too few subuids"), "{e}");
     assert!(
         e.message.contains("0-1000000000") && e.message.contains("200000-265535"),
         "{e}"
     );
     let e = uid_map(&alice("alice:200000:65536", "alice:200000:65534"), &DEFAULT).unwrap_err();
-    assert!(
-        e.message.contains("Number of allowed subgids is too small"),
-        "{e}"
-    );
+    assert!(e.message.contains("too few subgids"), "{e}");
 }
 
 #[test]
@@ -122,13 +116,13 @@ fn own_id_in_a_range_is_refused_also_as_the_last_one() {
     for line in ["alice:1000:65536", "alice:500:501", "alice:0:65536"] {
         let e = uid_map(&alice(line, "alice:200000:65536"), &DEFAULT).unwrap_err();
         assert!(
-            e.exit == exit::LAUNCHER && e.message.contains("includes original id"),
+            e.exit == exit::LAUNCHER && e.message.contains("includes the user's own ID"),
             "{line}: {e}"
         );
     }
     let e = uid_map(&alice("alice:200000:65536", "alice:1001:70000"), &DEFAULT).unwrap_err();
     assert!(
-        e.message.contains("/etc/subgid") && e.message.contains("includes original id"),
+        e.message.contains("/etc/subgid") && e.message.contains("includes the user's own ID"),
         "{e}"
     );
     let (_, warnings) = uid_map(&alice("alice:500:500", "alice:500:500"), &[range(0, 1)]).unwrap();
@@ -146,11 +140,10 @@ fn syntax_errors_name_file_and_line() {
     let e = maps_of(&caller, &DEFAULT, &DEFAULT, &mut warnings).unwrap_err();
     assert_eq!(e.exit, exit::LAUNCHER);
     assert!(
-        e.message
-            .contains("Error reading uidmap: /etc/subuid:2: Bad syntax"),
+        e.message.contains("/etc/subuid:2: invalid subordinate ID entry"),
         "{e}"
     );
-    assert_eq!(warnings, ["Could not read /etc/subuid or /etc/subgid"]);
+    assert_eq!(warnings, ["cannot read /etc/subuid or /etc/subgid"]);
     let mut caller = alice("", "");
     caller.subgid = IdFile::Unreadable("Permission denied".to_string());
     let e = uid_map(&caller, &DEFAULT).unwrap_err();
@@ -163,8 +156,8 @@ fn single_id_mode_without_ranges_or_programs() {
     let mut no_programs = alice("alice:200000:65536", "alice:200000:65536");
     no_programs.helpers = Helpers::default();
     for (caller, text) in [
-        (&absent, "Could not find the user \"alice\""),
-        (&no_programs, "Can't find `newuidmap` or `newgidmap`"),
+        (&absent, "cannot find the user \"alice\""),
+        (&no_programs, "cannot find `newuidmap` or `newgidmap`"),
     ] {
         let mut warnings = Vec::new();
         let maps = maps_of(caller, &DEFAULT, &DEFAULT, &mut warnings).unwrap();
@@ -175,10 +168,7 @@ fn single_id_mode_without_ranges_or_programs() {
         );
         assert!(warnings.iter().any(|w| w.contains(text)), "{warnings:?}");
         let e = uid_map(caller, &[range(0, 1_000_000_000)]).unwrap_err();
-        assert!(
-            e.message.contains("Number of allowed subuids is too small"),
-            "{e}"
-        );
+        assert!(e.message.contains("too few subuids"), "{e}");
     }
 }
 
@@ -188,7 +178,7 @@ fn programs_outside_of_path_are_used_with_a_warning() {
     caller.helpers.fallback = true;
     let (map, warnings) = uid_map(&caller, &DEFAULT).unwrap();
     assert!(map.contains("200000"));
-    assert!(warnings[0].contains("Can't find `newuidmap` or `newgidmap`"));
+    assert!(warnings[0].contains("cannot find `newuidmap` or `newgidmap`"));
 }
 
 #[test]

@@ -69,7 +69,7 @@ pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usi
                 // It may go on over several lines.
                 let from = value.as_ptr() as usize - rest.as_ptr() as usize;
                 let (filled, lines) = quoted(rest.get(from..).unwrap_or_default(), &known)
-                    .map_err(|why| fail(format!("the value of {name}: {why}")))?;
+                    .map_err(|why| fail(format!("invalid value of {name}: {why}")))?;
                 (Some(filled), lines)
             }
             Some(value) => (Some(fill(without_comment(value), &known).map_err(fail)?), 1),
@@ -95,7 +95,7 @@ pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usi
 fn quoted(text: &str, known: &Known<'_>) -> Result<(Filled, usize), String> {
     let quote = if text.starts_with('"') { '"' } else { '\'' };
     let text = text.get(1..).unwrap_or_default();
-    let end = closing(text, quote).ok_or_else(|| format!("there is no second {quote}"))?;
+    let end = closing(text, quote).ok_or_else(|| format!("the closing {quote} is missing"))?;
     let inner = text.get(..end).unwrap_or_default();
     let filled = match quote {
         '"' => fill(&unescaped(inner), known)?,
@@ -118,7 +118,7 @@ fn checked(name: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
     match !name.is_empty() && name.chars().all(fits) {
         true => Ok(name.into()),
-        false => Err(format!("NAME=VALUE is expected, not {name:?}")),
+        false => Err(format!("expected NAME=VALUE, found {name:?}")),
     }
 }
 
@@ -189,9 +189,9 @@ mod tests {
     fn mistakes_have_their_line() {
         let none = VariableMap::default();
         for (text, line, part) in [
-            ("A=1\nB=\"x\nC=1\n", 2, "of B: there is no second \""),
+            ("A=1\nB=\"x\nC=1\n", 2, "of B: the closing \" is missing"),
             ("\nA B=1\n", 2, "NAME=VALUE"),
-            ("A=${B", 1, "not finished"),
+            ("A=${B", 1, "invalid Compose variable syntax"),
             ("=1", 1, "NAME=VALUE"),
         ] {
             let (at, why) = parse(text, &none).unwrap_err();

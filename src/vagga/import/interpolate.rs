@@ -109,7 +109,7 @@ impl<'a> Reader<'a> {
         let name = self.name();
         if name.is_empty() {
             return match braces {
-                true => Err("after `${` the name of a variable is missing".into()),
+                true => Err("expected a variable name after `${`".into()),
                 false => {
                     self.out.odd = true;
                     Ok("$".into())
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
                 self.depth -= 1;
                 match (sign, is_set) {
                     ('-', false) | ('+', true) => word,
-                    ('?', false) => return Err(format!("{name} has to be set: {word}")),
+                    ('?', false) => return Err(format!("required variable {name} is not set: {word}")),
                     _ => {
                         // What was not needed does not matter.
                         self.out.used.truncate(used);
@@ -147,11 +147,11 @@ impl<'a> Reader<'a> {
                     }
                 }
             }
-            _ => return Err(format!("`${{{name}` is not finished as compose files have it")),
+            _ => return Err(format!("invalid Compose variable syntax after `${{{name}`")),
         };
         match self.takes("}") {
             true => Ok(result),
-            false => Err(format!("`${{{name}` has no end")),
+            false => Err(format!("`${{{name}` has no closing brace")),
         }
     }
 
@@ -209,11 +209,14 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (text, part) in [
-            ("${NO:?it is secret}", "NO has to be set: it is secret"),
-            ("${A", "not finished"),
-            ("${A:-x", "no end"),
-            ("${}", "missing"),
-            ("${A!}", "not finished"),
+            (
+                "${NO:?it is secret}",
+                "required variable NO is not set: it is secret",
+            ),
+            ("${A", "invalid Compose variable syntax"),
+            ("${A:-x", "no closing brace"),
+            ("${}", "expected a variable name"),
+            ("${A!}", "invalid Compose variable syntax"),
         ] {
             let error = fill(text, &variables()).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");

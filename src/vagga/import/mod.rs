@@ -106,12 +106,14 @@ pub fn import(dir: &Path, files: &[String]) -> Result<Written, Failure> {
         }
         (_, Some(Found::Procfile(name))) => procfile::translate(&project, name),
         (_, Some(Found::Project(name))) => {
-            let text = format!("there is neither a compose file nor a Procfile in {dir:?}");
-            return Err(fail(text).with_hint(format!("`vagga _init` begins with {name}")));
+            let text = format!("no Compose file or Procfile found in {dir:?}");
+            return Err(
+                fail(text).with_hint(format!("run `vagga _init` to generate a vagga.yaml from {name}"))
+            );
         }
         (_, None) => {
-            let text = format!("there is neither a compose file nor a Procfile in {dir:?}");
-            return Err(fail(text).with_hint("name the file: `vagga _import FILE`"));
+            let text = format!("no Compose file or Procfile found in {dir:?}");
+            return Err(fail(text).with_hint("specify the file: `vagga _import FILE`"));
         }
     };
     written.map_err(fail)
@@ -124,7 +126,7 @@ pub fn begin(dir: &Path) -> Result<Written, Failure> {
     let project = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     language::translate(&project).map_err(|why| match found(dir) {
         Some(Found::Compose(name) | Found::Procfile(name)) => {
-            fail(why).with_hint(format!("`vagga _import` takes {name} over"))
+            fail(why).with_hint(format!("run `vagga _import` to convert {name}"))
         }
         _ => fail(why),
     })
@@ -137,13 +139,13 @@ pub fn write(dir: &Path, text: &str) -> Result<(), Failure> {
     const NAME: &str = "vagga.yaml";
     let root = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     let mut file = root.create_new(NAME, 0o644).map_err(|e| match e.kind() {
-        io::ErrorKind::AlreadyExists => fail(format!("{NAME} exists already, and nothing is overwritten"))
-            .with_hint("`--stdout` prints what would be written"),
-        _ => fail(format!("Can't write {NAME}: {e}")),
+        io::ErrorKind::AlreadyExists => fail(format!("{NAME} already exists and was not overwritten"))
+            .with_hint("use `--stdout` to print the generated file instead"),
+        _ => fail(format!("cannot write {NAME}: {e}")),
     })?;
     file.write_all(text.as_bytes()).map_err(|e| {
         let _ = root.unlink(NAME);
-        fail(format!("Can't write {NAME}: {e}"))
+        fail(format!("cannot write {NAME}: {e}"))
     })
 }
 
@@ -157,7 +159,7 @@ fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
     let mut bytes = Vec::new();
     let file = match project.read_inside(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) if leads_out(&e) => return Err(format!("{path}: it leads out of the project")),
+        Err(e) if leads_out(&e) => return Err(format!("{path}: the path points outside the project")),
         Err(e) => return Err(format!("{path}: {e}")),
         Ok(file) => file,
     };
@@ -166,8 +168,8 @@ fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
         .map_err(|e| format!("{path}: {e}"))?;
     match String::from_utf8(bytes) {
         Ok(text) if text.len() as u64 <= MAX => Ok(Some(text)),
-        Ok(_) => Err(format!("{path}: it is larger than {MAX} bytes")),
-        Err(_) => Err(format!("{path}: it is not text in UTF-8")),
+        Ok(_) => Err(format!("{path}: the file is larger than {MAX} bytes")),
+        Err(_) => Err(format!("{path}: the file is not valid UTF-8")),
     }
 }
 

@@ -18,11 +18,14 @@ const RELEASE: &str = "release";
 ///
 /// Errors: one line with the place.
 pub fn translate(project: &Root, file: &str) -> Result<Written, String> {
-    let text = read(project, file)?.ok_or_else(|| format!("{file}: there is no such file"))?;
+    let text = read(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let processes = parse(&text).map_err(|(line, why)| format!("{file}:{line}: {why}"))?;
     let mut draft = language::detect(project)?.ok_or_else(|| {
         let signs = language::SIGNS.join(", ");
-        format!("{file}: which programs it needs is not known: none of these is here: {signs} (an empty one will do)")
+        format!(
+            "{file}: cannot detect the project's language; add one of these files, which may be empty: \
+             {signs}"
+        )
     })?;
     let mut notes = Vec::new();
     let (kept, environ) = variables(project, &mut notes)?;
@@ -72,8 +75,8 @@ pub fn translate(project: &Root, file: &str) -> Result<Written, String> {
     draft.commands.retain(|entry| !taken.contains(&entry.key));
     draft.commands.splice(0..0, commands);
     let mut comments = vec![
-        format!("Made from {file} by `vagga _import`. This file is yours now: change it as you like."),
-        "`vagga up` runs all processes; each has its PORT, as with foreman.".into(),
+        format!("Generated from {file} by `vagga _import`. You can edit this file freely."),
+        "`vagga up` runs all processes. Each gets its own PORT environment variable, as with foreman.".into(),
     ];
     comments.extend(notes.iter().map(Note::line));
     Ok(Written {
@@ -98,7 +101,7 @@ fn variables(project: &Root, notes: &mut Vec<Note>) -> Result<(Option<Entry>, Pa
     }
     notes.push(Note::new(
         FILE,
-        "its values are written in here: change them here, too",
+        "its values were copied here; if you change that file, update them too",
     ));
     let pairs = all.into_iter().filter_map(|a| Some((a.name, a.value?)));
     Ok((None, pairs.collect()))
@@ -121,14 +124,14 @@ fn parse(text: &str) -> Result<Pairs, (usize, String)> {
             .map(|(name, command)| (name.trim(), command.trim()));
         let (name, command) = found
             .filter(|(name, command)| !name.is_empty() && fits(name) && !command.is_empty())
-            .ok_or_else(|| (number + 1, format!("NAME: COMMAND is expected, not {line:?}")))?;
+            .ok_or_else(|| (number + 1, format!("expected NAME: COMMAND, found {line:?}")))?;
         if all.iter().any(|(known, _)| known == name) {
-            return Err((number + 1, format!("a second process {name:?}")));
+            return Err((number + 1, format!("duplicate process {name:?}")));
         }
         all.push((name.into(), command.into()));
     }
     match all.is_empty() {
-        true => Err((1, "there is no process in it".into())),
+        true => Err((1, "the file defines no processes".into())),
         false => Ok(all),
     }
 }

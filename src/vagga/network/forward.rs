@@ -64,7 +64,7 @@ impl Ports {
             Fork::Child => {
                 let result = enter(bridge, &self).and_then(|()| Relay::new(self)?.run());
                 if let Err(e) = result {
-                    crate::tell!("vagga: the ports of children are lost: {e}");
+                    crate::tell!("vagga: port forwarding to the services has stopped: {e}");
                 }
                 process::exit_now(1)
             }
@@ -82,13 +82,15 @@ impl Drop for Forwarder {
 fn refused(child: &str, at: SocketAddr, own: u16, e: &io::Error) -> String {
     let advice = match e.kind() {
         io::ErrorKind::PermissionDenied => format!(
-            "only root may take ports below 1024: write for example `ports: {{ {}: {own} }}`",
+            "ports below 1024 require root; use a higher host port, such as `ports: {{ {}: {own} }}`",
             8000 + u32::from(at.port())
         ),
-        io::ErrorKind::AddrInUse => "another program has it".into(),
+        io::ErrorKind::AddrInUse => {
+            "the port is already in use; stop the program that uses it, or choose another host port".into()
+        }
         _ => e.to_string(),
     };
-    format!("port {own} of {child:?} cannot be reached at {at}: {advice}")
+    format!("cannot publish port {own} of service {child:?} on {at}: {advice}")
 }
 
 /// Leaves everything that the launcher has open, and goes to the bridge.
@@ -360,6 +362,9 @@ mod tests {
         let text = refused(80, io::ErrorKind::PermissionDenied);
         assert!(text.ends_with("`ports: { 8080: 80 }`"), "{text}");
         let text = refused(8080, io::ErrorKind::AddrInUse);
-        assert!(text.contains("127.0.0.1:8080: another program"), "{text}");
+        assert!(
+            text.contains("127.0.0.1:8080: the port is already in use"),
+            "{text}"
+        );
     }
 }

@@ -139,7 +139,7 @@ pub fn check_owner(dir: &Path) -> io::Result<()> {
     match ours {
         true => Ok(()),
         false => Err(io::Error::other(
-            "it must be a directory of yours that nobody else can write",
+            "the directory must be owned by you and not writable by other users",
         )),
     }
 }
@@ -160,8 +160,8 @@ pub fn create(options: &Options) -> Result<u8, Failure> {
     let gateway = Gateway::of_caller();
     for kind in ["net", "user"] {
         if namespace_file(&gateway.file(kind)).is_some() {
-            let text = format!("Namespaces already created: {:?}", gateway.file(kind));
-            return Err(Failure::new(text).with_hint("`vagga _destroy_netns` removes them"));
+            let text = format!("the gateway namespaces already exist: {:?}", gateway.file(kind));
+            return Err(Failure::new(text).with_hint("run `vagga _destroy_netns` to remove them"));
         }
     }
     if options.dry_run {
@@ -245,7 +245,7 @@ fn remove_files(gateway: &Gateway) {
 }
 
 fn fail(message: String) -> Failure {
-    Failure::new(format!("Can't set up the network namespace: {message}"))
+    Failure::new(format!("cannot set up the network namespace: {message}"))
 }
 
 /// Runs `direct` as root, or the same part of a vagga that sudo starts.
@@ -290,7 +290,7 @@ fn hold(outside: impl FnOnce(i32) -> Result<(), Failure>) -> Result<(), Failure>
     let maps = ids::maximal()?;
     let (ours, theirs) = Passage::pair().map_err(io_error)?;
     let fork = process::fork(Namespaces::USER | Namespaces::NET)
-        .map_err(|e| namespaces_refused("Can't create user namespace", &e))?;
+        .map_err(|e| namespaces_refused("cannot create a user namespace", &e))?;
     let Fork::Parent(holder) = fork else {
         drop(ours);
         let result = guest(&theirs);
@@ -306,7 +306,9 @@ fn hold(outside: impl FnOnce(i32) -> Result<(), Failure>) -> Result<(), Failure>
         match ours.receive().map_err(io_error)? {
             Some((text, _)) if text == b"done" => Ok(()),
             Some((text, _)) => Err(fail(String::from_utf8_lossy(&text).into_owned())),
-            None => Err(fail("the process in the namespace has ended".into())),
+            None => Err(fail(
+                "the helper process in the namespace exited unexpectedly".into(),
+            )),
         }
     });
     drop(ours);

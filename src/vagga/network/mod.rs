@@ -35,7 +35,10 @@ fn instead(e: io::Error, table: &Table) -> io::Result<()> {
     }
     legacy::install(table).map_err(|older| {
         let newer = lacking(e, table.family);
-        io::Error::new(newer.kind(), format!("{newer}; ip_tables instead: {older}"))
+        io::Error::new(
+            newer.kind(),
+            format!("{newer}; the fallback to ip_tables also failed: {older}"),
+        )
     })
 }
 
@@ -60,13 +63,13 @@ fn unknown(e: &io::Error) -> bool {
 /// The error, with what to do when the kernel knows nothing of such rules.
 fn lacking(e: io::Error, family: Family) -> io::Error {
     let missing = match family {
-        Family::Ip => "nf_tables with address translation",
+        Family::Ip => "nf_tables with NAT support",
         Family::Bridge => "nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE)",
     };
     match unknown(&e) {
         true => io::Error::new(
             e.kind(),
-            format!("{e}: this kernel lacks {missing}, see `vagga _doctor`"),
+            format!("{e}: this kernel lacks {missing}; run `vagga _doctor` for details"),
         ),
         false => e,
     }

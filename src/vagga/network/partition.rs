@@ -79,13 +79,14 @@ fn nodes() -> Result<Vec<Node>, Failure> {
     match fs::read_to_string(TABLE) {
         Ok(text) => Ok(text.lines().filter_map(read_node).collect()),
         Err(_) if !Path::new("/work").is_dir() => Err(Failure::new(
-            "_network: works only inside of a !BridgeCommand, and this is not a container: there is no /work",
+            "_network: must run inside a !BridgeCommand, but this is not a vagga container (/work does \
+             not exist)",
         )
         .with_exit(exit::CONFIG)),
         Err(e) => Err(fail(format!(
-            "this is not inside of a supervise command with a network: {TABLE}: {e}"
+            "not running inside a service group with a network: {TABLE}: {e}"
         ))
-        .with_hint("run it in a !BridgeCommand of a !Supervise command whose children have `network`")),
+        .with_hint("run it from a !BridgeCommand in a !Supervise group whose services set `network`")),
     }
 }
 
@@ -104,7 +105,7 @@ fn index(nodes: &[Node], name: &str) -> Result<usize, Fault> {
     known
         .iter()
         .position(|n| *n == name)
-        .ok_or_else(|| Fault::Wrong(format!("Node {name:?} is not found among {known:?}")))
+        .ok_or_else(|| Fault::Wrong(format!("unknown service {name:?}; expected one of {known:?}")))
 }
 
 /// From the command line to who may talk to whom.
@@ -130,7 +131,7 @@ fn decide(kind: &str, args: &[String], nodes: &[Node]) -> Result<Partition, Faul
         "split" if !args.is_empty() => Ok(joined(nodes, &clusters)),
         "fullmesh" | "isolate" | "disjoint" | "split" => Err(Fault::Usage),
         _ => Err(Fault::Wrong(format!(
-            "Unknown kind {kind:?}: expected fullmesh, isolate, disjoint, split or run"
+            "unknown kind {kind:?}: expected fullmesh, isolate, disjoint, split or run"
         ))),
     }
 }
@@ -152,9 +153,13 @@ fn exactly_once(clusters: &[Vec<usize>], nodes: &[Node]) -> Result<(), Fault> {
     for (number, node) in nodes.iter().enumerate() {
         let name = &node.name;
         match clusters.iter().flatten().filter(|n| **n == number).count() {
-            0 => return Err(Fault::Wrong(format!("Node {name:?} is missing"))),
+            0 => {
+                return Err(Fault::Wrong(format!(
+                    "service {name:?} is missing; list every service exactly once"
+                )))
+            }
             1 => {}
-            _ => return Err(Fault::Wrong(format!("Duplicate node {name:?}"))),
+            _ => return Err(Fault::Wrong(format!("service {name:?} is listed more than once"))),
         }
     }
     Ok(())
@@ -209,7 +214,7 @@ fn run(nodes: &[Node], args: &[String]) -> Result<u8, Fault> {
         let path = format!("{NAMESPACES}/{kind}.{}", node.ip);
         File::open(&path)
             .and_then(|file| namespace::setns(file.as_fd(), namespace))
-            .map_err(|e| Fault::Wrong(format!("can't enter {path}: {e}")))?;
+            .map_err(|e| Fault::Wrong(format!("cannot enter {path}: {e}")))?;
     }
     let program = Program {
         argv: words.iter().map(OsString::from).collect(),
@@ -259,10 +264,13 @@ mod tests {
     #[test]
     fn wrong_lines_have_their_messages() {
         for (line, part) in [
-            ("disjoint a", "Node \"b\" is missing"),
-            ("disjoint a -- a b c~c", "Duplicate node \"a\""),
-            ("isolate nosuch", "Node \"nosuch\" is not found"),
-            ("melt a", "Unknown kind \"melt\""),
+            (
+                "disjoint a",
+                "service \"b\" is missing; list every service exactly once",
+            ),
+            ("disjoint a -- a b c~c", "service \"a\" is listed more than once"),
+            ("isolate nosuch", "unknown service \"nosuch\""),
+            ("melt a", "unknown kind \"melt\""),
         ] {
             match partition(line) {
                 Err(Fault::Wrong(text)) => assert!(text.contains(part), "{text}"),

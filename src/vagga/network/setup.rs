@@ -78,7 +78,7 @@ impl Spaces {
             None => Namespaces::USER,
         };
         let fork = process::fork(fresh)
-            .map_err(|e| namespaces_refused("Can't create the network's user namespace", &e))?;
+            .map_err(|e| namespaces_refused("cannot create the network's user namespace", &e))?;
         let Fork::Parent(maker) = fork else {
             drop(ours);
             end(&theirs, make_outer(&theirs, gateway, outer, topology, maps));
@@ -124,10 +124,10 @@ fn collect(from: &Passage, nodes: usize) -> Result<Spaces, Failure> {
     let next = || -> Result<std::vec::IntoIter<OwnedFd>, Failure> {
         match from.receive().map_err(error)? {
             Some((text, _)) if text.first() == Some(&FAILED) => Err(Failure::new(format!(
-                "Can't create the network of the children: {}",
+                "cannot create the network for the services: {}",
                 String::from_utf8_lossy(text.get(1..).unwrap_or_default())
             ))
-            .with_hint("`vagga _doctor` checks what networks need")),
+            .with_hint("run `vagga _doctor` to check this host's network support")),
             Some((_, fds)) => Ok(fds.into_iter()),
             None => Err(lost()),
         }
@@ -158,11 +158,11 @@ fn three(fds: &mut impl Iterator<Item = OwnedFd>) -> Result<(OwnedFd, OwnedFd, O
 }
 
 fn lost() -> Failure {
-    error(io::Error::other("the process that creates it ended early"))
+    error(io::Error::other("the helper process exited unexpectedly"))
 }
 
 fn error(e: io::Error) -> Failure {
-    Failure::new(format!("Can't create the network of the children: {e}"))
+    Failure::new(format!("cannot create the network for the services: {e}"))
 }
 
 /// The end of a maker; tells what went wrong.
@@ -266,7 +266,7 @@ fn free_uplink(here: &mut Netlink, bridge: BorrowedFd<'_>) -> io::Result<Uplink>
         }
     }
     Err(io::Error::other(format!(
-        "all {} networks are in use",
+        "all {} gateway subnets are in use; stop another service group first",
         Uplink::MOST
     )))
 }
@@ -362,7 +362,8 @@ fn make_node(index: usize, topology: &Topology, child: &IdMaps, outer: &IdMaps) 
     ours.send(DONE, &[])?;
     let answer = ours.receive()?;
     process::wait(Some(maker.pid), WaitOptions::default())?;
-    let gone = || io::Error::other("the process that creates the namespaces of a child ended early");
+    let gone =
+        || io::Error::other("the helper process that creates a service's namespaces exited unexpectedly");
     let (text, fds) = answer.ok_or_else(gone)?;
     if text.first() == Some(&FAILED) {
         let words = String::from_utf8_lossy(text.get(1..).unwrap_or_default()).into_owned();

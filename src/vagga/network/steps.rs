@@ -69,7 +69,7 @@ impl fmt::Display for Step {
             Step::RemoveRules => match by_ip_tables() {
                 true => write!(
                     f,
-                    "iptables-legacy-restore --noflush  # -X {TABLE}-post and the like"
+                    "iptables-legacy-restore --noflush  # -X {TABLE}-post and the other chains"
                 ),
                 false => write!(f, "nft delete table ip {TABLE}"),
             },

@@ -84,12 +84,15 @@ impl Topology {
             if let Some(other) = nodes.iter().find(|n| n.ip == node.ip) {
                 return Err(fault(
                     name,
-                    format!("ip {} is that of {:?} too", node.ip, other.name),
+                    format!("ip {} is already used by service {:?}", node.ip, other.name),
                 ));
             }
             let taken = |port: &u16| nodes.iter().any(|n| n.ports.iter().any(|(p, _)| p == port));
             if let Some((port, _)) = node.ports.iter().find(|(port, _)| taken(port)) {
-                return Err(fault(name, format!("port {port} leads to another child too")));
+                return Err(fault(
+                    name,
+                    format!("host port {port} is already forwarded to another service"),
+                ));
             }
             nodes.push(node);
         }
@@ -147,7 +150,7 @@ fn node(name: &str, network: &Network) -> Result<Node, Failure> {
     });
     let bad = || {
         let text = format!(
-            "ip {:?} is not an address from 172.23.0.1 to 172.23.0.253",
+            "ip {:?} must be an address from 172.23.0.1 to 172.23.0.253",
             network.ip
         );
         fault(name, text)
@@ -155,7 +158,8 @@ fn node(name: &str, network: &Network) -> Result<Node, Failure> {
     let hostname = network.hostname.clone().unwrap_or_else(|| name.to_string());
     let impossible = hostname.is_empty() || hostname.len() > LONGEST_HOSTNAME || hostname.contains('\0');
     if impossible {
-        let text = format!("hostname {hostname:?} is not a name of 1 to {LONGEST_HOSTNAME} bytes");
+        let text =
+            format!("hostname {hostname:?} must be 1 to {LONGEST_HOSTNAME} bytes long and contain no NUL");
         return Err(fault(name, text));
     }
     Ok(Node {
@@ -167,7 +171,7 @@ fn node(name: &str, network: &Network) -> Result<Node, Failure> {
 }
 
 fn fault(child: &str, text: String) -> Failure {
-    Failure::new(format!("network of child {child:?}: {text}"))
+    Failure::new(format!("network of service {child:?}: {text}"))
 }
 
 #[cfg(test)]
@@ -241,7 +245,10 @@ mod tests {
             ("a", network("172.23.0.1", &[])),
             ("b", network("172.23.0.1", &[])),
         ]);
-        assert!(same.unwrap_err().message.contains("is that of \"a\" too"));
+        assert!(same
+            .unwrap_err()
+            .message
+            .contains("is already used by service \"a\""));
         let one = network("172.23.0.1", &[(80, 1)]);
         let two = network("172.23.0.2", &[(80, 2)]);
         assert!(build(&[("a", one), ("b", two)])

@@ -99,7 +99,7 @@ fn attended(
         .config
         .commands
         .get(name)
-        .ok_or_else(|| Failure::new(format!("Command {name:?} not found and is not an alias")))?;
+        .ok_or_else(|| Failure::new(format!("unknown command {name:?}")))?;
     let common = command.common();
     if let Some(limit) = inotify_limit(command) {
         inotify::check(limit, project.settings.auto_apply_sysctl);

@@ -56,8 +56,8 @@ impl Groups {
     /// what does not run, and for names that several have.
     pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<Target<'a>>, Failure> {
         if self.0.is_empty() || (names.is_empty() && !self.has_group()) {
-            return Err(Failure::new("No group of this project runs")
-                .with_hint("start one in another terminal; `vagga` lists the commands"));
+            return Err(Failure::new("no service groups are running in this project")
+                .with_hint("start one in another terminal; run `vagga` to list the commands"));
         }
         if names.is_empty() {
             let groups = self.iter().filter(|one| !one.running.single);
@@ -90,10 +90,13 @@ impl Groups {
                     .map(|t| format!("{:?} (process {})", t.group.name(), t.group.running.process));
                 let processes: Vec<String> = processes.collect();
                 let failure = Failure::new(format!(
-                    "{name:?} runs several times, in {}",
+                    "{name:?} is ambiguous: it is running in {}",
                     processes.join(" and ")
                 ));
-                Err(failure.with_hint(format!("write for example {}/{name}", first.group.name())))
+                Err(failure.with_hint(format!(
+                    "include the group name, for example {}/{name}",
+                    first.group.name()
+                )))
             }
         }
     }
@@ -105,10 +108,10 @@ impl Groups {
             .map(Found::name)
             .chain(children.map(String::as_str))
             .collect();
-        let failure = Failure::new(format!("{name:?} does not run"));
+        let failure = Failure::new(format!("no running command or service is named {name:?}"));
         failure.with_hint(match suggest::closest(name, known.iter().copied()) {
             Some(near) => format!("Did you mean {near:?}?"),
-            None => "`vagga _ps` shows what runs".into(),
+            None => "run `vagga _ps` to list the running commands and services".into(),
         })
     }
 }

@@ -150,7 +150,7 @@ fn place(project: &Project, wanted: Running, prerequisite: bool) -> Result<Place
 fn unreachable(running: &Running, e: &io::Error) -> Failure {
     let Running { command, process, .. } = running;
     Failure::new(format!(
-        "{command:?} runs already, as process {process}, but can't be used from here: {e}"
+        "{command:?} is already running as process {process}, but cannot be reached: {e}"
     ))
-    .with_hint("another user or another container has started it: end it there first")
+    .with_hint("another user or another container started it; stop it there first")
 }

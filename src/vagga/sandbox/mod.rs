@@ -14,8 +14,11 @@ pub use remedy::Stage;
 /// `WHAT: ERROR` with the remedy for a failed clone(2), or the advice to ask the doctor. Exit 121.
 pub fn namespaces_refused(what: &str, error: &io::Error) -> Failure {
     let hint = hint_for(Stage::Clone, error);
-    Failure::new(format!("{what}: {error}"))
-        .with_hint(hint.unwrap_or_else(|| "`vagga _doctor` checks what containers need".to_string()))
+    Failure::new(format!("{what}: {error}")).with_hint(
+        hint.unwrap_or_else(|| {
+            "run `vagga _doctor` to check whether this host can run containers".to_string()
+        }),
+    )
 }
 
 /// The remedy when setting up a container fails at `stage` with this error; `None` when nothing is known

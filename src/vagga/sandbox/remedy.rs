@@ -47,16 +47,16 @@ impl Stage {
     pub fn what(self) -> &'static str {
         match self {
             Stage::Clone => "creating a user namespace",
-            Stage::Maps => "writing the id maps",
-            Stage::Ids => "becoming root inside",
+            Stage::Maps => "writing the ID maps",
+            Stage::Ids => "becoming root in the namespace",
             Stage::Mount => "mounting a tmpfs",
             Stage::Proc => "mounting /proc",
             Stage::Overlay => "mounting an overlay",
             Stage::Network => "creating a network namespace",
-            Stage::Bridge => "making a bridge",
-            Stage::Cable => "making a veth pair",
-            Stage::Filter => "making an nf_tables table",
-            Stage::BridgeFilter => "making an nf_tables table for bridges",
+            Stage::Bridge => "creating a bridge",
+            Stage::Cable => "creating a veth pair",
+            Stage::Filter => "creating an nf_tables table",
+            Stage::BridgeFilter => "creating an nf_tables table for bridges",
         }
     }
 }
@@ -77,7 +77,8 @@ pub fn remedy(stage: Stage, errno: i32, s: &Surroundings) -> Option<String> {
         ),
         (Stage::Overlay, libc::ENODEV) => Some("sudo modprobe overlay".to_string()),
         (Stage::Overlay, libc::EPERM) if !s.root => Some(
-            "use Linux 5.11 or later, where users may mount overlays; until then files are copied"
+            "use Linux 5.11 or later, which allows rootless overlayfs; on older kernels, vagga copies \
+             files instead"
                 .to_string(),
         ),
         (Stage::Network, libc::ENOSPC | libc::EUSERS) => {
@@ -102,8 +103,8 @@ fn module(stage: Stage) -> String {
         ),
     };
     format!(
-        "sudo modprobe -a {modules} (no such module: sudo apt install linux-modules-extra-$(uname -r) on Ubuntu, \
-         elsewhere a kernel with {option})"
+        "sudo modprobe -a {modules} (if a module is missing: on Ubuntu, sudo apt install \
+         linux-modules-extra-$(uname -r); elsewhere, use a kernel with {option})"
     )
 }
 
@@ -115,8 +116,8 @@ pub fn sysctl(name: &str, value: impl std::fmt::Display) -> String {
 fn too_many(s: &Surroundings) -> String {
     match s.max_user_namespaces {
         Some(max) if max >= i64::from(ENOUGH_NAMESPACES) => format!(
-            "all {max} user namespaces of this user are in use, or they are nested more than 32 deep; end some \
-             containers"
+            "all {max} user namespaces allowed for this user are in use, or they are nested more than 32 \
+             levels deep; stop some containers"
         ),
         _ => sysctl("user.max_user_namespaces", ENOUGH_NAMESPACES),
     }
@@ -132,8 +133,8 @@ fn forbidden(s: &Surroundings) -> Option<String> {
     }
     if s.chroot {
         return Some(
-            "user namespaces cannot be made in a chroot; leave it, or enter the tree with a tool that uses pivot_root \
-             (systemd-nspawn, bwrap, unshare)"
+            "user namespaces cannot be created in a chroot; leave it, or enter it with a tool that uses \
+             pivot_root (systemd-nspawn, bwrap, unshare)"
                 .to_string(),
         );
     }

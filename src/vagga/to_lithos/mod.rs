@@ -90,7 +90,7 @@ pub fn export(
         .config
         .containers
         .get(name)
-        .ok_or_else(|| fail(format!("Container {name:?} not found")))?;
+        .ok_or_else(|| fail(format!("container {name:?} not found")))?;
     must_be_new(dir)?;
     let (found, mut notes) = processes::find(&project.config, name, chosen)?;
     let image = build::ensure(project, storage, name, mode, false)?;
@@ -152,7 +152,8 @@ fn with_fillings<'a>(
                 (Kind::Daemon, Some(what)) => fillings.push((filler.point, line(what)?)),
                 (Kind::Command, _) if has_daemon || filler.command == one.name => {}
                 _ => notes.push(format!(
-                    "{}: volume {}: {} is not run by itself: do what it does before the first start",
+                    "{}: volume {}: the init command {} is not run automatically; initialize the volume \
+                     before the first start",
                     one.name,
                     filler.point.display(),
                     filler.command
@@ -180,8 +181,8 @@ fn daemons(output: &Output) -> BTreeMap<String, String> {
 fn must_be_new(dir: &Path) -> Result<(), Failure> {
     match fs::symlink_metadata(dir) {
         Ok(_) => {
-            let why = format!("{} exists already", dir.display());
-            Err(fail(why).with_hint("name another directory with -o"))
+            let why = format!("{} already exists", dir.display());
+            Err(fail(why).with_hint("choose another directory with -o"))
         }
         Err(_) => Ok(()),
     }
@@ -229,7 +230,7 @@ fn base_environ(
 fn utf8(text: OsString) -> Result<String, Failure> {
     text.into_string().map_err(|text| {
         fail(format!(
-            "{text:?} is not UTF-8, which configurations of lithos are"
+            "cannot export {text:?}: lithos configuration must be valid UTF-8"
         ))
     })
 }
@@ -260,7 +261,11 @@ fn argv(
                     .then_some(candidate)
             });
         *name = found
-            .ok_or_else(|| fail(format!("{process}: {name:?} is not found in the image ({path})")))?
+            .ok_or_else(|| {
+                fail(format!(
+                    "{process}: program {name:?} not found in the image's PATH ({path})"
+                ))
+            })?
             .display()
             .to_string();
     }
@@ -323,7 +328,7 @@ impl Export<'_> {
 
     /// Fills the directory of the image; returns the digits of its id that its name ends with.
     fn write_image(&self, target: &Path) -> Result<String, Failure> {
-        let (read, write) = process::pipe().map_err(|e| fail(format!("Can't create a pipe: {e}")))?;
+        let (read, write) = process::pipe().map_err(|e| fail(format!("cannot create a pipe: {e}")))?;
         let mut write = fs::File::from(write);
         let status = sandbox::run(self.ids, || {
             match self.fill(target).and_then(|id| write.write_all(id.as_bytes())) {
@@ -339,7 +344,7 @@ impl Export<'_> {
         match status {
             Status::Exited(0) if fs::File::from(read).read_to_string(&mut id).is_ok() => Ok(id),
             _ => Err(fail(format!(
-                "the image of container {:?} could not be copied",
+                "cannot copy the image of container {:?}",
                 self.name
             ))),
         }
@@ -359,7 +364,7 @@ impl Export<'_> {
             let path = Path::new(CONFIG_DIR).join(format!("{process}.yaml"));
             if to.exists(&path) {
                 return Err(io::Error::other(format!(
-                    "the image has a file {} already",
+                    "the image already contains the file {}",
                     path.display()
                 )));
             }

@@ -41,10 +41,10 @@ pub fn find<'a>(
     let (mut all, mut notes) = of_container(config, container);
     if let Some(missing) = chosen.iter().find(|c| all.iter().all(|found| found.name != **c)) {
         let names: Vec<&str> = all.iter().map(|found| found.name.as_str()).collect();
-        return Err(
-            fail(format!("Container {container:?} has no process {missing:?}"))
-                .with_hint(format!("its processes are: {}", names.join(", "))),
-        );
+        return Err(fail(format!(
+            "container {container:?} has no command or service named {missing:?}"
+        ))
+        .with_hint(format!("choose from: {}", names.join(", "))));
     }
     match chosen.is_empty() {
         false => {
@@ -53,16 +53,15 @@ pub fn find<'a>(
         }
         true => all.retain(|found| {
             let out = found.why_not.as_ref();
-            notes.extend(out.map(|why| format!("{}: {why}: it is left out", found.name)));
+            notes.extend(out.map(|why| format!("{}: not exported, because {why}", found.name)));
             out.is_none()
         }),
     }
     check_names(&all)?;
     if all.is_empty() {
-        let why =
-            format!("No command runs in container {container:?} in production: there is nothing to export");
+        let why = format!("nothing to export: no production command runs in container {container:?}");
         let hint = format!(
-            "left out: {}. Name it behind the container to export it",
+            "{}. To export a skipped command, name it after the container",
             notes.join("; ")
         );
         return Err(match notes.is_empty() {
@@ -143,7 +142,7 @@ fn of_container<'a>(config: &'a Config, container: &str) -> (Vec<Found<'a>>, Vec
                         }
                         ChildCommand::BridgeCommand(info) if info.container == container => {
                             notes.push(format!(
-                                "{name}: a !BridgeCommand has no counterpart: it is left out"
+                                "{name}: not exported, because lithos does not support !BridgeCommand"
                             ));
                         }
                         _ => {}
@@ -186,17 +185,17 @@ fn why_not(
 ) -> Option<String> {
     let is_open = |child: &ChildCommand| child.info().common.pass_tcp_socket.is_some();
     if group.common.isolate_network && !group.children.values().any(is_open) {
-        return Some("nobody could reach it, its group has isolate-network".into());
+        return Some("its group sets isolate-network, so it would be unreachable".into());
     }
     if [command, child].into_iter().any(is_for_tests) {
-        return Some("it is for tests".into());
+        return Some("its name indicates a test".into());
     }
     let what = |info: &'_ CommandInfo| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
     let mut daemons = before
         .iter()
         .filter(|found| found.kind == Kind::Daemon && found.why_not.is_none() && found.command != command);
     let twin = daemons.find(|found| what(found.info) == what(info))?;
-    Some(format!("it is the same as {}", twin.name))
+    Some(format!("it duplicates {}", twin.name))
 }
 
 /// `test`, `unit-tests`
@@ -211,15 +210,17 @@ fn check_names(all: &[Found]) -> Result<(), Failure> {
     for Found { name, .. } in all {
         let fits = name.len() <= LONGEST_NAME && !name.contains(|c: char| c == '/' || c.is_control());
         if !fits || matches!(name.as_str(), "" | "." | "..") || name.starts_with("cmd.") {
-            let why = format!("{name:?} cannot be the name of a process of lithos");
+            let why = format!("{name:?} is not a valid lithos process name");
             return Err(fail(why).with_hint(format!(
-                "rename it: at most {LONGEST_NAME} bytes, without `/`, not beginning with `cmd.`; or name the processes you want"
+                "use a name of at most {LONGEST_NAME} bytes that has no `/` and does not start with \
+                 `cmd.`, or list only the other commands to export"
             )));
         }
         if !taken.insert(name) {
-            return Err(
-                fail(format!("two processes would be called {name:?}")).with_hint("rename one of them")
-            );
+            return Err(fail(format!(
+                "two exported processes would have the same name {name:?}"
+            ))
+            .with_hint("rename one of them"));
         }
     }
     Ok(())

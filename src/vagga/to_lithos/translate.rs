@@ -177,7 +177,8 @@ fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut
         wants.ports.insert(port);
         if host.parse::<IpAddr>().is_err() {
             note(&format!(
-                "pass-tcp-socket: {host:?} is not looked up in production: it listens on 127.0.0.1 until you write an address"
+                "pass-tcp-socket: lithos does not resolve the hostname {host:?}; the socket listens on \
+                 127.0.0.1 unless you specify an IP address"
             ));
             host = "127.0.0.1".into();
         }
@@ -201,19 +202,20 @@ fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
     let keys = [
         (
             info.supplementary_gids.iter().any(|gid| *gid != info.group_id),
-            "supplementary-gids have no counterpart: processes have one group",
+            "supplementary-gids is ignored: lithos processes have only one group",
         ),
         (
             info.write_mode != WriteMode::read_only,
-            "write-mode has no counterpart: images are read-only, give it volumes to write to",
+            "write-mode is ignored: lithos images are read-only, so add volumes for the paths that must \
+             be writable",
         ),
         (
             info.pid1mode == Pid1Mode::wait_all_children,
-            "pid1mode wait-all-children has no counterpart: the container ends with its process",
+            "pid1mode wait-all-children is ignored: the container exits when its main process exits",
         ),
         (
             info.pid1mode == Pid1Mode::exec,
-            "pid1mode exec is ignored: lithos is process 1 of the container",
+            "pid1mode exec is ignored: lithos runs as PID 1 of the container",
         ),
         (
             any_level(|common| !common.prerequisites.is_empty()),
@@ -221,23 +223,25 @@ fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
         ),
         (
             any_level(|common| common.options.is_some()),
-            "options have no counterpart: arguments are passed on as they are, VAGGAOPT_… and VAGGACLI_… are not set",
+            "options is ignored: arguments are passed unchanged, and VAGGAOPT_… and VAGGACLI_… are not set",
         ),
         (
             any_level(|common| common.isolate_network),
-            "isolate-network has no counterpart: it has the network of the host, or that of its sandbox",
+            "isolate-network is ignored: the process uses the network of the host or of its sandbox",
         ),
         (
             info.network.is_some(),
-            "network has no counterpart: it has no address of its own, let it listen on the port that clients use",
+            "network is ignored: the process has no IP address of its own, so make it listen on the port \
+             that clients use",
         ),
         (
             !info.after.is_empty(),
-            "after has no counterpart: all processes start at once, let it try again until the others answer",
+            "after is ignored: lithos starts all processes at once, so the process must retry until its \
+             dependencies are up",
         ),
         (
             process.kind == Kind::Daemon && info.restart == Restart::on_failure,
-            "restart on-failure has no counterpart: a daemon is started again whatever its status",
+            "restart on-failure is ignored: lithos restarts a daemon regardless of its exit code",
         ),
         (
             process.kind == Kind::Command && info.restart != Restart::never,
@@ -261,7 +265,7 @@ fn lost_from_group(process: &Process) -> Vec<&'static str> {
         ),
         (
             group.common.pass_tcp_socket.is_some(),
-            "pass-tcp-socket of the group is ignored: set it on the child that accepts the connections",
+            "pass-tcp-socket of the group is ignored: set it on the service that accepts the connections",
         ),
     ];
     keys.into_iter()
@@ -295,13 +299,18 @@ fn ready(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<Node> {
         .map(|(_, port)| port);
     let condition = match (ready.tcp.as_deref().and_then(address), &ready.file) {
         (Some((_, port)), _) if Some(port) == passed => {
-            note("ready is left out: lithos itself listens on the port of pass-tcp-socket, let the process say so (sd_notify)");
+            note(
+                "ready is not exported, because lithos itself listens on the pass-tcp-socket port; \
+                 report readiness with sd_notify instead",
+            );
             return None;
         }
         (Some((_, port)), _) => ("tcp", Node::Text(port.to_string())),
         (None, Some(path)) => ("file", Node::Text(path.display().to_string())),
         (None, None) => {
-            note("the command of `ready` has no counterpart: let the process say so itself (sd_notify), or open a port");
+            note(
+                "the `ready` command is not exported; use a `tcp` check, or report readiness with sd_notify",
+            );
             return None;
         }
     };
@@ -312,7 +321,7 @@ fn ready(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<Node> {
 /// `@{` begins a variable for lithos and cannot be written otherwise.
 fn escape(text: &str, note: &mut impl FnMut(&str)) -> String {
     if text.contains("@{") {
-        note("the text `@{` is taken for a variable by lithos: change the command");
+        note("lithos interprets `@{` as the start of a variable; remove it from the command");
     }
     text.to_owned()
 }
@@ -333,7 +342,10 @@ fn work_dir(info: &CommandInfo, note: &mut impl FnMut(&str)) -> String {
     match &info.work_dir {
         Some(dir) if dir.is_absolute() && !dir.starts_with("/work") => dir.display().to_string(),
         _ => {
-            note("works in /work, which is empty in production: copy what it needs into the image (`!Copy`) and set work-dir");
+            note(
+                "the working directory is in /work, which is empty in production; copy the required \
+                 files into the image with `!Copy` and set work-dir",
+            );
             "/work".into()
         }
     }
@@ -428,7 +440,10 @@ fn one_volume(
             vec![("size", Node::Number(SMALLEST_SIZE)), ("mode", Node::Octal(0))],
         )),
         Volume::Snapshot(_) => {
-            note("a snapshot has no counterpart: it is left out, what the image has is read-only");
+            note(
+                "not exported, because lithos does not support !Snapshot; the image's files at this path \
+                 are read-only",
+            );
             None
         }
         Volume::CacheDir(_) => Some(Node::tagged("Statedir", vec![("mode", Node::Octal(0o777))])),
@@ -452,11 +467,11 @@ fn one_volume(
         Volume::BindRW(path) => outside(path, &mut wants.writable, note)
             .map(|path| Node::tagged("Persistent", vec![("path", Node::Text(path))])),
         Volume::Container(_) => {
-            note("the image of another container has no counterpart: it is left out");
+            note("not exported, because lithos cannot mount the image of another container");
             None
         }
         Volume::VaggaBin => {
-            note("there is no vagga in production: it is left out");
+            note("not exported, because vagga is not available in production");
             None
         }
     }
@@ -469,7 +484,7 @@ fn outside(
     note: &mut impl FnMut(&str),
 ) -> Option<String> {
     let Ok(rest) = path.strip_prefix("/volumes") else {
-        note("a directory of the project has no counterpart: it is left out");
+        note("not exported, because the project directory is not available in production");
         return None;
     };
     let name = rest
@@ -478,7 +493,7 @@ fn outside(
         .as_os_str()
         .to_string_lossy()
         .into_owned();
-    note(&format!("say in the sandbox file where {name:?} is on the host"));
+    note(&format!("set the host path of {name:?} in the sandbox file"));
     allowed.insert(format!("/{name}"), format!("/srv/{name}"));
     Some(format!("/{}", rest.display()))
 }
@@ -491,7 +506,7 @@ fn sandbox_file(input: &Input, wants: &Wants) -> String {
     let image_dir = format!("/var/lib/lithos/images/{}", input.name);
     let mut dirs = vec![image_dir.clone()];
     dirs.extend(wants.writable.get("/").cloned());
-    let once = format!("# Once on each machine: mkdir -p {}\n", dirs.join(" "));
+    let once = format!("# Run once on each node: mkdir -p {}\n", dirs.join(" "));
     let mut keys = vec![
         ("image-dir", Node::text(image_dir)),
         ("allow-users", ids(&wants.users)),

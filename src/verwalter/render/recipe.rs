@@ -415,7 +415,7 @@ mod tests {
             ("commands:\n- !CleanFiles {pattern: 'a(*)', keep-list: a}\n", "begin with /"),
             (
                 "commands:\n- !Condition {dirs-changed: [/a], commands: [!Condition {dirs-changed: [/a], commands: []}]}\n",
-                "The tag Condition is not expected",
+                "unknown tag !Condition",
             ),
             ("targets: ['{{ x }}']\n", "there is no \"x\""),
             (
@@ -424,7 +424,7 @@ mod tests {
             ),
             ("commands:\n- !Copy {dest: b}\n", "src"),
             ("commands:\n- !Cmd []\n", "a.render.yaml:2:"),
-            ("commands:\n- !Shell x\n", "The tag Shell is not expected"),
+            ("commands:\n- !Shell x\n", "unknown tag !Shell"),
             ("command: []\n", "a.render.yaml:1:"),
             ("templates: {p: ../x}\n", "a.render.yaml:1:"),
         ] {

@@ -53,7 +53,7 @@ pub fn scan(text: &str) -> Scan<Scanned> {
         scanner.token_at(c)?;
     }
     if let Some(bracket) = scanner.flow.last() {
-        let text = format!("Unclosed {:?}: the closing bracket is missing", bracket.sign);
+        let text = format!("unclosed {:?}: the closing bracket is missing", bracket.sign);
         return Err(at(Stage::Parse, bracket.at, text));
     }
     Ok(Scanned {
@@ -89,7 +89,7 @@ fn is_tag_char(c: char) -> bool {
 }
 
 /// What quire says about tabs, and the remedy.
-pub const UNQUOTED_TAB: &str = "Tab character may appear only in quoted string: use spaces";
+pub const UNQUOTED_TAB: &str = "tab characters are allowed only in quoted strings; use spaces";
 
 impl<'a> Scanner<'a> {
     fn new(text: &'a str) -> Scanner<'a> {
@@ -116,7 +116,7 @@ impl<'a> Scanner<'a> {
                 self.levels.pop();
             }
             if self.levels.last() != Some(&start.indent) {
-                return Err(bad(start, "Unindent doesn't match any outer indentation level"));
+                return Err(bad(start, "the indentation does not match any outer level"));
             }
         }
         self.note(sign, start);
@@ -147,7 +147,10 @@ impl<'a> Scanner<'a> {
             '?' => self.question(start),
             ':' => self.colon(start),
             '.' if start.indent == 0 => self.dot(start),
-            '%' if start.column != 0 => Err(bad(start, "Directive must start at start of line")),
+            '%' if start.column != 0 => Err(bad(
+                start,
+                "`%` starts a YAML directive, which must be at the start of a line; put the value in quotes",
+            )),
             '%' => {
                 self.walk.skip_line();
                 self.push(Sign::Other, start)
@@ -157,7 +160,10 @@ impl<'a> Scanner<'a> {
                 self.note(Sign::Comment, start);
                 Ok(())
             }
-            '@' | '`' => Err(bad(start, "Characters '@' and '`' are not allowed")),
+            '@' | '`' => Err(bad(
+                start,
+                "a value that starts with '@' or '`' must be in quotes",
+            )),
             '\t' => Err(bad(start, UNQUOTED_TAB)),
             '"' => self.double_quoted(start),
             '\'' => self.single_quoted(start),
@@ -223,7 +229,10 @@ impl<'a> Scanner<'a> {
             if is_blank(next) || next.is_some_and(is_flow) {
                 return self.push(Sign::Colon, start);
             }
-            return Err(bad(start, "Either add a space after colon or quote the colon"));
+            return Err(bad(
+                start,
+                "add a space after the colon, or put the value in quotes",
+            ));
         }
         if next.is_some() && !is_blank(next) {
             self.walk.bump();
@@ -258,14 +267,14 @@ impl<'a> Scanner<'a> {
                 break;
             }
             if !is_tag_char(c) {
-                return Err(bad(self.walk.at, "Bad char in tag name"));
+                return Err(bad(self.walk.at, "invalid character in tag name"));
             }
             self.walk.bump();
         }
         if self.walk.peek().is_some_and(|c| matches!(c, '[' | '{')) {
             return Err(bad(
                 self.walk.at,
-                "Bad char in tag name, put a space behind the tag",
+                "invalid character in tag name; add a space after the tag",
             ));
         }
         self.push(Sign::Tag, start)
@@ -285,10 +294,10 @@ impl<'a> Scanner<'a> {
     fn anchor(&mut self, start: Cursor) -> Scan<()> {
         self.name();
         if self.walk.peek().is_some_and(is_flow) {
-            return Err(bad(self.walk.at, "Bad char in anchor name"));
+            return Err(bad(self.walk.at, "invalid character in anchor name"));
         }
         if self.walk.at.offset - start.offset < 2 {
-            return Err(bad(start, "Anchor name requires at least one character"));
+            return Err(bad(start, "expected an anchor name after `&`"));
         }
         self.push(Sign::Anchor, start)
     }
@@ -296,7 +305,7 @@ impl<'a> Scanner<'a> {
     fn alias(&mut self, start: Cursor) -> Scan<()> {
         self.name();
         if self.walk.at.offset - start.offset < 2 {
-            return Err(bad(start, "Alias name requires at least one character"));
+            return Err(bad(start, "expected an alias name after `*`"));
         }
         self.push(Sign::Alias, start)
     }
@@ -316,12 +325,12 @@ impl<'a> Scanner<'a> {
                 return Err(at(
                     Stage::Parse,
                     start,
-                    format!("Unexpected {sign:?}, no bracket is open"),
+                    format!("unexpected {sign:?} without an opening bracket"),
                 ))
             }
         };
         if sign != wanted {
-            let text = format!("Expected {wanted:?} before {sign:?}");
+            let text = format!("expected {wanted:?} before {sign:?}");
             return Err(at(Stage::Parse, start, text));
         }
         self.fill_null();

@@ -106,7 +106,7 @@ impl<'a> Scanner<'a> {
         loop {
             self.walk.skip_plain(b"\"\\");
             match self.walk.bump() {
-                None => return Err(bad(start, "Unclosed double-quoted string")),
+                None => return Err(bad(start, "unclosed double-quoted string")),
                 Some('"') => break,
                 Some('\\') => {
                     numeric |= matches!(self.walk.peek(), Some('x' | 'u' | 'U'));
@@ -141,7 +141,7 @@ impl<'a> Scanner<'a> {
         loop {
             self.walk.skip_plain(b"'");
             match self.walk.bump() {
-                None => return Err(bad(start, "Unclosed quoted string")),
+                None => return Err(bad(start, "unclosed single-quoted string")),
                 Some('\'') if self.walk.peek() == Some('\'') => {
                     doubled = true;
                     self.walk.bump();
@@ -169,14 +169,16 @@ impl<'a> Scanner<'a> {
             return Err(at(
                 Stage::Parse,
                 start,
-                "Block scalars are not allowed between brackets",
+                "block scalars (`|` and `>`) are not allowed inside brackets",
             ));
         }
         self.walk.bump();
         let rest = self.walk.rest();
         let (first, body) = rest.split_once('\n').unwrap_or((rest, ""));
         let Some(header) = block::header(first) else {
-            let text = "Bad indicator of a block scalar, expected `|` or `>` with `-`, `+` or an indentation";
+            let text =
+                "invalid block scalar header; expected `|` or `>`, optionally followed by `-`, `+` or an \
+                 indentation digit";
             return Err(at(Stage::Parse, start, text));
         };
         let found = block::body(body, header, self.parent).map_err(|line| {
@@ -185,7 +187,7 @@ impl<'a> Scanner<'a> {
                 Stage::Parse,
                 line,
                 1,
-                "The line is indented less than the block scalar above",
+                "this line is indented less than the block scalar above it",
             )
         })?;
         let value = found.value(folded, header.chomp);

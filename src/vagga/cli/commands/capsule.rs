@@ -61,9 +61,9 @@ fn command(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
         "run" => run(globals, rest),
         "download" => download(globals, rest),
         "script" => script(globals, rest),
-        other => Err(Failure::new(format!("Unknown command {other:?}"))
+        other => Err(Failure::new(format!("unknown subcommand {other:?}"))
             .with_exit(exit::NO_COMMAND)
-            .with_hint("vagga _capsule knows build, run, download and script")),
+            .with_hint("the subcommands of vagga _capsule are build, run, download and script")),
     }
 }
 
@@ -104,7 +104,7 @@ fn options<'a>(args: &'a [String], known: &[&str]) -> Result<(Options, &'a [Stri
 fn build(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     let (options, rest) = options(args, &["--force", "--print-version"])?;
     let [container] = rest else {
-        return Err(usage("one CONTAINER is expected"));
+        return Err(usage("expected exactly one CONTAINER"));
     };
     let project = dispatch::checked_project(globals)?;
     names::check_container(&project.config, container)?;
@@ -121,7 +121,7 @@ fn build(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
 
 fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     let Some((container, argv)) = args.split_first().filter(|(_, argv)| !argv.is_empty()) else {
-        return Err(usage("CONTAINER and COMMAND are expected"));
+        return Err(usage("expected CONTAINER and COMMAND"));
     };
     let project = dispatch::checked_project(globals)?;
     run::in_container(&project, globals, container, false, argv, None)
@@ -130,7 +130,7 @@ fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
 fn download(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     let (options, rest) = options(args, &["--sha256", "--refresh"])?;
     let [url] = rest else {
-        return Err(usage("one URL is expected"));
+        return Err(usage("expected exactly one URL"));
     };
     let project = dispatch::checked_project(globals)?;
     let path = fetched(&project, url, &options)?;
@@ -139,10 +139,10 @@ fn download(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
 
 fn script(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     let (options, rest) = options(args, &["--sha256", "--refresh"])?;
-    let (url, arguments) = rest.split_first().ok_or_else(|| usage("a URL is expected"))?;
+    let (url, arguments) = rest.split_first().ok_or_else(|| usage("expected a URL"))?;
     let project = dispatch::checked_project(globals)?;
     let path = fetched(&project, url, &options)?;
-    let failed = |e: io::Error| Failure::new(format!("Can't run {}: {e}", path.display()));
+    let failed = |e: io::Error| Failure::new(format!("cannot run {}: {e}", path.display()));
     let mode = fs::metadata(&path).map_err(failed)?.permissions().mode();
     if mode & 0o111 != 0o111 {
         fs::set_permissions(&path, fs::Permissions::from_mode(mode | 0o755)).map_err(failed)?;

@@ -118,7 +118,7 @@ fn clean(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure>
 
 /// The command line as a value.
 fn actions(parsed: &Parsed) -> Result<Actions, Failure> {
-    let bad = |text: &str, why: &str| COMMAND.wrong(&format!("Bad value {text:?}: {why}"));
+    let bad = |text: &str, why: &str| COMMAND.wrong(&format!("Invalid value {text:?}: {why}"));
     let mut actions = Actions {
         global: parsed.has(GLOBAL.key),
         dry_run: parsed.has(DRY_RUN.key),
@@ -133,7 +133,7 @@ fn actions(parsed: &Parsed) -> Result<Actions, Failure> {
     if let Some(text) = parsed.last(MAX_SIZE.key) {
         let size = number::parse(text)
             .and_then(|n| u64::try_from(n).map_err(|_| "a size cannot be negative"))
-            .map_err(|why| bad(text, &format!("{why}; write for example 10G")))?;
+            .map_err(|why| bad(text, &format!("{why}; use a size such as 10G")))?;
         actions.max_size = Some(size);
     }
     if let Some(text) = parsed.last(AT_LEAST.key) {
@@ -176,7 +176,7 @@ mod tests {
         for (line, part) in [
             ("", "One of the options"),
             ("-n", "is required"),
-            ("--unused --at-least 5parsecs", "Bad value"),
+            ("--unused --at-least 5parsecs", "Invalid value"),
         ] {
             let e = of(line).unwrap_err();
             assert_eq!(e.exit, 122);

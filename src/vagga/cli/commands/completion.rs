@@ -22,6 +22,6 @@ fn run(parsed: &Parsed) -> Result<u8, Failure> {
     let shell = parsed.word(0);
     match completion::script(shell) {
         Some(text) => output::out(text),
-        None => Err(COMMAND.wrong(&format!("Bad value {shell:?}: expected bash, zsh or fish"))),
+        None => Err(COMMAND.wrong(&format!("Invalid value {shell:?}: expected bash, zsh or fish"))),
     }
 }

@@ -113,7 +113,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         (Status::Exited(WRONG), ()) => Ok(COMMAND.wrong("").exit),
         (Status::Exited(code), ()) => Ok(code),
         (status, ()) => Err(Failure::new(format!(
-            "_deploy: verwalter_ctl has ended: {status:?}"
+            "_deploy: `verwalter deploy` terminated abnormally: {status:?}"
         ))),
     }
 }
@@ -124,7 +124,9 @@ fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure
     let mut words = vec![format!("--application={}", parsed.word(0)).into()];
     if !parsed.has(TO.key) {
         if settings.deploy_to.is_empty() {
-            return Err(COMMAND.wrong("--to ADDRESS is needed, or the setting deploy-to"));
+            return Err(
+                COMMAND.wrong("no cluster address; pass --to ADDRESS or set deploy-to in your settings")
+            );
         }
         words.extend(settings.deploy_to.iter().map(|to| format!("--to={to}").into()));
     }
@@ -132,7 +134,8 @@ fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure
         .last(KEY.key)
         .map(Path::new)
         .or(settings.deploy_key.as_deref());
-    let key = key.ok_or_else(|| COMMAND.wrong("--key FILE is needed, or the setting deploy-key"))?;
+    let key = key
+        .ok_or_else(|| COMMAND.wrong("no deploy key; pass --key FILE or set deploy-key in your settings"))?;
     std::fs::File::open(key).map_err(|e| Failure::io("read", key, &e))?;
     words.extend(["--key".into(), key.into()]);
     Ok(words)
@@ -170,7 +173,7 @@ fn send(program: &Path, mut argv: Vec<OsString>, exported: &Exported) -> Result<
     argv.push(exported.image.clone().into());
     // In there it would be that of errors.
     let out = io::stdout().as_fd().try_clone_to_owned();
-    let out = out.map_err(|e| Failure::new(format!("standard output: {e}")))?;
+    let out = out.map_err(|e| Failure::new(format!("cannot use stdout: {e}")))?;
     let start = Start {
         program,
         argv: &argv,

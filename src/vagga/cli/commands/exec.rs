@@ -44,18 +44,18 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
         .first()
         .filter(|target| target.child.is_some() || target.group.running.single)
     else {
-        let failure = Failure::new(format!("{:?} is a group", parsed.word(0)));
-        return Err(failure.with_hint("name one of its children; `vagga _ps` shows them"));
+        let failure = Failure::new(format!("{:?} is a service group", parsed.word(0)));
+        return Err(failure.with_hint("name one of its services; `vagga _ps` lists them"));
     };
     match target.state()? {
         Some(child) => match child.pid {
             Some(pid) => neighbour::run(pid, parsed.after(1)),
             None => Err(Failure::new(format!(
-                "{:?} does not run: {}",
+                "{:?} is not running (state: {})",
                 parsed.word(0),
                 child.state
             ))),
         },
-        None => Err(Failure::new(format!("{:?} has ended", target.group.name()))),
+        None => Err(Failure::new(format!("{:?} has exited", target.group.name()))),
     }
 }

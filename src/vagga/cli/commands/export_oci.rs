@@ -35,8 +35,12 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let storage = Storage::open(project)?;
     let image = build::ensure(project, &storage, container, globals.build_mode, false)?;
     let _used = storage.use_image(&image);
-    let mut environ = metadata::read_environ(&image.dir)
-        .map_err(|e| Failure::new(format!("can't read the variables of {:?}: {e}", image.dir)))?;
+    let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
+        Failure::new(format!(
+            "cannot read the environment variables of image {:?}: {e}",
+            image.dir
+        ))
+    })?;
     environ
         .entry("PATH".into())
         .or_insert_with(|| DEFAULT_PATH.into());

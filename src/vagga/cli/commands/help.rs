@@ -40,7 +40,7 @@ fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     match project.config.commands.get(name) {
         Some(command) => output::out(&shown(&arguments::help(name, command)?)),
         None => {
-            let failure = Failure::new(format!("Command {name} not found."));
+            let failure = Failure::new(format!("command {name:?} not found"));
             Err(names::with_suggestion(failure, name, &project.config))
         }
     }

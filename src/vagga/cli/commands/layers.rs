@@ -30,7 +30,7 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
         names::check_container(&project.config, name)?;
     }
     let storage = Storage::open(project)?;
-    let fail = |e: io::Error| Failure::new(format!("Can't list {:?}: {e}", storage.layers()));
+    let fail = |e: io::Error| Failure::new(format!("cannot list {:?}: {e}", storage.layers()));
     let mut all = layers::inventory(&storage, &Default::default()).map_err(fail)?;
     all.retain(|kept| {
         container.is_none_or(|name| {

@@ -45,7 +45,7 @@ struct Source<'a> {
 
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let last = parsed.last(TAIL.key).map(|text| {
-        let bad = |_| COMMAND.wrong(&format!("Bad value {text:?}: expected a number of lines"));
+        let bad = |_| COMMAND.wrong(&format!("Invalid value {text:?}: expected a number of lines"));
         text.parse::<usize>().map_err(bad)
     });
     let last = last.transpose()?;

@@ -18,6 +18,6 @@ fn run(parsed: &Parsed) -> Result<u8, Failure> {
     match parsed.word(0) {
         "" | "vagga" => output::out(&manual::page()),
         "vagga.yaml" => output::out(&manual_config::page()),
-        other => Err(COMMAND.wrong(&format!("Bad value {other:?}: expected vagga or vagga.yaml"))),
+        other => Err(COMMAND.wrong(&format!("Invalid value {other:?}: expected vagga or vagga.yaml"))),
     }
 }

@@ -31,5 +31,5 @@ fn run(_: &Globals, args: &[String]) -> Result<u8, Failure> {
     if super::asks_for_help(args) {
         return output::out(&COMMAND.help());
     }
-    partition::command(args, &COMMAND.wrong("KIND [NODE…] is expected").message)
+    partition::command(args, &COMMAND.wrong("Expected KIND [NODE...]").message)
 }

@@ -52,7 +52,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let file = parsed.last(FILE.key);
     if file.is_none() && io::stdout().is_terminal() {
         return Err(
-            Failure::new("_pack_image: the archive would be written to the terminal")
+            Failure::new("_pack_image: cannot write the archive to a terminal")
                 .with_exit(exit::USAGE)
                 .with_hint("name a file with --file, or redirect stdout"),
         );
@@ -68,7 +68,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         Some(path) => into_file(Path::new(path), |out| pack(&image, compression, epoch, out))?,
         None => {
             let out = io::stdout().as_fd().try_clone_to_owned();
-            let out = out.map_err(|e| Failure::new(format!("Can't use stdout: {e}")))?;
+            let out = out.map_err(|e| Failure::new(format!("cannot use stdout: {e}")))?;
             pack(&image, compression, epoch, &File::from(out))?;
         }
     }
@@ -106,14 +106,14 @@ pub fn current(
 /// Lets `write` fill a file that appears under its name only when it is complete. What is there and no
 /// regular file (a pipe, a device) is written to directly.
 fn into_file(path: &Path, write: impl FnOnce(&File) -> Result<(), Failure>) -> Result<(), Failure> {
-    let cant = |path: &Path, e: io::Error| Failure::new(format!("Can't write {path:?}: {e}"));
+    let cant = |path: &Path, e: io::Error| Failure::new(format!("cannot write {path:?}: {e}"));
     if fs::metadata(path).is_ok_and(|meta| !meta.is_file() && !meta.is_dir()) {
         let file = OpenOptions::new().write(true).open(path);
         return write(&file.map_err(|e| cant(path, e))?);
     }
     let Some(name) = path.file_name() else {
         return Err(Failure::new(format!(
-            "Can't write {path:?}: this is not the name of a file"
+            "cannot write {path:?}: the path has no file name"
         )));
     };
     let mut temporary = std::ffi::OsString::from(".");

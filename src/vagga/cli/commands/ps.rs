@@ -19,7 +19,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 .rare()
 .yields();
 
-const HEAD: [&str; 6] = ["COMMAND", "CHILD", "PID", "SINCE", "STATE", "PORTS"];
+const HEAD: [&str; 6] = ["COMMAND", "SERVICE", "PID", "SINCE", "STATE", "PORTS"];
 
 fn run(project: &Project, _: &Globals, _: &Parsed) -> Result<u8, Failure> {
     let mut rows = vec![HEAD.map(String::from)];
@@ -42,7 +42,7 @@ fn run(project: &Project, _: &Globals, _: &Parsed) -> Result<u8, Failure> {
         }));
     }
     if rows.len() == 1 {
-        output::err("vagga: nothing of this project runs\n");
+        output::err("vagga: no commands or services are running in this project\n");
         return Ok(0);
     }
     let status = output::out(&shown(&table(&rows)))?;

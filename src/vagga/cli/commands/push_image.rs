@@ -49,9 +49,9 @@ fn check_is_current(
     let now = version::version(project, &storage, &ids, container);
     match now.is_ok_and(|now| storage.image_dir(container, &now.short()) != image.dir) {
         true => Err(Failure::new(format!(
-            "_push_image: files that container {container:?} depends on have changed during the build"
+            "_push_image: files that container {container:?} depends on changed during the build"
         ))
-        .with_hint("run it again")),
+        .with_hint("run the command again")),
         false => Ok(()),
     }
 }

@@ -34,9 +34,9 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
             let how = match states.iter().find(|state| state.name == child) {
                 Some(state) if !state.is_down => continue,
                 Some(state) => &state.state,
-                None => "its group has ended",
+                None => "its service group has exited",
             };
-            return Err(Failure::new(format!("{child:?} has not started again: {how}")));
+            return Err(Failure::new(format!("service {child:?} did not restart: {how}")));
         }
     }
     Ok(0)

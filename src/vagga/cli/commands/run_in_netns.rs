@@ -37,7 +37,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let inside = match parsed.last(PID.key) {
         Some(pid) => of_process(pid).map_err(|e| {
-            let text = format!("Can't use the network namespace of process {pid}: {e}");
+            let text = format!("cannot use the network namespace of process {pid}: {e}");
             Failure::new(text)
         })?,
         None => of_gateway()?,
@@ -56,7 +56,8 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
 
 fn of_gateway() -> Result<Inside, Failure> {
     let opened = Gateway::of_caller().open().ok_or_else(|| {
-        Failure::new("Network namespace is not set up").with_hint("run `vagga _create_netns`")
+        Failure::new("the gateway network namespace does not exist")
+            .with_hint("create it with `vagga _create_netns`")
     })?;
     let maps = ids::maximal()?;
     let hosts = || std::fs::read("/etc/hosts").unwrap_or_default();
@@ -76,7 +77,9 @@ fn of_gateway() -> Result<Inside, Failure> {
 
 /// The network of a process, in the user namespace that it belongs to.
 fn of_process(pid: &str) -> io::Result<Inside> {
-    let pid: u32 = pid.parse().map_err(|_| io::Error::other("it is not a number"))?;
+    let pid: u32 = pid
+        .parse()
+        .map_err(|_| io::Error::other("the PID is not a number"))?;
     let net: OwnedFd = File::open(format!("/proc/{pid}/ns/net"))?.into();
     let owner = File::from(namespace::owner(net.as_fd())?);
     let own = File::open("/proc/self/ns/user")?;

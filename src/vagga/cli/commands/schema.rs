@@ -25,7 +25,7 @@ fn run(parsed: &Parsed) -> Result<u8, Failure> {
         "" | "vagga.yaml" => ("config", &CONFIG),
         "settings" => ("settings", &USER_SETTINGS),
         other => {
-            let message = format!("Bad value {other:?}: expected vagga.yaml or settings");
+            let message = format!("Invalid value {other:?}: expected vagga.yaml or settings");
             return Err(COMMAND.wrong(&message));
         }
     };

@@ -25,10 +25,10 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let groups = Groups::of(project)?;
     if parsed.positionals.is_empty() && !groups.has_group() {
-        output::err("vagga: no group of this project runs\n");
+        output::err("vagga: no service groups are running in this project\n");
         if let Some(command) = groups.iter().next() {
             let hint = format!(
-                "hint: a command ends by its name: vagga _stop {}\n",
+                "hint: to stop a single command, name it: vagga _stop {}\n",
                 command.name()
             );
             output::err(&hint);

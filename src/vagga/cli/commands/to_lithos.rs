@@ -51,7 +51,8 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         );
     }
     output::out(&format!(
-        "{dir}/images     copy to /var/lib/lithos/images/{name} on every machine\n{dir}/sandboxes  look through, then copy to \
-         /etc/lithos/sandboxes; its first line is to be typed once\n{dir}/processes  install with: lithos_switch {name} {name}.yaml\n"
+        "{dir}/images     copy to /var/lib/lithos/images/{name} on every node\n{dir}/sandboxes  review, \
+         copy to /etc/lithos/sandboxes, and run the mkdir command in the first line \
+         once\n{dir}/processes  install with: lithos switch {name} {name}.yaml\n"
     ))
 }

@@ -21,7 +21,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let (local, user) = (parsed.has(LOCAL_ONLY.key), parsed.has(USER_ONLY.key));
     if local && user {
-        return Err(COMMAND.wrong("--local-only and --user-only exclude each other"));
+        return Err(COMMAND.wrong("--local-only and --user-only cannot be used together"));
     }
     let places = Places {
         project: !user,

@@ -85,9 +85,9 @@ impl<'a> Containers<'a> {
             let (at, text) = match item.get("extends") {
                 Some(extends) => (
                     &extends.at,
-                    "extends: there is no such file or service in this project",
+                    "extends: the file or service does not exist in this project",
                 ),
-                None => (&item.at, "there is neither `image` nor `build`"),
+                None => (&item.at, "the service has neither `image` nor `build`"),
             };
             notes.push(Note::new(at, text));
             return None;
@@ -124,7 +124,7 @@ impl<'a> Containers<'a> {
         };
         let text = read(self.project, &path.to_string_lossy()).ok().flatten();
         if text.is_none() {
-            note(notes, &build.at, format!("there is no {}", path.display()));
+            note(notes, &build.at, format!("{} does not exist", path.display()));
         }
         for (key, item) in build.entries() {
             match key.as_str() {
@@ -132,7 +132,7 @@ impl<'a> Containers<'a> {
                 // Caches and tags are vagga's business.
                 "cache_from" | "cache_to" | "no_cache" | "pull" | "tags" | "labels" | "network"
                 | "platforms" => {}
-                key => note(notes, &item.at, format!("{key} has no counterpart")),
+                key => note(notes, &item.at, format!("{key} is not supported")),
             }
         }
         let mut keys = Vec::new();
@@ -175,8 +175,10 @@ impl<'a> Containers<'a> {
             match value.as_deref().and_then(|value| value.strip_prefix("service:")) {
                 Some(service) => wanted.push((name, service.into())),
                 None => {
-                    let text =
-                        format!("build: additional_contexts: {name}: copy what it takes into the context");
+                    let text = format!(
+                        "build: additional_contexts: {name} is not supported; copy its files into \
+                             the build context"
+                    );
                     notes.push(Note::new(&item.at, text));
                 }
             }
@@ -207,14 +209,19 @@ impl<'a> Containers<'a> {
     fn dockerfile(&self, build: &Item) -> Result<(PathBuf, PathBuf), String> {
         let context = build.text().or_else(|| build.text_of("context")).unwrap_or(".");
         if context.contains("://") || context.starts_with("git@") {
-            return Err(format!("{context} is elsewhere: clone it into the project"));
+            return Err(format!(
+                "the remote context {context} is not supported; clone it into the project"
+            ));
         }
         let outside = |path: &str| {
-            format!("{path} is outside of this directory: import from above, `vagga _import DIR/FILE`")
+            format!(
+                "{path} is outside this directory; run `vagga _import DIR/FILE` from a parent directory \
+                 that contains it"
+            )
         };
         let dir = inside(context).ok_or_else(|| outside(context))?;
         if build.get("dockerfile_inline").is_some() {
-            return Err("dockerfile_inline: write the Dockerfile into a file of its own".into());
+            return Err("dockerfile_inline is not supported; move the Dockerfile to a separate file".into());
         }
         let name = build.text_of("dockerfile").unwrap_or("Dockerfile");
         let joined = dir.join(name).to_string_lossy().into_owned();

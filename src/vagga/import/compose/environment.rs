@@ -38,7 +38,9 @@ pub fn translate(
             kept = Some(format!("/work/{path}"));
             continue;
         }
-        let text = format!("env_file: the values of {path} are written in here: change them here, too");
+        let text = format!(
+            "env_file: the values from {path} were copied here; if you change that file, update them too"
+        );
         notes.push(Note::new(&file.at, text));
         for one in all {
             set(&mut environ, one.name, one.value);
@@ -56,7 +58,8 @@ pub fn translate(
     if let (Some(own), Some(first)) = (own, missing.first()) {
         let names = missing.join(", ");
         let text = format!(
-            "environment: values of the caller, none here: {names}; `vagga -e {first} up` gives one along"
+            "environment: no value is set for {names}; to pass one from your shell, run `vagga -e \
+             {first} up`"
         );
         notes.push(Note::new(&own.at, text));
     }
@@ -75,13 +78,13 @@ fn assignments(
     file: &Item,
 ) -> Result<Option<(String, String, Vec<Assignment>)>, String> {
     let path = file.text().or_else(|| file.text_of("path")).unwrap_or_default();
-    let inner = inside(path).ok_or_else(|| format!("{path} is outside of the project"))?;
+    let inner = inside(path).ok_or_else(|| format!("{path} is outside the project"))?;
     let inner = inner.to_string_lossy().into_owned();
     let Some(text) = read(project, &inner)? else {
         let is_optional = file.text_of("required") == Some("false");
         return match is_optional {
             true => Ok(None),
-            false => Err(format!("there is no {inner}: {}", remedy(project, &inner))),
+            false => Err(format!("{inner} does not exist; {}", remedy(project, &inner))),
         };
     };
     let all = dotenv::parse(&text, variables).map_err(|(line, why)| format!("{inner}:{line}: {why}"))?;
@@ -91,8 +94,8 @@ fn assignments(
 /// What to do about a file that is missing.
 fn remedy(project: &Root, path: &str) -> String {
     match example(project, path) {
-        Some(example) => format!("`cp {example} {path}`, remove vagga.yaml, and import again"),
-        None => format!("make it, then set `environ-file: /work/{path}` of the container"),
+        Some(example) => format!("run `cp {example} {path}`, remove vagga.yaml, and import again"),
+        None => format!("create it, then set `environ-file: /work/{path}` on the container"),
     }
 }
 

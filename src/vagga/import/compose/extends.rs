@@ -51,7 +51,7 @@ pub fn resolve(
                 break;
             };
             if other.services.get(name).is_none() {
-                return Err(fail(format!("there is no service {name:?} in {}", other.path)));
+                return Err(fail(format!("service {name:?} is not defined in {}", other.path)));
             }
             file = other;
         }
@@ -61,11 +61,11 @@ pub fn resolve(
         let key = (file.path.clone(), name.to_string());
         if visited.contains(&key) {
             return Err(fail(format!(
-                "service {name:?} extends itself; remove one `extends` of the cycle"
+                "service {name:?} extends itself; remove one `extends` to break the cycle"
             )));
         }
         if visited.len() >= MAX_CHAIN {
-            return Err(fail(format!("more than {MAX_CHAIN} services extend one another")));
+            return Err(fail(format!("the chain is longer than {MAX_CHAIN} services")));
         }
         visited.push(key);
         budget.spend(base.size()).map_err(fail)?;

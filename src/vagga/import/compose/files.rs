@@ -76,16 +76,17 @@ pub fn translate(whole: &Item, variables: &dyn Variables, item: &Item, notes: &m
 /// Errors: what is wrong with it, and what to do.
 fn content(known: Option<&Item>, variables: &dyn Variables) -> Result<Content, String> {
     let Some(known) = known else {
-        return Err("is not among those of the file".into());
+        return Err("is not defined at the top level of the Compose file".into());
     };
     if let Some(name) = known.text_of("environment") {
         let value = variables.get(name).map(|value| Content::Text(value.into()));
-        return value.ok_or_else(|| format!("is the variable {name}, which .env does not have"));
+        return value
+            .ok_or_else(|| format!("comes from the environment variable {name}, which is not set in .env"));
     }
     if let Some(text) = known.text_of("content") {
         return Ok(Content::Text(text.into()));
     }
     let file = known.text_of("file").and_then(inside);
     let file = file.map(|file| Content::File(mounted(&file)));
-    file.ok_or_else(|| "is no file of the project: make one, and mount it in `volumes`".into())
+    file.ok_or_else(|| "is not a file in the project; create one and mount it in `volumes`".into())
 }

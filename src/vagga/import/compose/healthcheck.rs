@@ -29,7 +29,7 @@ pub fn translate(check: &Item, notes: &mut Vec<Note>) -> Option<Yaml> {
         _ => {
             notes.push(Note::new(
                 &test.at,
-                "healthcheck: CMD or CMD-SHELL is expected at the beginning of `test`",
+                "healthcheck: `test` must start with CMD or CMD-SHELL",
             ));
             return None;
         }

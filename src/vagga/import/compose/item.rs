@@ -60,11 +60,12 @@ impl Filler<'_> {
                 spend(text.len())?;
                 let filled = fill(text, self.variables).map_err(|why| format!("{at}: {why}"))?;
                 if filled.odd {
-                    let text = "a single `$` stays one; Compose wants `$$`";
+                    let text = "a single `$` was kept as a literal character; Compose expects `$$`";
                     self.notes.push(Note::new(&at, text));
                 }
                 for name in filled.unset {
-                    let text = format!("the variable {name} has no value: it is empty here");
+                    let text =
+                        format!("the variable {name} is not set and was replaced with an empty string");
                     if self.notes.iter().all(|note| note.text != text) {
                         self.notes.push(Note::new(&at, text));
                     }

@@ -101,30 +101,40 @@ pub fn others(item: &Item, notes: &mut Vec<Note>) {
             "deploy" | "scale" => {
                 let count = value.text().or_else(|| value.text_of("replicas")).unwrap_or("1");
                 if count != "1" {
-                    note(format!("{key}: one process runs here, not {count}"));
+                    note(format!("{key}: vagga runs one instance instead of {count}"));
                 }
                 if value.get("resources").is_some_and(|r| !r.entries().is_empty()) {
-                    note("deploy: resources have no counterpart, the limits are those of your shell".into());
+                    note(
+                        "deploy: resource limits are not supported; the service inherits the limits of \
+                         your shell"
+                            .into(),
+                    );
                 }
             }
             "read_only" if value.is_true() => {
-                note("read_only: it can write here; what it changes is gone afterwards".into());
+                note(
+                    "read_only is ignored: the root file system is writable, and changes are discarded \
+                     on exit"
+                        .into(),
+                );
             }
             key if KNOWN.contains(&key) || NEEDLESS.contains(&key) || key.starts_with("x-") => {}
-            "extra_hosts" => note("extra_hosts: write them into /etc/hosts of this machine".into()),
+            "extra_hosts" => {
+                note("extra_hosts is not supported; add the entries to /etc/hosts on the host".into())
+            }
             key if RIGHTS.contains(&key) => {
                 note(format!(
-                    "{key} has no counterpart: services have the rights of the one who starts them"
+                    "{key} is not supported: services run with the privileges of the user who starts them"
                 ));
             }
             key if WITHOUT.contains(&key) || key.starts_with("cpu") || key.starts_with("mem") => {
-                note(format!("{key} has no counterpart"));
+                note(format!("{key} is not supported"));
             }
             key => {
                 let known = KNOWN.iter().chain(&NEEDLESS).chain(&RIGHTS).chain(&WITHOUT);
                 note(match suggest::closest(key, known.copied()) {
-                    Some(near) => format!("{key} is no key of a service: is it {near}?"),
-                    None => format!("{key} is no key of a service"),
+                    Some(near) => format!("unknown service key {key}; did you mean {near}?"),
+                    None => format!("unknown service key {key}"),
                 });
             }
         }

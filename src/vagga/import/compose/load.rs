@@ -102,7 +102,8 @@ impl Environment {
         for one in all {
             if one.odd {
                 let text = format!(
-                    "a single `$` in {} stays one; Compose wants `$$` or single quotes",
+                    "a single `$` in {} was kept as a literal character; Compose expects `$$` or single \
+                     quotes",
                     one.name
                 );
                 notes.push(Note::new(&format!("{file}:{}", one.line), text));
@@ -143,7 +144,10 @@ pub fn load(
     let included = own.get("include").cloned();
     for item in included.iter().flat_map(Item::list) {
         if depth >= MAX_DEPTH {
-            return Err(format!("{}: include: the files include one another", item.at));
+            return Err(format!(
+                "{}: include: the files include each other in a cycle",
+                item.at
+            ));
         }
         let mut below = include(project, item, dir, filler, depth + 1)?;
         below.lay("", own);
@@ -154,7 +158,7 @@ pub fn load(
 
 /// Reads one file without resolving its `include` and `extends` keys.
 fn parse(project: &Root, file: &str, dir: &str, filler: &mut Filler<'_>) -> Result<Item, String> {
-    let text = read(project, file)?.ok_or_else(|| format!("{file}: there is no such file"))?;
+    let text = read(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let spent = filler.variables.budget().spend(FILE_COST_BYTES + text.len());
     spent.map_err(|why| format!("{file}: {why}"))?;
     let parsed = Document::parse(file, &text).into_node();
@@ -182,7 +186,7 @@ fn include(
         match join(dir, path).filter(|file| is_there(project, file)) {
             Some(file) => files.push(file),
             None => {
-                let text = format!("include: there is no {path} in this project");
+                let text = format!("include: {path} does not exist in this project");
                 filler.notes.push(Note::new(&item.at, text));
                 return Ok(whole);
             }

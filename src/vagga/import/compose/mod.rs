@@ -63,7 +63,10 @@ pub fn usual(project: &Root, dir: &Path, name: &str) -> Result<Vec<String>, Stri
 ///
 /// Errors: one line with the place.
 pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
-    let first = files.first().map(String::as_str).ok_or("no file is given")?;
+    let first = files
+        .first()
+        .map(String::as_str)
+        .ok_or("no Compose file was specified")?;
     let dir = load::dir_of(first);
     let mut notes = Vec::new();
     let variables = Environment::open(project, dir, &mut notes)?;
@@ -78,7 +81,10 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
     }
     let services = whole.get("services").filter(|s| !s.entries().is_empty());
     let services = services.ok_or_else(|| {
-        format!("{first}: there are no `services` in it (files without them are of version 1, which Compose has given up)")
+        format!(
+            "{first}: no `services` are defined; the obsolete Compose file format version 1 is not \
+             supported"
+        )
     })?;
     let taken = Taken {
         from: &variables,
@@ -109,7 +115,7 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
         .map(|s| s.name.clone())
         .collect();
     if let (true, Some(note)) = (gone.len() == all.len(), all.iter().find_map(|s| s.notes.last())) {
-        return Err(format!("no service can be taken over: {}", note.line()));
+        return Err(format!("no service can be imported: {}", note.line()));
     }
     all.iter_mut().for_each(|service| service.forget(&gone));
     forget_repeated(&mut all);
@@ -121,7 +127,10 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
     let example = environment::example(project, &place).filter(|_| variables.is_empty());
     let mut written = written(files, &scope, all, &used, &notes);
     written.notes.extend(example.map(|example| {
-        format!("There is no {place}, but {example}. If it is to be copied: `cp {example} {place}`, remove vagga.yaml, and import again.")
+        format!(
+            "{place} does not exist, but {example} does. To use it, run `cp {example} {place}`, remove \
+             vagga.yaml, and import again."
+        )
     }));
     Ok(written)
 }
@@ -148,29 +157,29 @@ fn written(
     let first = commands.first().map_or(UP, |command| command.key.as_str());
     let first = format!("vagga {first}");
     let mut header = vec![
-        format!("Made from {names} by `vagga _import`. This file is yours now: change it as you like."),
-        format!("`{first}` runs everything, an edit of the sources is seen at once."),
+        format!("Generated from {names} by `vagga _import`. You can edit this file freely."),
+        format!("`{first}` runs all services. Changes to the source files take effect immediately."),
     ];
     let mut told = Vec::new();
     if !used.is_empty() {
-        let text = format!("Values of .env are written in here: {}.", used.join(", "));
+        let text = format!("These values were copied from .env: {}.", used.join(", "));
         told.push(format!("{text} Do not publish vagga.yaml if they are secrets."));
         header.push(text);
     }
     header.extend(notes.iter().map(Note::line));
     for service in &left_out {
-        header.push(format!("The service {} is not taken over:", service.name));
+        header.push(format!("The service {} was not imported:", service.name));
         header.extend(service.notes.iter().map(|note| format!("  {}", note.line())));
     }
     if count > 0 {
         told.push(format!(
-            "{count} {} not as in {names}: see the comments in vagga.yaml.",
-            if count == 1 { "thing is" } else { "things are" }
+            "Found {count} {} from {names}; see the comments in vagga.yaml.",
+            if count == 1 { "difference" } else { "differences" }
         ));
     }
     for service in &left_out {
         let why = service.notes.last().map(Note::line).unwrap_or_default();
-        told.push(format!("The service {} is not taken over: {why}", service.name));
+        told.push(format!("The service {} was not imported: {why}", service.name));
     }
     let mut containers = Entry::new("containers", Yaml::Map(scope.containers.entries()));
     containers.comments = header;
@@ -192,12 +201,7 @@ fn top_notes(whole: &Item) -> Vec<Note> {
         .iter()
         .filter(|(key, _)| !known.contains(&key.as_str()) && !key.starts_with("x-"));
     strange
-        .map(|(key, item)| {
-            Note::new(
-                &item.at,
-                format!("{key}: unknown to Compose, or newer than this vagga"),
-            )
-        })
+        .map(|(key, item)| Note::new(&item.at, format!("{key}: unknown top-level key, ignored")))
         .collect()
 }
 
@@ -242,7 +246,7 @@ fn commands(files: &str, services: Vec<Service>) -> Vec<Entry> {
             .map(Service::entry);
         let children = Yaml::Map(merged.iter().cloned().chain(own).collect());
         let about = match merged {
-            Some(_) => format!("The same with the profile {profile}"),
+            Some(_) => format!("Also run the services of the profile {profile}"),
             None => format!("Run the profile {profile} of {files}"),
         };
         let children = Entry::new("children", children);

@@ -32,32 +32,30 @@ pub fn translate(list: &Item, taken: &mut BTreeSet<u16>, notes: &mut Vec<Note>) 
             None => long(item),
         };
         let Some(port) = port else {
-            note(format!("{shown:?} is not understood"));
+            note(format!("cannot parse {shown:?}"));
             continue;
         };
         if port.protocol != "tcp" {
-            note(format!(
-                "{shown:?} is left out: only ports of TCP lead to services"
-            ));
+            note(format!("{shown:?} was skipped: only TCP ports can be forwarded"));
             continue;
         }
         if let Some(host) = port
             .host
             .filter(|host| !["", "127.0.0.1", "localhost", "0.0.0.0", "::", "::1"].contains(&host.as_str()))
         {
-            note(format!("{shown:?} is at 127.0.0.1, not at {host}"));
+            note(format!("{shown:?} is published on 127.0.0.1 instead of {host}"));
         }
         let (first, last) = port.own;
         let outside = port.outside.unwrap_or((first, last));
         if last < first || last - first >= MOST || outside.1.wrapping_sub(outside.0) != last - first {
             note(format!(
-                "{shown:?} is left out: the ranges are too large, or not of one length"
+                "{shown:?} was skipped: the port ranges are too large or differ in length"
             ));
             continue;
         }
         if port.outside.is_none() {
             note(format!(
-                "{shown:?} has no port of this machine, Compose takes any; here it is the same"
+                "{shown:?} has no host port; vagga uses the same port number instead of a random one"
             ));
         }
         for step in 0..=last - first {
@@ -68,10 +66,12 @@ pub fn translate(list: &Item, taken: &mut BTreeSet<u16>, notes: &mut Vec<Note>) 
             }
             if wanted < FREE {
                 note(format!(
-                    "{wanted} is {free} here: ports below {FREE} belong to root"
+                    "host port {wanted} was changed to {free}, because ports below {FREE} require root"
                 ));
             } else if free != wanted {
-                note(format!("{wanted} is {free} here: another service has {wanted}"));
+                note(format!(
+                    "host port {wanted} was changed to {free}, because another service uses {wanted}"
+                ));
             }
             taken.insert(free);
             all.push((free, own));

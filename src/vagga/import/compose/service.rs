@@ -108,7 +108,7 @@ impl Scope<'_> {
     /// What the child is; `None`: it cannot be had at all.
     fn keys(&mut self, name: &str, item: &Item, number: usize, notes: &mut Vec<Note>) -> Option<Vec<Entry>> {
         if let Some(socket) = item.get("volumes").and_then(volumes::socket_of_engine) {
-            let text = "it talks to the engine of Docker, which is not there";
+            let text = "the service needs the Docker daemon's socket, which vagga does not provide";
             notes.push(Note::new(&socket.at, text));
             return None;
         }
@@ -180,8 +180,8 @@ impl Scope<'_> {
         let (after, missing): (Vec<String>, Vec<String>) = all.into_iter().partition(runs_along);
         for other in missing {
             let text = match self.whole.get("services").and_then(|all| all.get(&other)) {
-                Some(_) => format!("depends_on: {other} does not run along with {name}"),
-                None => format!("depends_on: there is no service {other}"),
+                Some(_) => format!("depends_on: {other} does not run in the same group as {name}"),
+                None => format!("depends_on: service {other} is not defined"),
             };
             notes.push(Note::new(&on.at, text));
         }
@@ -209,7 +209,8 @@ impl Scope<'_> {
             Some("host") => {
                 let others = self.whole.get("services").map_or(0, |all| all.entries().len()) > 1;
                 if let Some(mode) = mode.filter(|_| others) {
-                    let text = "network_mode: in the network of this machine the other services are at 127.0.0.1, by their `ports`";
+                    let text = "network_mode: from the host network, reach the other services at 127.0.0.1 \
+                         through their `ports`";
                     notes.push(Note::new(&mode.at, text));
                 }
                 return None;
@@ -217,7 +218,7 @@ impl Scope<'_> {
             Some("bridge" | "default") | None => {}
             Some(other) => {
                 let at = mode.map_or(&item.at, |mode| &mode.at);
-                notes.push(Note::new(at, format!("network_mode: {other} has no counterpart")));
+                notes.push(Note::new(at, format!("network_mode: {other} is not supported")));
             }
         }
         let mut keys = vec![Entry::new("ip", Yaml::text(format!("172.23.0.{}", number + 2)))];
@@ -238,7 +239,7 @@ impl Scope<'_> {
             keys.push(Entry::new("hostname", Yaml::text(first)));
             if !more.is_empty() {
                 let text = format!(
-                    "only {name} and {first} lead to this service, not {}",
+                    "this service is reachable only as {name} and {first}, not as {}",
                     more.join(", ")
                 );
                 notes.push(Note::new(&item.at, text));

@@ -39,12 +39,12 @@ pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec
             None => long(item),
         };
         let Some(mount) = mount else {
-            note("this one is not understood".into());
+            note("cannot parse this entry".into());
             continue;
         };
         if mount.target == "/" || Path::new(&mount.target) == Path::new("/work") {
             note(format!(
-                "{} cannot be mounted on: vagga has the project at /work",
+                "cannot mount a volume at {}, because vagga mounts the project at /work",
                 mount.target
             ));
             continue;
@@ -69,8 +69,8 @@ pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec
                 None if NEEDLESS.contains(&mount.source.as_str()) => continue,
                 None => {
                     note(format!(
-                        "{} is outside of the project: name it in `external-volumes` of your settings, then write \
-                         `{}: !BindRW /volumes/NAME`",
+                        "{} is outside the project; add it to `external-volumes` in your settings, then \
+                         write `{}: !BindRW /volumes/NAME`",
                         mount.source, mount.target
                     ));
                     continue;
@@ -130,12 +130,14 @@ fn strange(volume: &Item) -> Option<String> {
         .get("external")
         .is_some_and(|e| e.is_true() || !e.entries().is_empty())
     {
-        return Some("it is made elsewhere; here it begins empty, or with what the image has".into());
+        return Some(
+            "external volumes are not imported; this volume starts empty or with the image's files".into(),
+        );
     }
     let options = volume
         .get("driver_opts")
         .filter(|options| !options.entries().is_empty());
-    options.map(|_| "`driver_opts` have no counterpart: here it is a directory in .vagga".into())
+    options.map(|_| "`driver_opts` is not supported; this volume is a directory in .vagga".into())
 }
 
 /// `[SOURCE:]TARGET[:MODE]`

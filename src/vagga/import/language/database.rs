@@ -40,7 +40,7 @@ pub const CONTAINER: &str = r#"  postgres:
 
 /// Its commands, below `commands`.
 pub const COMMANDS: &str = r#"  services: !Supervise
-    description: Run the database, on 127.0.0.1:5433
+    description: Run the database on 127.0.0.1:5433
     children:
       postgres: !Command
         container: postgres
@@ -49,7 +49,7 @@ pub const COMMANDS: &str = r#"  services: !Supervise
         ready: &ready { command: "grep -q ready /data/postmaster.pid && pg_isready -q -h 127.0.0.1 -p 5433 -U app -d postgres" }
         run: [postgres, -D, /data, -h, 127.0.0.1, -p, "5433", -c, log_min_messages=fatal]
   psql: !Command
-    description: A prompt at the database
+    description: Open a psql prompt
     container: postgres
     prerequisites: [services]
     run: [psql, -q, -h, 127.0.0.1, -p, "5433", -U, app, postgres]
@@ -58,7 +58,7 @@ pub const COMMANDS: &str = r#"  services: !Supervise
     user-id: 1
     external-user-id: 0
     run: initdb -D /data -U app --auth=trust > /dev/null
-  _test-services: !Supervise      # a database in memory, in a network of its own: tests never see yours
+  _test-services: !Supervise      # an in-memory database in an isolated network, so tests never touch your data
     isolate-network: true
     children:
       postgres: !Command

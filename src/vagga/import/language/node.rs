@@ -50,7 +50,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
         "npm" => &["npm", "install", "--no-audit", "--no-fund"],
         other => &[other, "install"],
     };
-    let about = "Install the packages; the other commands do it, too";
+    let about = "Install the dependencies (other commands do this automatically)";
     let first = draft.command(place, name, ("install", about), &[], words);
     draft.before.push(first.clone());
     let (before, before_tests) = (database.before(&[&first]), database.before_tests(&[&first]));

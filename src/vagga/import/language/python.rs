@@ -46,7 +46,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
     let mut command = |name_and_about, before: &[&str], words: &[&str]| {
         draft.command(place, name, name_and_about, before, words);
     };
-    let serve = ("run", "Run the server, and again after each edit");
+    let serve = ("run", "Run the server with automatic reload");
     match program {
         _ if is_django => {
             command(serve, &run, &["python3", "manage.py", "runserver"]);
@@ -71,7 +71,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
         false => &["python3", "-m", "unittest"],
     };
     let about = match manifests.contains("pytest") {
-        true => "Run the tests; with `-k WORD` those with WORD in their names",
+        true => "Run the tests; `-k WORD` selects tests by name",
         false => "Run the tests",
     };
     command(("test", about), &database.before_tests(&[]), tests);

@@ -48,21 +48,27 @@ fn mistakes_are_told_with_their_line() {
     for (files, part) in [
         (
             &[("compose.yaml", "services:\n  web:\n    image: ${TAG:?set it}\n")][..],
-            "compose.yaml:3: TAG has to be set: set it",
+            "compose.yaml:3: required variable TAG is not set: set it",
         ),
         (&[("compose.yaml", "web:\n  image: a\n")], "no `services`"),
         (
             &[("compose.yaml", "services:\n  web:\n    ports: [80]\n")],
-            "no service can be taken over: compose.yaml:2: there is neither",
+            "no service can be imported: compose.yaml:2: the service has neither",
         ),
         (&[("compose.yaml", "services: [")], "compose.yaml:1:"),
         (
             &[("compose.yaml", web), (".env", "A=1\nB=\"x\n")],
-            ".env:2: the value of B: there is no second \"",
+            ".env:2: invalid value of B: the closing \" is missing",
         ),
-        (&[("Procfile", "web: a\nb\n")], "Procfile:2: NAME: COMMAND"),
-        (&[("Procfile", "web: a\n")], "which programs it needs"),
-        (&[("go.mod", "")], "neither a compose file nor a Procfile"),
+        (
+            &[("Procfile", "web: a\nb\n")],
+            "Procfile:2: expected NAME: COMMAND",
+        ),
+        (
+            &[("Procfile", "web: a\n")],
+            "cannot detect the project's language",
+        ),
+        (&[("go.mod", "")], "no Compose file or Procfile found"),
     ] {
         let dir = project(files);
         let error = import(dir.path(), &[]).unwrap_err();
@@ -133,7 +139,7 @@ fn nothing_is_overwritten() {
     assert!(write(dir.path(), "other")
         .unwrap_err()
         .message
-        .contains("exists already"));
+        .contains("already exists"));
     assert_eq!(fs::read_to_string(dir.path().join("vagga.yaml")).unwrap(), "mine");
 }
 

@@ -184,8 +184,8 @@ pub(super) fn operations(project: &Project, storage: &Storage, busybox: &Path, g
 /// The static busybox of this host. Errors: exit 121 where there is none.
 pub(super) fn busybox() -> Result<PathBuf, Failure> {
     find_busybox(&std::env::var_os("PATH").unwrap_or_default()).ok_or_else(|| {
-        Failure::new("there is no static busybox on this machine")
-            .with_hint("install Debian's package busybox-static, or put a static busybox into your PATH")
+        Failure::new("cannot find a statically linked busybox on this host")
+            .with_hint("install the Debian package busybox-static, or put a static busybox in your PATH")
     })
 }
 

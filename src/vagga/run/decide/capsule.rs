@@ -168,7 +168,7 @@ fn applets(busybox: &Path) -> Result<Vec<Op>, Failure> {
     let list = Command::new(busybox)
         .arg("--list")
         .output()
-        .map_err(|e| Failure::new(format!("Can't run {busybox:?} --list: {e}")))?;
+        .map_err(|e| Failure::new(format!("cannot run {busybox:?} --list: {e}")))?;
     let plain = |name: &&str| !["busybox", "", ".", ".."].contains(name) && !name.contains('/');
     let names = String::from_utf8_lossy(&list.stdout).into_owned();
     let link = |name| Op::Symlink {

@@ -57,7 +57,7 @@ fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static st
         return Ok((None, next));
     }
     if line.contains(&0) {
-        return Err("a NUL byte in the line");
+        return Err("the line contains a NUL byte");
     }
     if let Some(rest) = start
         .strip_prefix(b"export")
@@ -68,11 +68,11 @@ fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static st
     let at = start
         .iter()
         .position(|&c| c == b'=')
-        .ok_or("no `=` in the line")?;
+        .ok_or("expected NAME=VALUE, but the line has no `=`")?;
     let (name, value) = start.split_at(at);
     let (name, value) = (name.trim_ascii_end(), value.get(1..).unwrap_or_default());
     if name.is_empty() {
-        return Err("no name before `=`");
+        return Err("the variable name before `=` is missing");
     }
     let from_value = text.get(line.len() - value.len()..).unwrap_or_default();
     let (value, next) = quoted(from_value).unwrap_or_else(|| (unquoted(value), next));

@@ -27,7 +27,7 @@ pub fn find(
     if !matches!(info.run, Run::Image(_)) {
         return Ok(BTreeMap::new());
     }
-    let startup = Startup::read(&image.dir).at("read the start of", &image.dir)?;
+    let startup = Startup::read(&image.dir).at("read the entrypoint metadata of", &image.dir)?;
     let root = Root::open(image.root()).at("open", image.root())?;
     let is_free = |path: &PathBuf| {
         let configured = container.volumes.keys().chain(info.volumes.keys());

@@ -23,15 +23,16 @@ pub fn said(
     let Run::Image(wanted) = &info.run else {
         return Ok((info.clone(), arguments.to_vec()));
     };
-    let startup = Startup::read(&image.dir).at("read the start of", &image.dir)?;
+    let startup = Startup::read(&image.dir).at("read the entrypoint metadata of", &image.dir)?;
     let words = words(wanted, &startup, arguments);
     if words.is_empty() {
         let text = format!(
-            "the image of container {:?} names no program to run",
+            "the image of container {:?} has no entrypoint or command",
             info.container
         );
         let hint = format!(
-            "write the program as `run`; an image built by vagga 0.9 or before gets its own by `vagga _build --force {}`",
+            "set the program in `run`; if vagga 0.9 or earlier built the image, rebuild it with `vagga \
+             _build --force {}`",
             info.container
         );
         return Err(Failure::new(text).with_exit(exit::SETUP).with_hint(hint));

@@ -146,7 +146,10 @@ impl Running {
             .any(|child| self.children.contains_key(child));
         let Running { command, process, .. } = self;
         (same_place && again).then(|| {
-            format!("{command:?} runs already, as process {process}; this one runs beside it (`vagga _ps` shows both)")
+            format!(
+                "{command:?} is already running as process {process}; starting another instance (`vagga \
+                 _ps` lists both)"
+            )
         })
     }
 
@@ -171,12 +174,15 @@ pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Deci
         if let Some((child, volume)) = group.shared_by_child(wanted, volume) {
             return Decision::Refuse(match prerequisite && group.command == wanted.command {
                 true => unusable(group, wanted),
-                false => refusal(group, &format!("its child {child:?} has the volume {volume:?}")),
+                false => refusal(
+                    group,
+                    &format!("its service {child:?} uses the volume {volume:?}"),
+                ),
             });
         }
         let port = |own: &Taken, other: &Taken| own.port.clone().filter(|_| own.port == other.port);
         if let (false, Some((child, port))) = (prerequisite, group.shared_by_child(wanted, port)) {
-            let text = format!("its child {child:?} listens on {port}");
+            let text = format!("its service {child:?} listens on {port}");
             return Decision::Refuse(refusal(group, &text));
         }
     }
@@ -189,7 +195,8 @@ pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Deci
         let theirs = group.volumes();
         let volume = mine.intersection(&theirs).next()?;
         Some(format!(
-            "{:?} and {:?}, which runs as process {}, have the same volume {volume:?}: what two servers write there is lost",
+            "{:?} and {:?} (running as process {}) share the volume {volume:?}; data may be lost if both \
+             write to it",
             wanted.command, group.command, group.process
         ))
     };
@@ -200,11 +207,18 @@ pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Deci
 fn refusal(group: &Running, why: &str) -> Failure {
     let Running { command, process, .. } = group;
     let failure = Failure::new(format!(
-        "{command:?} runs already, as process {process}, and {why}"
+        "{command:?} is already running as process {process}, and {why}"
     ));
     failure.with_hint(match group.serves {
-        true => format!("it is a prerequisite of other commands, and ends with the last of them; a command with `prerequisites: [{command}]` uses it, too"),
-        false => format!("`vagga _logs -f` shows what it prints, `vagga _stop {command}` ends it; a command with `prerequisites: [{command}]` uses what runs, if all children have `ready`"),
+        true => format!(
+            "the group was started as a prerequisite and stops when the last command that needs it \
+             exits; to share it, set `prerequisites: [{command}]` on your command"
+        ),
+        false => format!(
+            "view its output with `vagga _logs -f`, or stop it with `vagga _stop {command}`; a command \
+             with `prerequisites: [{command}]` can share the running group if all of its services set \
+             `ready`"
+        ),
     })
 }
 
@@ -216,15 +230,15 @@ fn unusable(group: &Running, wanted: &Running) -> Failure {
         .keys()
         .find(|child| !group.children.contains_key(*child));
     let why = match missing {
-        Some(child) => format!("without {child:?}"),
-        None if group.project != wanted.project => format!("for {:?}", group.project),
-        None if group.isolated => "with a network of its own".into(),
-        None => "in the network of this machine".into(),
+        Some(child) => format!("without the service {child:?}"),
+        None if group.project != wanted.project => format!("for the project {:?}", group.project),
+        None if group.isolated => "in an isolated network".into(),
+        None => "in the host's network".into(),
     };
     Failure::new(format!(
-        "{command:?} is needed, but runs already, as process {process}, {why}"
+        "cannot use the prerequisite {command:?}: it is already running as process {process}, {why}"
     ))
-    .with_hint("end it there first: two servers on one volume would destroy its data")
+    .with_hint("stop that process first; two servers on the same volume would corrupt its data")
 }
 
 /// The same for children that are written the same way, in whatever group.
@@ -281,7 +295,7 @@ mod tests {
             panic!("typed again")
         };
         assert!(
-            failure.message.ends_with("its child \"web\" listens on 8000"),
+            failure.message.ends_with("its service \"web\" listens on 8000"),
             "{failure}"
         );
         let mut other = run.clone();
@@ -296,7 +310,10 @@ mod tests {
         let Decision::Refuse(failure) = decide(&all, true, &part) else {
             panic!("a second server")
         };
-        assert!(failure.message.ends_with("without \"queue\""), "{failure}");
+        assert!(
+            failure.message.ends_with("without the service \"queue\""),
+            "{failure}"
+        );
         let isolated = Running {
             isolated: true,
             ..all.clone()
@@ -325,7 +342,7 @@ mod tests {
         let Decision::Start(said) = decide(&tests, false, std::slice::from_ref(&tests)) else {
             panic!("nothing is shared")
         };
-        assert!(said[0].contains("\"test\" runs already, as process 7"));
+        assert!(said[0].contains("\"test\" is already running as process 7"));
         let elsewhere = [group("run", &[("app", &["other"])])];
         assert!(matches!(decide(&app, false, &elsewhere), Decision::Start(_)));
     }

@@ -219,7 +219,8 @@ impl Context<'_> {
         info: &CommandInfo,
         fixed: &[(String, String)],
     ) -> Result<Environ, Failure> {
-        let of_image = metadata::read_environ(&image.dir).at("read the variables of", &image.dir)?;
+        let of_image =
+            metadata::read_environ(&image.dir).at("read the environment variables of", &image.dir)?;
         let configured = Configured {
             image: &of_image,
             file: container.environ_file.as_ref(),
@@ -241,10 +242,10 @@ impl Context<'_> {
         let container = self.known_container(name)?;
         if container.is_data_container() {
             return Err(Failure::new(format!(
-                "Container {name:?} is a data container (it has data-dirs): no command can run in it"
+                "container {name:?} is a data container (it sets data-dirs) and cannot run commands"
             ))
             .with_hint(format!(
-                "use it as a volume of another container: `/some/dir: !Container {name}`"
+                "mount it as a volume in another container: `/some/dir: !Container {name}`"
             )));
         }
         Ok(container)
@@ -255,14 +256,14 @@ impl Context<'_> {
             .config
             .containers
             .get(name)
-            .ok_or_else(|| Failure::new(format!("Container {name:?} not found")))
+            .ok_or_else(|| Failure::new(format!("container {name:?} not found")))
     }
 
     /// The image that the container's link points to.
     fn image(&self, name: &str) -> Result<Image, Failure> {
         self.known_container(name)?;
         self.storage.current(name).ok_or_else(|| {
-            Failure::new(format!("Container {name:?} is not built"))
+            Failure::new(format!("container {name:?} is not built"))
                 .with_hint(format!("run `vagga _build {name}`"))
         })
     }
@@ -352,9 +353,14 @@ impl Context<'_> {
                 continue;
             };
             if let Volume::BindRO(_) = volume {
-                return Err(Failure::new(format!("mount {target:?}: {path:?} is not there"))
-                    .with_exit(exit::SETUP)
-                    .with_hint("/work is the project: make the file or directory, or correct its path"));
+                return Err(
+                    Failure::new(format!("cannot mount {target:?}: {path:?} does not exist"))
+                        .with_exit(exit::SETUP)
+                        .with_hint(
+                            "/work is the project directory; create the file or directory there, or correct \
+                         the path",
+                        ),
+                );
             }
             project.mkdir_all(inside, 0o755).at("create directory", inside)?;
         }
@@ -381,7 +387,7 @@ impl Context<'_> {
                 Err(_) => project.mkdir(&dir, 0o755),
             });
             if let Err(e) = made {
-                log::info!("{dir:?} cannot be made: {e}");
+                log::info!("cannot create {dir:?}: {e}");
             }
         }
     }
@@ -404,7 +410,7 @@ impl Context<'_> {
             }
             let made = self.storage.make_cache_dir(path);
             made.map_err(|e| {
-                e.about(format_args!("mount !CacheDir {path:?}"))
+                e.about(format_args!("cannot mount !CacheDir {path:?}"))
                     .with_exit(exit::SETUP)
             })?;
         }
@@ -429,7 +435,7 @@ pub fn check_external_volumes(project: &Project) -> Result<(), Failure> {
     for (name, path) in &project.settings.external_volumes {
         if let Err(e) = fs::metadata(path) {
             return Err(
-                Failure::new(format!("volume: external volume {name:?} at {path:?}: {e}"))
+                Failure::new(format!("cannot access external volume {name:?} at {path:?}: {e}"))
                     .with_exit(exit::SETUP)
                     .with_hint(format!(
                         "create {path:?}, or remove {name:?} from external-volumes in your settings"
@@ -451,8 +457,10 @@ fn command_ids(info: &CommandInfo, maps: &IdMaps) -> Result<Ids, Failure> {
             ))
             .with_exit(exit::SETUP);
             match maps.is_single() {
-                true => failure.with_hint("only id 0 exists without subordinate ids, see `vagga _doctor`"),
-                false => failure.with_hint("extend `uids` and `gids` of the container"),
+                true => failure.with_hint(
+                    "without subordinate IDs, only ID 0 exists; run `vagga _doctor` for setup instructions",
+                ),
+                false => failure.with_hint("add the ID to the container's `uids` or `gids`"),
             }
         })
     };

@@ -75,8 +75,9 @@ impl Chore {
             ),
             Chore::Resemble { dir, like } => (dir.clone(), resemble(dir, like)),
         };
-        result
-            .map_err(|e| Failure::new(format!("Can't prepare {:?}: {e}", path.full())).with_exit(exit::SETUP))
+        result.map_err(|e| {
+            Failure::new(format!("cannot prepare {:?}: {e}", path.full())).with_exit(exit::SETUP)
+        })
     }
 }
 

@@ -55,7 +55,7 @@ pub fn run(process: &ProcessSpec, link: Link, terminal: &Terminal) -> u8 {
 }
 
 fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Failure> {
-    become_first(process, &link, terminal).map_err(|e| fail(format!("Can't start the container: {e}")))?;
+    become_first(process, &link, terminal).map_err(|e| fail(format!("cannot start the container: {e}")))?;
     match link.next_order() {
         Ok(Some(Order::Begin)) => {}
         // The launcher is gone or has given up, and has said why.
@@ -78,7 +78,7 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
             .and_then(|()| loopback::up())
             .map_err(|e| {
                 fail(format!(
-                    "Can't make a network with nothing but a loopback interface: {e}"
+                    "cannot create an isolated network with a loopback interface: {e}"
                 ))
             })?;
     }
@@ -88,7 +88,7 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     let signals = (process.pid1 != Pid1Mode::exec)
         .then(|| Signals::new(&SIGNALS))
         .transpose()
-        .map_err(|e| fail(format!("Can't watch signals: {e}")))?;
+        .map_err(|e| fail(format!("cannot watch signals: {e}")))?;
     terminal.reconsider();
     match signals {
         Some(signals) => Init {
@@ -135,7 +135,7 @@ fn build_root(process: &ProcessSpec, terminal: &Terminal) -> Result<(), Failure>
     }
     match (plan.enter(), overlay) {
         (Err(e), Some(transient)) if e.is_base => {
-            log::info!("an overlay cannot be mounted ({e}), copying the image");
+            log::info!("cannot mount an overlay ({e}); copying the image instead");
             copied(plan.into_owned(), transient)
         }
         (result, _) => result.map_err(setup_error),
@@ -191,7 +191,7 @@ fn home(process: &ProcessSpec) -> PathBuf {
         }
         let changed = Root::open("/").and_then(|root| in_memory(&root, &home.path, &below));
         if let Err(e) = changed {
-            log::info!("{} cannot be written: {e}", home.path.display());
+            log::info!("cannot make {} writable: {e}", home.path.display());
         }
     }
     home.path
@@ -201,7 +201,7 @@ fn configured(process: &ProcessSpec) -> Result<Variables, Failure> {
     let Some(path) = &process.environ.file else {
         return Ok(process.environ.merge(Variables::new()));
     };
-    let error = |why: String| fail(format!("Error reading environment file {path:?}: {why}"));
+    let error = |why: String| fail(format!("cannot read the environment file {path:?}: {why}"));
     let mut text = Vec::new();
     Root::open("/")
         .and_then(|root| root.open_read(path))
@@ -265,7 +265,7 @@ fn end_with(failure: &Failure) -> ! {
 }
 
 fn not_started(e: io::Error) -> Failure {
-    fail(format!("Can't start the command: {e}"))
+    fail(format!("cannot start the command: {e}"))
 }
 
 /// Turns this process into the command; returns only on failure.
@@ -287,7 +287,7 @@ fn prepare_command(process: &ProcessSpec, terminal: &Terminal) -> Result<(), Fai
     terminal.take_lent();
     if terminal.exists() {
         if let Err(e) = console::open_anew() {
-            log::info!("the terminal has no device in the container: {e}");
+            log::info!("cannot create a terminal device in the container: {e}");
         }
     }
     let first_closed = match &process.socket {
@@ -319,7 +319,7 @@ impl Init<'_> {
         loop {
             let mut events = Vec::new();
             let ready = poll::wait(&[signals.fd(), self.link.fd()], deadline)
-                .map_err(|e| fail(format!("Can't wait for the command: {e}")))?;
+                .map_err(|e| fail(format!("cannot wait for the command: {e}")))?;
             if ready.get(1) == Some(&true) {
                 match self.link.next_order() {
                     Ok(Some(Order::GrantTerminal)) => events.push(Event::TerminalGranted),

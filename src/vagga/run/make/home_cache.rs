@@ -24,7 +24,7 @@ pub fn prepare(
         return Some((dir, None));
     }
     if let Err(e) = storage.create_dir(&storage.home_caches()) {
-        log::info!("~/.cache of {container} does not stay: {e}");
+        log::info!("~/.cache of container {container} will not be kept between runs: {e}");
         return None;
     }
     let chore = Chore::CreateVolume {

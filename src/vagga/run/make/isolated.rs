@@ -23,7 +23,7 @@ pub fn network() -> Result<Place, Failure> {
         Fork::Child => {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
-                crate::tell!("vagga: Can't bring up the loopback interface: {e}");
+                crate::tell!("vagga: cannot bring up the loopback interface: {e}");
             }
             process::exit_now(0)
         }
@@ -72,7 +72,7 @@ fn open_to_containers() {
     let groups = format!("0 {}", last.max().unwrap_or_default());
     for (name, value) in [("ip_unprivileged_port_start", "0"), ("ping_group_range", &groups)] {
         if let Err(e) = fs::write(format!("/proc/sys/net/ipv4/{name}"), value) {
-            log::info!("{name} of the isolated network stays as it is: {e}");
+            log::info!("cannot set {name} in the isolated network: {e}");
         }
     }
 }
@@ -81,12 +81,12 @@ fn open_to_containers() {
 fn open_namespaces(pid: i32, link: &Link) -> Result<(OwnedFd, OwnedFd), Failure> {
     match link.next_report().map_err(error)? {
         Some(Report::Ready) => {}
-        _ => return Err(Failure::new("Can't create an isolated network")),
+        _ => return Err(Failure::new("cannot create an isolated network")),
     }
     let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}")).map_err(error);
     Ok((open("user")?.into(), open("net")?.into()))
 }
 
 fn error(e: io::Error) -> Failure {
-    Failure::new(format!("Can't create an isolated network: {e}"))
+    Failure::new(format!("cannot create an isolated network: {e}"))
 }

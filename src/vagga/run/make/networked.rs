@@ -74,7 +74,10 @@ impl Networked {
             return Ok(None);
         }
         if isolate {
-            return Err(Failure::new("isolate-network is forbidden in conjunction with children that have a `network`, and with a !BridgeCommand"));
+            return Err(Failure::new(
+                "isolate-network cannot be combined with services that set `network`, or with a \
+                 !BridgeCommand",
+            ));
         }
         let topology = Topology::new(
             children
@@ -83,7 +86,7 @@ impl Networked {
         )?;
         let gateway = Gateway::of_caller().open();
         if gateway.is_none() {
-            log::info!("children cannot reach the outside: that needs `vagga _create_netns` once");
+            log::info!("services cannot reach external hosts; run `vagga _create_netns` once to allow this");
         }
         let hosts = hosts::text();
         Ok(Some(Networked {
@@ -126,7 +129,7 @@ impl Networked {
         for (role, process) in self.roles.iter().zip(processes) {
             places.push(
                 self.place(*role, process, &spaces)
-                    .map_err(|e| Failure::new(format!("Can't use the network of the children: {e}")))?,
+                    .map_err(|e| Failure::new(format!("cannot join the network of the services: {e}")))?,
             );
         }
         Ok((places, spaces))

@@ -29,7 +29,7 @@ pub fn read_by_shell(program: &Program, variables: &mut Variables) -> Result<Opt
     };
     let fail = |why: String| {
         let text = format!(
-            "variable {} has {} bytes with its name: {why}",
+            "environment variable {} is too large ({} bytes including its name): {why}",
             name.to_string_lossy(),
             name.len() + value.len() + 1
         );
@@ -37,11 +37,13 @@ pub fn read_by_shell(program: &Program, variables: &mut Variables) -> Result<Opt
     };
     let file = Path::new(MADE).join(FILE);
     let reader = program.after_reading(&file).ok_or_else(|| {
-        fail(format!("the kernel allows {LONGEST}")).with_hint(
-            "write `run` as text, as the shell can read longer ones; or use `accepts-arguments: true` instead of `options`",
+        fail(format!("the kernel's limit is {LONGEST} bytes")).with_hint(
+            "write `run` as a string, because the shell can load larger values, or use \
+             `accepts-arguments: true` instead of `options`",
         )
     })?;
-    write(&file, variables.iter().filter(is_long)).map_err(|e| fail(format!("can't write {file:?}: {e}")))?;
+    write(&file, variables.iter().filter(is_long))
+        .map_err(|e| fail(format!("cannot write {file:?}: {e}")))?;
     variables.retain(|name, value| !is_long(&(name, value)));
     Ok(Some(reader))
 }
@@ -86,7 +88,7 @@ mod tests {
         assert_eq!(read_by_shell(&program, &mut variables).unwrap(), None);
         variables.insert("FILES".into(), "x".repeat(LONGEST).into());
         let e = read_by_shell(&program, &mut variables).unwrap_err();
-        let expected = "variable FILES has 131077 bytes with its name: the kernel allows 131071";
+        let expected = "environment variable FILES is too large (131077 bytes including its name): the kernel's limit is 131071 bytes";
         assert_eq!(e.message, expected);
     }
 }

@@ -40,7 +40,7 @@ impl Filling {
             .and_then(|root| root.rename(&self.temporary, &self.name))
             .map_err(|e| {
                 fail(format!(
-                    "Can't rename volume {:?} to {:?}: {e}",
+                    "cannot rename volume {:?} to {:?}: {e}",
                     self.volumes.join(&self.temporary).full(),
                     self.name
                 ))
@@ -78,7 +78,7 @@ pub fn prepare(
                 command.is_some_and(|c| volume.init_command.as_deref() == Some(c) || fillers.any(|f| f == c));
             create(volumes, volume, fills, like)
         }
-        Err(e) => Err(fail(format!("Can't read {:?}: {e}", dir.full()))),
+        Err(e) => Err(fail(format!("cannot read {:?}: {e}", dir.full()))),
     }
 }
 
@@ -87,7 +87,7 @@ fn checked_name(name: &str) -> Result<&Path, Failure> {
     let (first, more) = (parts.next(), parts.next());
     if !matches!(first, Some(Component::Normal(_))) || more.is_some() || name.starts_with(".tmp.") {
         return Err(fail(format!(
-            "mount !Persistent {name:?}: the name of a volume must be a plain file name"
+            "cannot mount !Persistent {name:?}: the volume name must be a plain file name"
         )));
     }
     Ok(Path::new(name))
@@ -110,8 +110,8 @@ fn create(
     match init_command {
         _ if fills => {}
         Some(init) => {
-            return Err(fail(format!("uninitialized volume {name:?}"))
-                .with_hint(format!("run `vagga {init}`, which fills it")));
+            return Err(fail(format!("volume {name:?} is not initialized"))
+                .with_hint(format!("run `vagga {init}` to initialize it")));
         }
         None => {
             return Ok(Prepared {
@@ -130,7 +130,7 @@ fn create(
     let temporary = PathBuf::from(format!(".tmp.{name}"));
     let path = volumes.join(lock_name(name)).full();
     let lock = lock(&path, true, false)
-        .map_err(|e| fail(format!("Can't lock volume {path:?}: {e}")))?
+        .map_err(|e| fail(format!("cannot lock volume {path:?}: {e}")))?
         .ok_or_else(|| fail(format!("volume {name:?} is being initialized by another process")))?;
     Ok(Prepared {
         dir: volumes.join(&temporary),
@@ -158,8 +158,9 @@ pub fn is_filled(storage: &Storage, name: &str) -> Result<bool, Failure> {
         return Ok(is_there());
     }
     let path = volumes.join(lock_name(name));
-    let say = || crate::tell!("vagga: waits until another process has filled the volume {name:?} ({path:?})");
-    let _lock = lock_waiting(&path, say).map_err(|e| fail(format!("Can't lock volume {path:?}: {e}")))?;
+    let say =
+        || crate::tell!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
+    let _lock = lock_waiting(&path, say).map_err(|e| fail(format!("cannot lock volume {path:?}: {e}")))?;
     Ok(is_there())
 }
 
@@ -209,7 +210,7 @@ mod tests {
         let s = Storage::open(&p).unwrap();
         let v = volume("db", Some("_init"));
         let e = prepare(&p, &s, &v, Some("serve"), None).unwrap_err();
-        assert!(e.message.contains("uninitialized volume \"db\""), "{e}");
+        assert!(e.message.contains("volume \"db\" is not initialized"), "{e}");
         assert_eq!(e.exit, exit::SETUP);
         let first = prepare(&p, &s, &v, Some("_init"), None).unwrap();
         assert!(first.dir.full().ends_with(".volumes/.tmp.db"));

@@ -57,7 +57,9 @@ impl Registry {
     /// Opens the list of a project.
     pub fn open(storage: &Storage) -> Result<Registry, Failure> {
         Registry::open_saying(storage, &|path| {
-            crate::tell!("vagga: waits for another vagga that starts or ends a group ({path:?})");
+            crate::tell!(
+                "vagga: waiting for another vagga process to start or stop a service group ({path:?})"
+            );
         })
     }
 
@@ -69,7 +71,7 @@ impl Registry {
         }
         let path = dir.join("lock");
         let lock = lock_waiting(&path, || say(&path))
-            .map_err(|e| Failure::new(format!("Can't find out what runs: {path:?}: {e}")))?;
+            .map_err(|e| Failure::new(format!("cannot lock the list of running commands {path:?}: {e}")))?;
         Ok(Registry { dir, lock })
     }
 
@@ -79,7 +81,9 @@ impl Registry {
         for entry in fs::read_dir(&self.dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "json") {
-                let found = look(&path).inspect_err(|e| log::warn!("{path:?} does not say what runs: {e}"));
+                let found = look(&path).inspect_err(|e| {
+                    log::warn!("cannot read the record of a running command from {path:?}: {e}")
+                });
                 all.extend(found.ok().flatten());
             }
         }
@@ -93,7 +97,8 @@ impl Registry {
         entry
             .inspect_err(|e| {
                 let text = format!(
-                    "other commands can't know that {name:?} runs: {:?}: {e}",
+                    "cannot register {name:?} as running, so other vagga commands will not find it: \
+                     {:?}: {e}",
                     self.dir
                 );
                 log::log!(weight(running), "{text}")
@@ -109,7 +114,11 @@ impl Registry {
         let lock = lock_file(text, true)?.ok_or(io::ErrorKind::WouldBlock)?;
         let listener = listen(&socket)
             .inspect_err(|e| {
-                let text = format!("other commands can't use {:?}: {socket:?}: {e}", running.command);
+                let text = format!(
+                    "other vagga commands will not be able to connect to {:?}: cannot listen on \
+                     {socket:?}: {e}",
+                    running.command
+                );
                 log::log!(weight(running), "{text}")
             })
             .ok();

@@ -17,13 +17,13 @@ enum Address {
 }
 
 /// Why a port is refused.
-const BAD_PORT: &str = "a port is a number up to 65535";
+const BAD_PORT: &str = "the port must be a number up to 65535";
 
 /// Binds and listens (SO_REUSEADDR, close-on-exec). Errors: exit 121 with the value and the reason.
 pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
     let fail = |why: String| {
-        let text = format!("Error listening {value:?}: {why}");
-        Failure::new(text).with_hint("this is the `pass-tcp-socket` of the command")
+        let text = format!("cannot listen on {value:?}: {why}");
+        Failure::new(text).with_hint("check the command's `pass-tcp-socket`")
     };
     let address = match parse(value).map_err(|why| fail(why.into()))? {
         Address::Numeric(address) => address,
@@ -32,7 +32,7 @@ pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
             found
                 .first()
                 .copied()
-                .ok_or_else(|| fail("the name has no address".into()))?
+                .ok_or_else(|| fail("the hostname does not resolve to an address".into()))?
         }
     };
     let listener = TcpListener::bind(address).map_err(|e| {
@@ -48,7 +48,10 @@ pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
 /// What to do where only root may take a port.
 fn low_port(port: u16) -> String {
     let setting = format!("net.ipv4.ip_unprivileged_port_start={port}");
-    format!("use a port from 1024 on, or let all users of this machine take it: `sudo sysctl {setting}`")
+    format!(
+        "use port 1024 or higher, or allow all users of this host to bind this port: `sudo sysctl \
+         {setting}`"
+    )
 }
 
 /// `8080`, `*:8080`, `192.0.2.1:8080`, `[2001:db8::1]:8080`, `name:8080`.
@@ -71,7 +74,7 @@ fn parse(value: &str) -> Result<Address, &'static str> {
     )?;
     let port = port.parse().map_err(|_| BAD_PORT)?;
     if name.is_empty() || name.contains(':') || name.contains('[') {
-        return Err("bad address");
+        return Err("invalid address");
     }
     Ok(Address::Named(name.to_string(), port))
 }
@@ -102,7 +105,7 @@ mod tests {
     fn bad_text_is_a_launcher_error_with_the_value() {
         let e = listen("foo").unwrap_err();
         assert_eq!(e.exit, exit::LAUNCHER);
-        assert!(e.message.starts_with("Error listening \"foo\": "), "{e}");
+        assert!(e.message.starts_with("cannot listen on \"foo\": "), "{e}");
     }
 
     #[test]

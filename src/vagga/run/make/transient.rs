@@ -186,7 +186,7 @@ fn remove(all: &Stored, name: &Path) {
     let removed = all.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
         if let Err(e) = remove_with_ids(all, name) {
-            log::warn!("can't remove {:?}: {e}", all.join(name).full());
+            log::warn!("cannot remove {:?}: {e}", all.join(name).full());
         }
     }
 }
@@ -231,5 +231,5 @@ fn remove_with_ids(all: &Stored, name: &Path) -> Result<(), String> {
 }
 
 fn fail(path: &Path, e: &io::Error) -> Failure {
-    Failure::new(format!("Can't make the writable copy {path:?}: {e}")).with_exit(exit::SETUP)
+    Failure::new(format!("cannot create the writable copy {path:?}: {e}")).with_exit(exit::SETUP)
 }

@@ -90,7 +90,7 @@ pub fn start(
     behind: &Behind<'_>,
     run: &mut dyn FnMut(Door) -> Result<u8, Failure>,
 ) -> Result<Begun, Failure> {
-    let fail = |e: io::Error| Failure::new(format!("Can't start {name:?}: {e}"));
+    let fail = |e: io::Error| Failure::new(format!("cannot start {name:?}: {e}"));
     let signals = Signals::new(&SIGNALS).map_err(fail)?;
     let (ours, theirs) = Passage::pair().map_err(fail)?;
     let shared = claim.as_ref().filter(|(_, running)| running.takes_something());
@@ -141,7 +141,7 @@ fn lead(
     behind: &Behind<'_>,
     run: &mut dyn FnMut(Door) -> Result<u8, Failure>,
 ) -> u8 {
-    let fail = |e: io::Error| Failure::new(format!("Can't go to the background: {e}"));
+    let fail = |e: io::Error| Failure::new(format!("cannot run the service group in the background: {e}"));
     let door = || {
         let outlives = streams.is_some();
         detach(streams)?;
@@ -207,7 +207,7 @@ impl Services {
             }
             if let (Some((process, _)), [false, false]) = (announce, &ready[..]) {
                 crate::tell!(
-                    "vagga: waits until {:?} is ready, which process {process} runs",
+                    "vagga: waiting for {:?} (started by process {process}) to become ready",
                     self.name
                 );
                 announce = None;
@@ -246,9 +246,12 @@ impl Services {
         let Services { name, process, .. } = self;
         match process {
             Some(process) => {
-                format!("{name:?}, which process {process} ran, has ended, but is still needed here")
+                format!(
+                    "the prerequisite {name:?} (started by process {process}) exited while this command \
+                     still needed it"
+                )
             }
-            None => format!("The processes of {name:?} have ended, but other commands still need them"),
+            None => format!("the services of {name:?} exited while other commands still needed them"),
         }
     }
 
@@ -296,7 +299,11 @@ impl Drop for Services {
     fn drop(&mut self) {
         let begun = Instant::now();
         let _ = self.leave();
-        log::info!("left {:?} in {:?}", self.name, begun.elapsed());
+        log::info!(
+            "disconnected from service group {:?} in {:?}",
+            self.name,
+            begun.elapsed()
+        );
     }
 }
 
@@ -324,10 +331,11 @@ impl<'a> Behind<'a> {
             match first {
                 Some((other, same)) if same != network => {
                     return Err(Failure::new(format!(
-                        "{:?} and {:?} are in different networks, and a command can only be in one",
+                        "prerequisites {:?} and {:?} use different networks, but a command can join only \
+                         one",
                         other.name, one.name
                     ))
-                    .with_hint("give both `isolate-network` or none, or make one group of them"));
+                    .with_hint("set `isolate-network` on both or on neither, or merge them into one group"));
                 }
                 _ => first = Some((one, network)),
             }

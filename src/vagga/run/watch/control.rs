@@ -112,7 +112,7 @@ impl Asker {
         let named = |name: &str| {
             group
                 .index(name)
-                .ok_or_else(|| refusal(format!("there is no child {name:?}")))
+                .ok_or_else(|| refusal(format!("the group has no service named {name:?}")))
         };
         let wish = |name: &str, wish| match named(name) {
             Err(refusal) => Reaction::Answer(refusal),
@@ -121,10 +121,16 @@ impl Asker {
             Ok(_) => Reaction::Wait,
         };
         match &self.request {
-            None => Reaction::Answer(refusal("another version of vagga runs the group".into())),
+            None => Reaction::Answer(refusal(
+                "the group was started by a different version of vagga; stop it in its terminal and \
+                 start it again"
+                    .into(),
+            )),
             Some(Request::Children) => Reaction::Answer(children(group)),
             Some(Request::Log(wanted)) => match log.map(|log| log.lines(wanted)) {
-                None => Reaction::Answer(refusal("it prints in its own terminal alone".into())),
+                None => Reaction::Answer(refusal(
+                    "logs are kept only for service groups; this command prints to its own terminal".into(),
+                )),
                 Some(lines) if lines.is_empty() && wanted.wait => Reaction::Wait,
                 Some(lines) => Reaction::Answer(Answer {
                     lines,
@@ -132,7 +138,8 @@ impl Asker {
                 }),
             },
             Some(Request::Restart(_)) if log.is_none() => {
-                let text = "it is no group: `vagga _stop` ends it, then start it again";
+                let text =
+                    "only services can be restarted; stop this command with `vagga _stop` and run it again";
                 Reaction::Answer(refusal(text.into()))
             }
             Some(Request::Stop(name)) => wish(name, Wish::Stop),

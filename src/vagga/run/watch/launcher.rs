@@ -80,7 +80,7 @@ impl Launcher {
         signals.extend([libc::SIGUSR1, libc::SIGUSR2]);
         signals.extend(output.is_some().then_some(libc::SIGWINCH));
         let signals =
-            Signals::new(&signals).map_err(|e| Failure::new(format!("Can't watch signals: {e}")))?;
+            Signals::new(&signals).map_err(|e| Failure::new(format!("cannot watch signals: {e}")))?;
         Ok(Launcher {
             signals,
             terminal: Terminal::open(),
@@ -121,13 +121,13 @@ impl Launcher {
     /// Starts a process in its own namespaces. Errors: exit 121.
     pub fn start(&self, process: &ProcessSpec) -> Result<Running, Failure> {
         let fail = |what: &str, e: &io::Error| Failure::new(format!("{what}: {e}"));
-        let (ours, theirs) = Link::pair().map_err(|e| fail("Can't make a socket pair", &e))?;
+        let (ours, theirs) = Link::pair().map_err(|e| fail("cannot create a socket pair", &e))?;
         let namespaces = Namespaces::USER | Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC;
         let fork = process::fork(process::Options {
             blocked: &SIGNALS,
             ..namespaces.into()
         })
-        .map_err(|e| namespaces_refused("Can't create user namespace", &e))?;
+        .map_err(|e| namespaces_refused("cannot create a user namespace", &e))?;
         let Fork::Parent(child) = fork else {
             drop(ours);
             self.become_first(process, theirs);
@@ -135,7 +135,7 @@ impl Launcher {
         drop(theirs);
         let begun = process.maps.write(child.pid).and_then(|()| {
             ours.order(Order::Begin)
-                .map_err(|e| fail("Can't start the container", &e))
+                .map_err(|e| fail("cannot start the container", &e))
         });
         if let Err(e) = begun {
             // It ends by itself when its link is closed.
@@ -164,7 +164,7 @@ impl Launcher {
     /// Starts the children as the group decides and attends to them until all have ended. Returns the status
     /// for the shell.
     pub fn attend(&mut self, group: &mut Group, roster: &mut Roster<'_>) -> Result<u8, Failure> {
-        let fail = |e: io::Error| Failure::new(format!("Can't wait for processes: {e}"));
+        let fail = |e: io::Error| Failure::new(format!("cannot wait for processes: {e}"));
         self.refresh_block(group);
         self.event(group, roster, Event::Begin);
         if roster.running.iter().any(|r| r.direct) && roster.running.len() == 1 && self.terminal.is_ours() {
@@ -407,7 +407,12 @@ impl Launcher {
         if let Some(output) = self.output.borrow_mut().as_mut() {
             let streams = output.open(index);
             *self.streams.borrow_mut() = streams
-                .inspect_err(|e| log::warn!("{} prints past vagga: {e}", group.name(index)))
+                .inspect_err(|e| {
+                    log::warn!(
+                        "cannot capture the output of {}; it goes directly to the terminal: {e}",
+                        group.name(index)
+                    )
+                })
                 .unwrap_or_default();
         }
         let started = (roster.starter)(self, index);

@@ -57,7 +57,7 @@ struct Place {
 /// Runs a program beside the command of the container with this first process. The result is its status for the
 /// shell.
 pub fn run(first: i32, argv: &[String]) -> Result<u8, Failure> {
-    let fail = |e: io::Error| Failure::new(format!("Can't enter the container of process {first}: {e}"));
+    let fail = |e: io::Error| Failure::new(format!("cannot enter the container of process {first}: {e}"));
     let place = command_of(first).and_then(Place::of).map_err(fail)?;
     let program = Program::new(&Run::Command(argv.to_vec()), &[], &[]);
     let mut launcher = Launcher::new(None, None)?;
@@ -165,7 +165,7 @@ fn start(place: &Place, program: &Program) -> io::Result<Running> {
             drop(pid);
             let result = spawn(place, program, File::from(report));
             if let Err(e) = &result {
-                crate::tell!("vagga: Can't enter the container: {e}");
+                crate::tell!("vagga: cannot enter the container: {e}");
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }
@@ -175,7 +175,7 @@ fn start(place: &Place, program: &Program) -> io::Result<Running> {
             let told = File::from(pid).read_exact(&mut number);
             match process::wait(Some(spawner.pid), WaitOptions::default())? {
                 Some((_, Status::Exited(0))) => told?,
-                _ => return Err(io::Error::other("see above")),
+                _ => return Err(io::Error::other("see the error above")),
             }
             let pid = i32::from_ne_bytes(number);
             let pidfd = pidfd::open(pid).ok();
@@ -202,7 +202,7 @@ fn spawn(place: &Place, program: &Program, mut report: File) -> io::Result<()> {
             drop(report);
             let failure = match become_neighbour(place) {
                 Ok(()) => program.exec(&environment(place)),
-                Err(e) => e.about("Can't start the program").with_exit(exit::SETUP),
+                Err(e) => e.about("cannot start the program").with_exit(exit::SETUP),
             };
             crate::tell!("vagga: {}", failure.report());
             process::exit_now(failure.exit.into())

@@ -66,7 +66,7 @@ impl Probe {
             _ => None,
         };
         Ok(Probe {
-            condition: condition.ok_or_else(|| Failure::new("bad `ready`"))?,
+            condition: condition.ok_or_else(|| Failure::new("invalid `ready` check"))?,
             interval: Duration::from_millis(ready.interval),
         })
     }

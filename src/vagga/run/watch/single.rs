@@ -40,7 +40,7 @@ pub fn run(
     set_banner(&mut launcher, common);
     launcher.set_door(mention());
     let mut starter = |_: &Launcher, _: usize| {
-        let again = || Failure::new("the command has been started already");
+        let again = || Failure::new("the command has already been started");
         running.take().ok_or_else(again)
     };
     let result = launcher.attend(&mut group, &mut Roster::new(1, &mut starter));

@@ -34,10 +34,10 @@ pub fn run(
 ) -> Result<u8, Failure> {
     let children = selected(&info.children, &args.only, &args.exclude);
     if children.is_empty() {
-        return Err(
-            Failure::new(format!("no children matching in supervise command {name:?}"))
-                .with_exit(exit::NO_COMMAND),
-        );
+        return Err(Failure::new(format!(
+            "no services of group {name:?} are selected; check --only and --exclude"
+        ))
+        .with_exit(exit::NO_COMMAND));
     }
     let isolate = context.globals.isolate_network || info.common.isolate_network;
     let network = Networked::new(&children, isolate)?;
@@ -59,7 +59,7 @@ pub fn run(
             let (places, spaces) = network.places(&mut processes)?;
             let forwarder = spaces.place_of_bridge().and_then(|bridge| ports.forward(&bridge));
             let forwarder =
-                forwarder.map_err(|e| Failure::new(format!("Can't lead ports to children: {e}")))?;
+                forwarder.map_err(|e| Failure::new(format!("cannot forward ports to the services: {e}")))?;
             (places, Some((forwarder, spaces)))
         }
         None => (Vec::new(), None),
@@ -80,7 +80,7 @@ pub fn run(
     let mut starter = |launcher: &Launcher, index: usize| {
         let process = processes
             .get_mut(index)
-            .ok_or_else(|| Failure::new("no such child"))?;
+            .ok_or_else(|| Failure::new("no such service"))?;
         let own = places.get(index).and_then(Option::as_ref);
         let common = children.get(index).map(|(_, child)| &child.info().common);
         if let (None, Some(address)) = (&process.socket, common.and_then(|c| c.pass_tcp_socket.as_ref())) {

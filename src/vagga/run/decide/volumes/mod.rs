@@ -280,7 +280,7 @@ fn defaults() -> BTreeMap<PathBuf, Volume> {
 fn check_target(path: &Path) -> Result<(), Failure> {
     if path == Path::new("/") || path == Path::new(WORK) {
         return Err(fail(format!(
-            "mount {path:?}: a volume cannot hide {path:?}, only directories below it"
+            "cannot mount a volume at {path:?}; use a directory below {path:?} instead"
         )));
     }
     Ok(())
@@ -373,7 +373,7 @@ fn bind_source(path: &Path, s: &Sources<'_>) -> Result<Source, Failure> {
     }
     let Ok(name) = path.strip_prefix("/volumes") else {
         return Err(fail(format!(
-            "mount source {path:?} must begin with /work, /volumes/NAME or /vagga/root"
+            "mount source {path:?} must start with /work, /volumes/NAME or /vagga/root"
         )));
     };
     for (volume, host) in s.external {
@@ -393,15 +393,17 @@ fn bind_source(path: &Path, s: &Sources<'_>) -> Result<Source, Failure> {
 
 fn cache_dir(path: &Path, s: &Sources<'_>) -> Result<Source, Failure> {
     if path.as_os_str().is_empty() {
-        return Err(fail("mount !CacheDir: path must not be empty"));
+        return Err(fail("cannot mount !CacheDir: the path must not be empty"));
     }
     if path.is_absolute() {
         return Err(fail(format!(
-            "mount !CacheDir {path:?}: path must not be absolute"
+            "cannot mount !CacheDir {path:?}: the path must be relative"
         )));
     }
     if !path.components().all(|c| matches!(c, Component::Normal(_))) {
-        return Err(fail(format!("mount !CacheDir {path:?}: the /../ is not allowed")));
+        return Err(fail(format!(
+            "cannot mount !CacheDir {path:?}: the path must not contain `..`"
+        )));
     }
     Ok(Source::Beneath {
         dir: s.cache.into(),

@@ -169,10 +169,13 @@ fn every_kind_has_its_operation() {
 fn bad_sources_and_targets_are_refused() {
     let message = |path: &str, v| plan(&container(), &[(path, v)]).unwrap_err();
     let e = message("/x", Volume::CacheDir("".into()));
-    assert_eq!(e.message, "mount !CacheDir: path must not be empty");
+    assert_eq!(e.message, "cannot mount !CacheDir: the path must not be empty");
     assert_eq!(e.exit, exit::SETUP);
     let e = message("/x", Volume::CacheDir("/cache".into()));
-    assert_eq!(e.message, "mount !CacheDir \"/cache\": path must not be absolute");
+    assert_eq!(
+        e.message,
+        "cannot mount !CacheDir \"/cache\": the path must be relative"
+    );
     message("/x", Volume::CacheDir("../x".into()));
     message("/x", Volume::BindRW("/etc".into()));
     message("/x", Volume::BindRW("/volumes/nosuch".into()));

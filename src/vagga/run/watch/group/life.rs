@@ -76,7 +76,7 @@ impl Group {
                     actions.push(Action::Start(index));
                 }
                 (Life::Waiting, Some(names)) if announce => {
-                    actions.push(detail(index, format!("waits for {names}")));
+                    actions.push(detail(index, format!("waiting for {names}")));
                 }
                 _ => {}
             }
@@ -132,7 +132,10 @@ impl Group {
         let member = self.members.get(child).filter(waits);
         let port = member.and_then(|m| m.rules.port.as_deref());
         let text = |port| {
-            format!("another program of this machine listens on {port}: end it, or choose another port")
+            format!(
+                "another program on this host is already listening on {port}; stop it, or choose another \
+                 port"
+            )
         };
         port.map(|port| note(child, text(port))).into_iter().collect()
     }
@@ -188,12 +191,15 @@ impl Group {
         let mut missed = Vec::new();
         for (index, member) in self.members.iter().enumerate() {
             if let (0, Some(names)) = (member.starts, self.missing(index)) {
-                missed.push(note(index, format!("has not run: it waited for {names}")));
-            } else if !member.has_ended() && self.needs(index, child) {
-                let text = format!("had not finished, but {ended} has ended, for which it waited");
                 missed.push(note(
                     index,
-                    format!("{text}: if that is all {ended} does, give it `job: true`"),
+                    format!("never started, because it was waiting for {names}"),
+                ));
+            } else if !member.has_ended() && self.needs(index, child) {
+                let text = format!("was still running when its dependency {ended} exited");
+                missed.push(note(
+                    index,
+                    format!("{text}; if {ended} is meant to run once and exit, set `job: true` on it"),
                 ));
             }
         }
@@ -222,7 +228,7 @@ impl Group {
         let mut actions = self.free_terminal(child);
         self.end(child, false);
         if !self.is_stopping() {
-            actions.extend(self.shut_down(child, "could not be run", exit::NO_COMMAND, now));
+            actions.extend(self.shut_down(child, "failed to start", exit::NO_COMMAND, now));
         }
         actions
     }
@@ -235,7 +241,7 @@ impl Group {
 
     fn rest(&mut self, child: usize, what: &str, now: Instant) -> Option<Action> {
         let pause = self.members.get_mut(child)?.rest(now);
-        Some(note(child, format!("{what}, starts again in {}", seconds(pause))))
+        Some(note(child, format!("{what}, restarting in {}", seconds(pause))))
     }
 
     fn shut_down(&mut self, child: usize, what: &str, code: u8, now: Instant) -> Vec<Action> {

@@ -47,17 +47,17 @@ impl Group {
         let last = || member.last_end.as_deref();
         match member.life {
             Life::Waiting => match self.missing(index) {
-                Some(names) => format!("waits for {names}"),
-                None => "waits".into(),
+                Some(names) => format!("waiting for {names}"),
+                None => "waiting".into(),
             },
-            Life::Starting => "starts".into(),
-            Life::Running { .. } if self.is_stopping() => "stops".into(),
-            Life::Running { ready: false, .. } if !member.rules.job => "is not ready yet".into(),
+            Life::Starting => "starting".into(),
+            Life::Running { .. } if self.is_stopping() => "stopping".into(),
+            Life::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
             Life::Running { .. } if member.rules.ready_within.is_some() => "ready".into(),
             Life::Running { .. } => "running".into(),
-            Life::Dismissed if member.wish.is_some() => "stops".into(),
-            Life::Dismissed => "was not ready in time, stops".into(),
-            Life::Resting { .. } => format!("{}, starts again", last().unwrap_or("ended")),
+            Life::Dismissed if member.wish.is_some() => "stopping".into(),
+            Life::Dismissed => "readiness timeout, stopping".into(),
+            Life::Resting { .. } => format!("{}, restarting", last().unwrap_or("exited")),
             Life::Ended { fine: true } => "finished".into(),
             Life::Ended { fine: false } => last().unwrap_or("not started").into(),
         }

@@ -21,7 +21,7 @@ pub fn lines(title: &str, children: &[Standing<'_>], time: &dyn Fn(Instant) -> S
         }
         plain(line.trim_end())
     };
-    let heading = plain(&format!("-- {title} (Ctrl-C stops all) --"));
+    let heading = plain(&format!("-- {title} (Ctrl-C stops all services) --"));
     std::iter::once(heading)
         .chain(children.iter().map(line))
         .collect()
@@ -53,16 +53,16 @@ mod tests {
         let now = Instant::now();
         let children = [
             child("web", "ready", Some(now), 12),
-            child("worker", "waits for web", None, 0),
+            child("worker", "waiting for web", None, 0),
             child("db", "running", Some(now), 0),
         ];
         let shown = lines("run", &children, &|_| "14:03:12".into());
         assert_eq!(
             shown,
             [
-                "-- run (Ctrl-C stops all) --",
+                "-- run (Ctrl-C stops all services) --",
                 " web     ready          since 14:03:12  restarts 12",
-                " worker  waits for web",
+                " worker  waiting for web",
                 " db      running        since 14:03:12",
             ]
         );
@@ -73,6 +73,9 @@ mod tests {
         let shown = lines("a\x1b[2J", &[child("b\nc\x07", "running", None, 0)], &|_| {
             String::new()
         });
-        assert_eq!(shown, ["-- a?[2J (Ctrl-C stops all) --", " b?c?  running"]);
+        assert_eq!(
+            shown,
+            ["-- a?[2J (Ctrl-C stops all services) --", " b?c?  running"]
+        );
     }
 }

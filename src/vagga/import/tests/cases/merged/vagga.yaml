@@ -1,8 +1,8 @@
-# Made from compose.yaml and compose.override.yaml by `vagga _import`. This file is yours now: change it as you like.
-# `vagga up` runs everything, an edit of the sources is seen at once.
-# compose.yaml:1: include: there is no elsewhere/compose.yaml in this project
-# The service far is not taken over:
-#   compose.yaml:11: extends: there is no such file or service in this project
+# Generated from compose.yaml and compose.override.yaml by `vagga _import`. You can edit this file freely.
+# `vagga up` runs all services. Changes to the source files take effect immediately.
+# compose.yaml:1: include: elsewhere/compose.yaml does not exist in this project
+# The service far was not imported:
+#   compose.yaml:11: extends: the file or service does not exist in this project
 containers:
   extra:
     setup:

@@ -1,5 +1,5 @@
-# Made from docker-compose.yml by `vagga _import`. This file is yours now: change it as you like.
-# `vagga up` runs everything, an edit of the sources is seen at once.
+# Generated from docker-compose.yml by `vagga _import`. You can edit this file freely.
+# `vagga up` runs all services. Changes to the source files take effect immediately.
 containers:
   app:
     setup:
@@ -12,18 +12,18 @@ commands:
     description: Run the services of docker-compose.yml
     mode: wait-all-successful
     children:
-      # docker-compose.yml:13: network_mode: in the network of this machine the other services are at 127.0.0.1, by their `ports`
-      # docker-compose.yml:5: dockerfile is no key of a service
-      # docker-compose.yml:9: mem_limit has no counterpart
-      # docker-compose.yml:10: cap_add has no counterpart: services have the rights of the one who starts them
-      # docker-compose.yml:11: extra_hosts: write them into /etc/hosts of this machine
-      # docker-compose.yml:12: labels has no counterpart
+      # docker-compose.yml:13: network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`
+      # docker-compose.yml:5: unknown service key dockerfile
+      # docker-compose.yml:9: mem_limit is not supported
+      # docker-compose.yml:10: cap_add is not supported: services run with the privileges of the user who starts them
+      # docker-compose.yml:11: extra_hosts is not supported; add the entries to /etc/hosts on the host
+      # docker-compose.yml:12: labels is not supported
       app: !Command
         container: app
         run: !Image
         write-mode: transient-hard-link-copy
-      # docker-compose.yml:16: volumes_from has no counterpart
-      # docker-compose.yml:18: read_only: it can write here; what it changes is gone afterwards
+      # docker-compose.yml:16: volumes_from is not supported
+      # docker-compose.yml:18: read_only is ignored: the root file system is writable, and changes are discarded on exit
       cache: !Command
         container: cache
         run: !Image { entrypoint: [/bin/serve, "--fast"] }

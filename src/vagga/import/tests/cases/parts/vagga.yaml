@@ -1,8 +1,8 @@
-# Made from compose.yaml and dev/more.yaml by `vagga _import`. This file is yours now: change it as you like.
-# `vagga up` runs everything, an edit of the sources is seen at once.
-# Values of .env are written in here: VERSION, SECRET.
-# .env:4: a single `$` in PRICE stays one; Compose wants `$$` or single quotes
-# compose.yaml:12: a single `$` stays one; Compose wants `$$`
+# Generated from compose.yaml and dev/more.yaml by `vagga _import`. You can edit this file freely.
+# `vagga up` runs all services. Changes to the source files take effect immediately.
+# These values were copied from .env: VERSION, SECRET.
+# .env:4: a single `$` in PRICE was kept as a literal character; Compose expects `$$` or single quotes
+# compose.yaml:12: a single `$` was kept as a literal character; Compose expects `$$`
 containers:
   db:
     setup:
@@ -39,7 +39,7 @@ commands:
           /run/secrets: !Tmpfs { files: { token: "it is $ecret", key: "" } }
           /run/secrets/key: !BindRO /work/key.txt
   up-never: !Supervise
-    description: The same with the profile never
+    description: Also run the services of the profile never
     mode: wait-all-successful
     children:
       <<: *services

@@ -1,5 +1,5 @@
-# Made from Procfile by `vagga _import`. This file is yours now: change it as you like.
-# `vagga up` runs all processes; each has its PORT, as with foreman.
+# Generated from Procfile by `vagga _import`. You can edit this file freely.
+# `vagga up` runs all processes. Each gets its own PORT environment variable, as with foreman.
 containers:
   python:
     setup:

@@ -1,9 +1,9 @@
-# Made from compose.yaml by `vagga _import`. This file is yours now: change it as you like.
-# `vagga up` runs everything, an edit of the sources is seen at once.
-# Values of .env are written in here: PASSWORD, DEBUG.
-# compose.yaml:35: the variable NOWHERE has no value: it is empty here
-# The service proxy is not taken over:
-#   compose.yaml:83: it talks to the engine of Docker, which is not there
+# Generated from compose.yaml by `vagga _import`. You can edit this file freely.
+# `vagga up` runs all services. Changes to the source files take effect immediately.
+# These values were copied from .env: PASSWORD, DEBUG.
+# compose.yaml:35: the variable NOWHERE is not set and was replaced with an empty string
+# The service proxy was not imported:
+#   compose.yaml:83: the service needs the Docker daemon's socket, which vagga does not provide
 containers:
   web:
     setup:
@@ -24,13 +24,13 @@ commands:
     mode: wait-all-successful
     kill-unresponsive-after: 60
     children: &services
-      # compose.yaml:22: ports: 80 is 8080 here: ports below 1024 belong to root
-      # compose.yaml:25: ports: "5353:53/udp" is left out: only ports of TCP lead to services
-      # compose.yaml:29: volumes: ~/.aws is outside of the project: name it in `external-volumes` of your settings, then write `/root/.aws: !BindRW /volumes/NAME`
-      # compose.yaml:30: volumes: uploads: it is made elsewhere; here it begins empty, or with what the image has
-      # compose.yaml:19: logging has no counterpart
-      # compose.yaml:40: deploy: one process runs here, not 2
-      # compose.yaml:41: frobnicate is no key of a service
+      # compose.yaml:22: ports: host port 80 was changed to 8080, because ports below 1024 require root
+      # compose.yaml:25: ports: "5353:53/udp" was skipped: only TCP ports can be forwarded
+      # compose.yaml:29: volumes: ~/.aws is outside the project; add it to `external-volumes` in your settings, then write `/root/.aws: !BindRW /volumes/NAME`
+      # compose.yaml:30: volumes: uploads: external volumes are not imported; this volume starts empty or with the image's files
+      # compose.yaml:19: logging is not supported
+      # compose.yaml:40: deploy: vagga runs one instance instead of 2
+      # compose.yaml:41: unknown service key frobnicate
       web: !Command
         container: web
         run: !Image { command: [npm, run, dev, "--", "--title", "two words"] }
@@ -46,7 +46,7 @@ commands:
           /app/node_modules: !Persistent up.web.app-node_modules.fa11bf5a
           /data/uploads: !Persistent uploads
         after: [db, migrate]
-      # compose.yaml:44: logging has no counterpart
+      # compose.yaml:44: logging is not supported
       migrate: !Command
         container: web
         run: !Image { command: [npm, run, migrate] }
@@ -74,12 +74,12 @@ commands:
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.5 }
   up-tools: !Supervise
-    description: The same with the profile tools
+    description: Also run the services of the profile tools
     mode: wait-all-successful
     kill-unresponsive-after: 60
     children:
       <<: *services
-      # compose.yaml:77: ports: 8080 is 8081 here: another service has 8080
+      # compose.yaml:77: ports: host port 8080 was changed to 8081, because another service uses 8080
       adminer: !Command
         container: adminer
         run: !Image

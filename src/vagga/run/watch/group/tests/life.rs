@@ -55,7 +55,7 @@ fn a_port_of_somebody_else_is_told_while_the_child_is_waited_for() {
         &[("app", after(&[1])), ("db", rules)],
     );
     let actions = run(&mut g, Event::Taken(1), t);
-    assert!(notes(&actions)[0].starts_with("another program of this machine listens on 5432"));
+    assert!(notes(&actions)[0].starts_with("another program on this host is already listening on 5432"));
     assert!(starts(&actions).is_empty());
     run(&mut g, Event::Ready(1), t);
     assert!(run(&mut g, Event::Taken(1), t).is_empty());
@@ -70,7 +70,7 @@ fn a_child_starts_when_all_before_it_are_ready() {
     ];
     let (mut g, t, actions) = begun(SuperviseMode::stop_on_failure, &rules);
     assert_eq!(starts(&actions), [1, 2]);
-    assert_eq!(notes(&actions)[0], "waits for db, redis");
+    assert_eq!(notes(&actions)[0], "waiting for db, redis");
     assert!(!g.is_ready());
     let actions = run(&mut g, Event::Ready(1), t + 812 * MS);
     assert_eq!(notes(&actions), ["ready after 0.812s"]);
@@ -202,7 +202,7 @@ fn with_restart_it_is_stopped_and_started_again() {
     let actions = run(&mut g, Event::Ended(0, Status::Exited(0)), late + GRACE);
     assert_eq!(
         notes(&actions),
-        ["exited with code 0, starts again in 0.1s"],
+        ["exited with code 0, restarting in 0.1s"],
         "late is a failure whatever the status"
     );
     let actions = run(&mut g, Event::Deadline, late + GRACE + 100 * MS);

@@ -192,7 +192,7 @@ fn one_command_is_killed_only_when_vagga_has_to_end() {
 fn child_that_does_not_start_ends_the_group_with_127() {
     let (mut g, t) = group(SuperviseMode::wait_all_successful, &["a", "b"]);
     let actions = g.step(Event::NotStarted(1), t, true);
-    assert!(matches!(&actions[0], Action::Out(line) if line.contains("b:101 could not be run")));
+    assert!(matches!(&actions[0], Action::Out(line) if line.contains("b:101 failed to start")));
     g.step(Event::Ended(0, Status::Exited(0)), t, true);
     assert_eq!(g.result(), Some(127));
 }
