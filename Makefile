@@ -226,14 +226,16 @@ Section: admin
 Priority: optional
 Recommends: uidmap, gpgv | sqv
 Description: containers for development and production
- vagga builds the containers a project describes in vagga.yaml and runs its
- commands in them, without a daemon and without root.
+ vagga builds rootless development containers from a project's vagga.yaml and
+ runs commands in them, without a daemon.
  .
- lithos runs containers in production: lithos_tree supervises them, with
- limits that the operator sets.
+ lithos supervises containers in production and enforces the limits that the
+ operator sets.
  .
- cantal measures machines and finds the others of a cluster, and verwalter
- decides there what runs where. Services are installed but not enabled.
+ cantal collects metrics and discovers the nodes of a cluster. verwalter
+ schedules and deploys applications on those nodes.
+ .
+ The services are installed but not enabled.
 endef
 export CONTROL
 

@@ -1,18 +1,18 @@
-# Sourced by the demonstrations.
+# Helper functions for the demo scripts.
 #
-# `progress TEXT COMMAND…` shows one line while the command runs: what it is for, how long it has taken, what it said last. All that
-# it says goes to the file $DEMO_LOG; when it fails, the end of that is shown.
-# `foreground COMMAND…` runs a command with the terminal.
-# `needs ADDRESS:PORT…` ends the script where another program listens, before anything is built.
+# `progress TEXT COMMAND…` runs a command and shows a status line with TEXT, the elapsed time and the last line of output.
+# The full output goes to $DEMO_LOG, and its end is printed if the command fails.
+# `foreground COMMAND…` runs a command attached to the terminal.
+# `needs ADDRESS:PORT…` exits if one of the ports is in use, before anything is built.
 #
-# Both wait instead of being waited for, so that a signal to the script ends what it runs. Ctrl-C is no failure.
+# Commands run as background jobs so that the script can forward signals to them. Ctrl-C does not count as a failure.
 
-: "${DEMO_LOG:?start me with make, which names the file for all output}"
+: "${DEMO_LOG:?run the demo through make, which sets the path of the log file}"
 job='' drawer=''
 trap 'leave INT' INT
 trap 'leave TERM' TERM
 
-# Ends what runs, and the script with status $2. Ctrl-C is heard by everybody at the terminal, another signal $1 by this script alone.
+# Stops the current job and exits with status $2. The terminal sends Ctrl-C to the job too; any other signal $1 must be forwarded.
 leave() {
     trap '' INT TERM
     undraw
@@ -21,7 +21,7 @@ leave() {
         wait "$job" || true
     fi
     echo
-    # make complains when its child is gone before it has heard the signal itself.
+    # make reports an error if its child exits before make has received the signal itself.
     sleep 0.3
     exit "${2:-0}"
 }
@@ -30,13 +30,13 @@ needs() {
     local address
     for address; do
         if ss -Hltn 2>/dev/null | awk '{ print $4 }' | grep -qxE "(0\.0\.0\.0|\*|\[::\]|${address%:*}):${address##*:}"; then
-            echo "demo: another program listens on $address, maybe a demonstration in another terminal: end it first" >&2
+            echo "demo: $address is already in use, possibly by a demo in another terminal; stop that program first" >&2
             exit 1
         fi
     done
 }
 
-# The shell would have a command in the background ignore Ctrl-C.
+# By default, the shell makes background commands ignore Ctrl-C.
 start() {
     env --default-signal=INT,QUIT "$@" <&0 &
     job=$!
@@ -68,14 +68,14 @@ progress() {
     [ "$status" -lt 128 ] || exit 0
     if [ "$status" -ne 0 ]; then
         tail -n "+$((from + 1))" "$DEMO_LOG" | tail -n 100
-        echo "demo: $text: failed, see above; all output is in $DEMO_LOG"
+        echo "demo: $text: failed, see above; the full log is in $DEMO_LOG"
         exit "$status"
     fi
     if [ -t 1 ]; then echo "demo: $text: done in $(since "$started")"; fi
 }
 
-# A process of its own shows the line of `progress`: bash stumbles over a signal that comes while it reads a `$(…)`, and this script
-# has to hear them.
+# A separate process draws the status line, because bash mishandles signals that arrive during a `$(…)` substitution and the
+# main script must not miss any.
 draw() {
     local pause
     exec {pause}<> <(:)
@@ -92,7 +92,7 @@ undraw() {
 
 since() { printf '%d:%02d' $(((SECONDS - $1) / 60)) $(((SECONDS - $1) % 60)); }
 
-# In place of the line before, and no longer than the terminal is wide.
+# Overwrites the status line, truncated to the terminal width.
 show() {
     local columns
     columns=$({ stty size </dev/tty | cut -d ' ' -f 2; } 2>/dev/null) || columns=80

@@ -1,9 +1,10 @@
 #!/bin/sh
-# Installs the programs that were unpacked with it, or removes them again:
+# Installs or uninstalls the programs from this archive:
 #
 #     ./install.sh [--uninstall] [--prefix DIR]
 #
-# DIR is /usr/local for root, else ~/.local. Nothing is started. A program that runs is replaced, not written to.
+# DIR defaults to /usr/local for root and to ~/.local for other users. No service is started.
+# Files are replaced atomically, so it is safe to install while the programs are running.
 set -eu
 
 usage() { sed -n '2,/^$/s/^#\( \|$\)//p' "$0"; }
@@ -26,7 +27,7 @@ fi
 prefix=$(cd "$prefix" && pwd)
 cd "$(dirname "$0")"
 
-# Systemd and needrestart look at these places only.
+# systemd and needrestart only search these prefixes.
 settings=/etc/needrestart/conf.d/lithos.conf
 case $prefix in /usr | /usr/local) ;; *) settings='' ;; esac
 
@@ -37,7 +38,7 @@ if [ "$what" = uninstall ]; then
     exit
 fi
 
-# Beside their places first, so that each file appears there whole. tar keeps what is one program with several names.
+# Stage the files under the prefix so that each can be renamed into place atomically. tar preserves hard links.
 new=$prefix/.orchestration.new
 rm -rf "$new"
 trap 'rm -rf "$new"' EXIT

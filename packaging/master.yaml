@@ -1,4 +1,4 @@
-# Where lithos finds its other files, and how it logs. Without any key everything has its default, see lithos_tree(8).
+# Host-wide lithos settings, such as directories and logging. Every key is optional; see lithos_tree(8).
 #
 # log-level: info
 # cgroup-controllers: [cpu, memory, pids]

@@ -210,7 +210,7 @@ END
     sleeper extra
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'extra: {image: img.v1, config: /config/extra.yaml}' | processes
     kill -SEGV "$TREE"
-    eventually grep -q 'lithos_tree has crashed' "$L/log/master.log"
+    eventually grep -q 'lithos_tree crashed' "$L/log/master.log"
     # Still supervised.
     victim=$(knot_of app/web.0)
     kill -9 "$victim"
@@ -243,7 +243,7 @@ END
     held=$(hold_set_up app/web.0)
     kill_tree
     start_tree --log-level info
-    eventually grep -q "pid $held) was being set up for more than 10s and has been ended" "$L/log/master.log"
+    eventually grep -q "pid $held) was killed because its setup took more than 10s" "$L/log/master.log"
     kill -CONT "$held" 2> /dev/null || true
     eventually running 2
     sleep 0.5
@@ -255,7 +255,7 @@ END
     shell web 'exit 5' 'restart-timeout: 0' 'restart-process-only: true'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree --log-level info
-    thrice() { [ "$(grep -c 'exited with code 5, starts again' "$L/log/master.log")" -ge 3 ]; }
+    thrice() { [ "$(grep -c 'exited with code 5, restarting' "$L/log/master.log")" -ge 3 ]; }
     eventually thrice
     kill_tree
     start_tree --log-level info

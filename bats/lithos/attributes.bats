@@ -45,7 +45,7 @@ zones() { [ -e /usr/share/zoneinfo/Europe/Berlin ] || skip 'no time zones here';
     : > "$IMAGE/etc/localtime"
     probe p 'host-name: "@{lithos:config_filename}"'
     run inside p
-    contains "$output" 'host-name: "/config/p.yaml" must be names'
+    contains "$output" 'host-name: "/config/p.yaml" must be a valid hostname'
     probe p 'host-name: six.example' 'timezone: Europe/Berlin' 'core-limit: 0'
     run inside p
     [ "$(sed 's/  */ /g' <<< "$output")" = "$(printf '%s\n' six.example '127.0.1.1 six.example' +0100 TZ= 'Max core file size 1 1 bytes ' \
@@ -76,7 +76,7 @@ zones() { [ -e /usr/share/zoneinfo/Europe/Berlin ] || skip 'no time zones here';
     for command in "lithos_check -C $L/master.yaml" 'inside p'; do
         run $command
         [ "$status" -ne 0 ]
-        contains "$output" 'sysctls.kernel.panic: belongs to the whole machine'
+        contains "$output" 'sysctls.kernel.panic: would affect the whole host'
         contains "$output" 'sysctls.net.core.somaxconn: needs `bridged-network`'
     done
     sandbox <<< 'sysctls: {kernel.shmmni: many}'

@@ -84,7 +84,7 @@ YAML
     lithos_tree -C "$L/second.yaml" --log-stderr > "$L/second.out" 2>&1 3>&- &
     second=$!
     eventually test -s "$L/other/taken.json"
-    grep -q "another lithos_tree (pid $first) uses the same control group" "$L/second.out" || { cat "$L/second.out"; false; }
+    grep -q "another lithos_tree (pid $first) uses the same cgroup" "$L/second.out" || { cat "$L/second.out"; false; }
     scopes | grep -q app:web.9.scope
     kill "$first" "$second"; wait "$first" "$second" || true
     # Alone it removes what belongs to nobody.

@@ -61,7 +61,7 @@ alone() {
     echo 'nonsense: 1' > other.yaml
     fails 'other.yaml:1:1' -C other.yaml
     rmdir dev/pts
-    fails 'lithos_mkdev'
+    fails 'lithos mkdev'
 }
 
 @test "both programs must be there" {
@@ -116,7 +116,7 @@ alone() {
     cp sandboxes/app.yaml sandboxes/blog.yml
     check
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *"WARN "*"sandboxes/blog.yml is not read"*"WARN "*"app/web: max-surge: "*"port 8000"* ]]
+    [[ "$stderr" == *"WARN "*"sandboxes/blog.yml is ignored"*"WARN "*"app/web: max-surge: "*"port 8000"* ]]
 }
 
 @test "only one sandbox can be asked about" {
@@ -129,7 +129,7 @@ alone() {
     check --only app
     [ "$status" -eq 0 ]
     [[ "$stderr" == *"WARN "*"jobs/job: "*"WARN "*unused.yaml* && "$stderr" != *ERROR* ]]
-    fails 'no sandbox "ap"' --only ap
+    fails 'sandbox "ap" not found' --only ap
 }
 
 @test "several files, each with its error" {
@@ -158,7 +158,7 @@ alone() {
     echo 'job: {image: img.v1, config: /config/web.yaml}' > processes/app.web.yaml
     check
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *"WARN "*'process web of sandbox app and sandbox app.web write the same file, app.web.log'* ]]
+    [[ "$stderr" == *"WARN "*'process web of sandbox app and sandbox app.web write to the same file, app.web.log'* ]]
 }
 
 @test "processes files that do not parse are errors" {
@@ -209,7 +209,7 @@ alone() {
     container 'user-id: 500'
     fails 'allow-users'
     container $'user-id: 1\nuid-map: [{inside: 0, outside: 5, count: 9}]\ngid-map: [{inside: 0, outside: 5, count: 9}]'
-    fails 'only one of them'
+    fails 'remove them from one of the files'
     container $'user-id: 1\ntcp-ports: {80: {fd: 3}}'
     fails 'allow-tcp-ports'
     sandbox 'allow-tcp-ports: [80]'
@@ -238,10 +238,10 @@ alone() {
     # One address belongs to one container of the machine, spares of upgrades included.
     cp sandboxes/app.yaml sandboxes/shop.yaml
     echo 'job: {image: img.v1, config: /config/web.yaml, max-surge: 1, ip-addresses: [10.0.0.2, 10.0.0.1]}' > processes/shop.yaml
-    fails '10.0.0.1 of shop/job.1 is that of app/web.0'
+    fails '10.0.0.1 is assigned to both shop/job.1 and app/web.0'
     # Whichever of both is asked about.
-    fails '10.0.0.1 of app/web.0 is that of shop/job.1' --only app
-    fails '10.0.0.1 of shop/job.1 is that of app/web.0' --only shop
+    fails '10.0.0.1 is assigned to both app/web.0 and shop/job.1' --only app
+    fails '10.0.0.1 is assigned to both shop/job.1 and app/web.0' --only shop
     rm sandboxes/shop.yaml
     processes 'ip-addresses: [10.255.255.255]'
     fails '10.255.255.255 of app/web.0'
@@ -255,7 +255,7 @@ alone() {
 @test "alternate processes files" {
     echo 'web: {}' > new.yaml
     fails '--sandbox' --alternate-config new.yaml
-    fails 'no sandbox' --sandbox other --alternate-config new.yaml
+    fails 'sandbox "other" not found' --sandbox other --alternate-config new.yaml
     fails new.yaml --sandbox app --alternate-config new.yaml
     : > new.yaml
     passes -T app --alternate-config new.yaml
@@ -299,8 +299,8 @@ stop-signal: SIGUSR2'
 }
 
 @test "--explain says what is wrong with a name or a container" {
-    fails 'should be SANDBOX/PROCESS' --explain app
-    fails 'it has web' --explain app/nosuch
+    fails 'expected SANDBOX/PROCESS' --explain app
+    fails 'available processes: web' --explain app/nosuch
     fails 'nosuch.yaml' --explain nosuch/web
     container 'user-id: 5000'
     fails 'app/web.0: ' --explain app/web
@@ -313,8 +313,8 @@ stop-signal: SIGUSR2'
 io-limit: {/: {read-bytes: 2Mi}, /tmp: {write-operations: 5}}
 volumes: {/tmp: !Statedir {path: /}}'
     check --explain app/web
-    has 'limits of the disk of /srv/db write-bytes=1048576' "limits of the disk of $PWD/images//img.v1 read-bytes=2097152" \
-        'limits of the disk of /run/lithos/state//app/web.0 write-operations=5'
+    has 'I/O limits for the disk that holds /srv/db write-bytes=1048576' "I/O limits for the disk that holds $PWD/images//img.v1 read-bytes=2097152" \
+        'I/O limits for the disk that holds /run/lithos/state//app/web.0 write-operations=5'
 }
 
 @test "a facility of syslog that does not exist is a warning" {
@@ -330,7 +330,7 @@ volumes: {/tmp: !Statedir {path: /}}'
     sandbox 'max-io: {/proc: {read-bytes: 1Mi}, /no/such: {read-bytes: 1Mi}}'
     check
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *'WARN '*'sandbox app: max-io /proc: is not on a disk'*'sandbox app: max-io /no/such: '* ]] || [[ "$stderr" == *'max-io /no/such: '*'max-io /proc: is not on a disk'* ]]
+    [[ "$stderr" == *'WARN '*'sandbox app: max-io /proc: is not directly on a block device'*'sandbox app: max-io /no/such: '* ]] || [[ "$stderr" == *'max-io /no/such: '*'max-io /proc: is not directly on a block device'* ]]
 }
 
 # bats test_tags=root
@@ -352,8 +352,8 @@ hosts-file: {public-hostname: true}'
     check
     echo "$status: $stderr"
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *"WARN "*"master.yaml: max-automatic-standbys has no effect any more"* ]]
-    [[ "$stderr" == *"WARN "*"app/web: standby has no effect any more"* ]]
+    [[ "$stderr" == *"WARN "*"master.yaml: max-automatic-standbys no longer has any effect"* ]]
+    [[ "$stderr" == *"WARN "*"app/web: standby no longer has any effect"* ]]
 }
 
 @test "what images and configurations say cannot control the terminal" {

@@ -96,9 +96,9 @@ both() {
     [ "$status" -eq 0 ]
     check_script '#!/bin/sh\r\nsleep 1\r\n'
     [ "$status" -eq 1 ]
-    contains "$output" 'executable: /config/run has line ends of Windows'
+    contains "$output" 'executable: /config/run has Windows (CRLF) line endings'
     check_script 'sleep 1\n'
-    contains "$output" 'executable: /config/run is a text that does not begin with #!'
+    contains "$output" 'executable: /config/run is a text file without a #! line'
     check_script ''
     contains "$output" 'executable: /config/run is empty'
 }
@@ -112,14 +112,14 @@ both() {
     contains "$output" 'variables: have 1401'
 }
 
-@test "an empty directory that the process may not write to is a warning" {
+@test "an empty directory that the process cannot write to is a warning" {
     mkdir "$L/host/db"
     sandbox <<< "writable-paths: {/db: $L/host/db}"
     container web <<< $'executable: /bin/sleep\nvolumes: {/data: !Persistent /db}'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     run lithos_check -C "$L/master.yaml"
     [ "$status" -eq 0 ]
-    contains "$output" "app/web: volume /data: user 1 of the container, 10001 of the machine, may not write to $L/host/db"
+    contains "$output" "app/web: volume /data: container user 1 (host user 10001) cannot write to $L/host/db"
     chown 10001 "$L/host/db"
     run lithos_check -C "$L/master.yaml"
     [ -z "$output" ]
@@ -141,9 +141,9 @@ both() {
         run -0 lithos_check -C "$L/master.yaml"
     }
     check_volume 0 700
-    contains "$output" "may not write to $L/host/db, which belongs to 0"
+    contains "$output" "cannot write to $L/host/db, which is owned by 0"
     check_volume 320001 755
-    contains "$output" "may not write to $L/host/db, which belongs to 320001"
+    contains "$output" "cannot write to $L/host/db, which is owned by 320001"
     check_volume 0 755 ', mkdir: true, user: 1'
     contains "$output" 'chown -R 10001'
     check_volume 10001 700 ', mkdir: true, user: 1'

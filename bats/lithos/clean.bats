@@ -71,16 +71,16 @@ lists() { [ "$status" -eq 0 ] && [ "$(sort <<<"$output")" = "$(printf '"%s"\n' "
 # left PART: the directory was left alone, with exit code 1, and the message holds PART.
 left() {
     clean --delete-unused
-    [ "$status" -eq 1 ] && [ -z "$output" ] && [[ "$stderr" == *"left alone"*"$1"* ]] || { echo "$status: $stderr"; false; }
+    [ "$status" -eq 1 ] && [ -z "$output" ] && [[ "$stderr" == *"skipping "*"$1"* ]] || { echo "$status: $stderr"; false; }
     [ -d images/old1 ] && [ -d images/old2 ]
 }
 
 @test "with neither history nor list nothing is touched" {
     rm log/app.log
-    left 'neither a history'
+    left 'cannot determine which images sandbox app uses'
     echo 'config-log-dir:' >> etc/master.yaml
     sed -i '/config-log-dir: /d' etc/master.yaml
-    left 'neither a history'
+    left 'cannot determine which images sandbox app uses'
 }
 
 @test "a damaged line that matters excludes the directory" {
@@ -89,9 +89,9 @@ left() {
     lists "$PWD/images/old1" "$PWD/images/old2"
     clean --unused -D 7
     [ "$status" -eq 1 ]
-    [[ "$stderr" == *'app.log": line 1 is damaged'* ]]
+    [[ "$stderr" == *'app.log": line 1 is corrupt'* ]]
     echo broken >> log/app.log
-    left 'line 3 is damaged'
+    left 'line 3 is corrupt'
 }
 
 @test "sandboxes that share a directory must agree" {
@@ -117,7 +117,7 @@ left() {
     rm log/app.log
     clean --unused
     lists "$PWD/images/old2"
-    [[ "$stderr" == *'a/b'*ignored* ]]
+    [[ "$stderr" == *ignoring*'a/b'* ]]
     rm list
     left used-images-list
 }

@@ -59,7 +59,7 @@ nothing_left() { [ ! -e "$L/run/state/app" ] && [ -z "$(find "$L/run/knots" -typ
     container sh <<< $'kind: Command\nexecutable: /bin/sh\nvolumes: {/data: !Persistent /nowhere}'
     run cmd sh < /dev/null
     [ "$status" -eq 1 ]
-    [ "$output" = 'Fatal error: volumes./data: "/nowhere" is not in the paths that the sandbox maps' ]
+    [ "$output" = 'Fatal error: volumes./data: "/nowhere" is not mapped by the sandbox; add it to `readonly-paths` or `writable-paths`' ]
     nothing_left
 }
 
@@ -152,7 +152,7 @@ YAML
     # Nobody would look into the log for what is not seen.
     if [ -x /usr/bin/script ]; then
         on_terminal "lithos_cmd --master $L/master.yaml app sh" || true
-        grep -q "The output goes to $L/log/stderr/app.log" "$L/seen"
+        grep -q "output is written to $L/log/stderr/app.log" "$L/seen"
         grep -qx table "$L/log/stderr/app.log"
     fi
 }

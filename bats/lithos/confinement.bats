@@ -310,7 +310,7 @@ s = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
 s.sendto(b"READY=1", "\0" + sys.argv[1])
 PY
     # Had it counted, there would be nothing to complain about.
-    eventually grep 'app/waits.0 is not ready in time' "$L/out"
+    eventually grep 'app/waits.0 did not become ready' "$L/out"
     stop
 }
 

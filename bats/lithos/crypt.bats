@@ -46,25 +46,25 @@ refused() {
 }
 
 @test "whatever does not fit is refused, never a crash" {
-    refused 'another key' decrypt -i other -d "$SECRET"
-    refused 'cannot be decrypted' decrypt -i key -d "${SECRET/EyxEK/EyxEL}"
-    refused 'hash of the namespace' decrypt -i key -d "${SECRET/KqWSX0BY/KqWSX0BZ}"
-    refused 'hash of the secret' decrypt -i key -d "${SECRET/8MtOoWUX/8MtOoWUY}"
-    refused 'another key' decrypt -i key -d "${SECRET/i4+dWTpg/i4+dWTph}"
+    refused 'different key' decrypt -i other -d "$SECRET"
+    refused 'corrupt or was modified' decrypt -i key -d "${SECRET/EyxEK/EyxEL}"
+    refused 'namespace hash does not match' decrypt -i key -d "${SECRET/KqWSX0BY/KqWSX0BZ}"
+    refused 'secret hash does not match' decrypt -i key -d "${SECRET/8MtOoWUX/8MtOoWUY}"
+    refused 'different key' decrypt -i key -d "${SECRET/i4+dWTpg/i4+dWTph}"
     refused '"v1"' decrypt -i key -d "${SECRET/v2/v1}"
     refused 'form' decrypt -i key -d "${SECRET%:*}"
     refused 'form' decrypt -i key -d "$SECRET:x"
     refused 'too short' decrypt -i key -d "${SECRET%:*}:AAAA"
     refused 'base64' decrypt -i key -d "${SECRET%:*}:!"
     refused 'form' decrypt -i key -d ''
-    refused 'Namespace' encrypt -k key.pub -n a:b -d x
+    refused 'invalid namespace' encrypt -k key.pub -n a:b -d x
 }
 
 @test "check-key compares keys only" {
     run lithos_crypt check-key -k key.pub -d "$SECRET"
     [ "$status" -eq 0 ]
     [ -z "$output" ]
-    refused 'another key' check-key -k other.pub -d "$SECRET"
+    refused 'different key' check-key -k other.pub -d "$SECRET"
 }
 
 @test "each of two keys in one file is used" {
@@ -82,7 +82,7 @@ refused() {
     ssh-keygen -q -t ed25519 -N '' -f fresh
     [ "$(lithos_crypt decrypt -i fresh -d "$(lithos_crypt encrypt -k fresh.pub -d z)" 2>/dev/null)" = z ]
     ssh-keygen -q -t ed25519 -N password -f locked
-    refused 'password' decrypt -i locked -d "$SECRET"
+    refused 'passphrase' decrypt -i locked -d "$SECRET"
     ssh-keygen -q -t rsa -b 1024 -N '' -f rsa
     refused 'ssh-rsa' encrypt -k rsa.pub -d x
     refused 'ssh-rsa' decrypt -i rsa -d "$SECRET"

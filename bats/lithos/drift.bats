@@ -73,11 +73,11 @@ PY
     grep -q ' app/web.0 .* <edited: container file>$' out
     ! grep -q ' app/job.0 .*<' out || false
     run lithos_tree -C "$L/master.yaml" --dry-run
-    [ "$output" = $'keep    app/job.0\nkeep    app/web.0 (edited: container file; takes effect when it starts next)' ]
+    [ "$output" = $'keep    app/job.0\nkeep    app/web.0 (edited: container file; takes effect at the next start)' ]
     cp "$L/processes/app.yaml" same.yaml
     run -0 lithos_switch --master "$L/master.yaml" app same.yaml
     [ "$(grep -c 'warning' <<< "$output")" -eq 1 ]
-    [[ $output == *"app/web goes on as it was: its container file was edited"* ]]
+    [[ $output == *"app/web was not restarted: its container file was edited"* ]]
     echo 'additional-hosts: {x: 10.1.1.1}' >> "$L/sandboxes/app.yaml"
     shows ' app/job.0 .* <edited: sandbox file>$'
     shows ' app/web.0 .* <edited: container file, sandbox file>$'
@@ -124,5 +124,5 @@ PY
     lacks "$output" '"missing"'
     run "${other[@]}" lithos_tree -C "$L/master.yaml" --dry-run
     [ "$status" -eq 1 ]
-    contains "$output" 'the running containers cannot be seen'
+    contains "$output" 'cannot list the running containers'
 }

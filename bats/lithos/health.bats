@@ -38,9 +38,9 @@ is() { [ "$(metric "$1" "$2")" = "$3" ]; }
         is $name deaths 0
         is $name running 1
     done
-    grep -q 'ERROR.*app/no_port.0 is not healthy.*: 127.0.0.1:17302 accepted no connection, failures in a row: 1' "$L/log/app.log"
-    grep -q 'ERROR.*app/no_file.0 is not healthy.*: /tmp/alive was not modified for 1s' "$L/log/app.log"
-    grep -q 'ERROR.*app/no_word.0 is not healthy.*: no WATCHDOG=1 for 1s, failures in a row: 2' "$L/log/app.log"
+    grep -q 'ERROR.*app/no_port.0 is unhealthy.*: cannot connect to 127.0.0.1:17302, consecutive failures: 1' "$L/log/app.log"
+    grep -q 'ERROR.*app/no_file.0 is unhealthy.*: /tmp/alive was not modified for 1s' "$L/log/app.log"
+    grep -q 'ERROR.*app/no_word.0 is unhealthy.*: no WATCHDOG=1 received for 1s, consecutive failures: 2' "$L/log/app.log"
 }
 
 @test "a service that asks for it starts again at once, in its container when that is to stay" {

@@ -19,7 +19,7 @@ teardown() {
 }
 
 asked() { grep -q "Stopping container \"$1\"" "$L/log/master.log"; }
-killed() { grep -q "WARN.*Container \"$1\" .* its first process hangs, and is killed" "$L/log/master.log"; }
+killed() { grep -q "WARN.*Container \"$1\" .* killing its unresponsive init process" "$L/log/master.log"; }
 
 # hang NAME: its first process has heard that it is to stop, and hangs from then on.
 hang() {

@@ -30,15 +30,15 @@ refused() {
     run verify
     [ "$status" -eq 0 ]
     [ -z "$output" ]
-    refused 'another key' lithos_crypt verify -k "$L/other.pub" "$IMAGE"
+    refused 'different key' lithos_crypt verify -k "$L/other.pub" "$IMAGE"
     chown 7 "$IMAGE/etc/hosts"
-    refused 'not what was signed' verify
+    refused 'does not match its signature' verify
     chown 0 "$IMAGE/etc/hosts"
     verify
     cp -a "$IMAGE" "$L/copy"; cp "$IMAGE.sig" "$L/copy.sig"
     lithos_crypt verify -k "$L/key.pub" "$L/copy"
     head -c 100 /dev/urandom > "$IMAGE.sig"
-    refused 'not the signature' verify
+    refused 'not a valid image signature' verify
     rm "$IMAGE.sig"; mkfifo "$IMAGE.sig"
     refused 'img.v1.sig' verify
 }
@@ -66,10 +66,10 @@ refused() {
     sign "$L/images/img.v2"
     echo >> "$L/images/img.v2/etc/hosts"
     check
-    contains "$output" 'img.v2: is not what was signed'
+    contains "$output" 'img.v2: does not match its signature'
     run knot app/cmd.x.1 '{"instances":1,"image":"img.v2","config":"/config/web.yaml","kind":"Command"}'
     [ "$status" -eq 1 ]
-    contains "$output" 'not what was signed'
+    contains "$output" 'does not match its signature'
 }
 
 squash() { mksquashfs "$IMAGE" "$L/images/$1" -quiet -no-progress -noI -noD -noF > /dev/null 2>&1; }
@@ -129,14 +129,14 @@ no_loops() { [ "$(loops)" -eq 0 ]; }
     check
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     run unshare --user --map-root-user lithos_check -C "$L/master.yaml"
-    contains "$output" 'only root can look into a squashfs image'
+    contains "$output" 'only root can mount this squashfs image'
     # In place, and with a signature of that: the kernel sees it, and says so.
     head -c 3000 /dev/zero | dd of="$L/images/app.1" bs=1 seek=8 conv=notrunc status=none
     check
-    contains "$output" 'app.1: is not what was signed'
+    contains "$output" 'app.1: does not match its signature'
     sign "$L/images/app.1"
     check
-    contains "$output" 'file system is damaged'
+    contains "$output" 'file system is corrupt'
     mkdir "$L/log/config"; : > "$L/log/config/app.log"
     run lithos_clean -C "$L/master.yaml" --delete-unused
     [ "$status" -eq 0 ] || { echo "$output"; false; }

@@ -179,7 +179,7 @@ BOMB
     shell web 'while sleep 0.2; do tail /dev/zero; done' 'memory-limit: 20Mi'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
-    eventually grep -qE 'WARN.*app/web.0: out of memory, the kernel has killed (a process|[0-9]+ processes)' "$L/log/app.log"
+    eventually grep -qE 'WARN.*app/web.0: out of memory: the OOM killer killed (a process|[0-9]+ processes)' "$L/log/app.log"
     running 1
     [ "$(starts app/web.0)" -le 1 ]
 }
@@ -203,5 +203,5 @@ BOMB
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
     eventually running 1
-    eventually grep -qE 'app/web.0: (io-weight has no effect|limits of the controller io)' "$L/log/app.log"
+    eventually grep -qE 'app/web.0: (io-weight has no effect|io limits are not enforced)' "$L/log/app.log"
 }

@@ -107,7 +107,7 @@ has() { grep -qE -- "$2" "$1" 2>/dev/null; }
     start_tree
     eventually running 1
     grep -q 'Read-only file system' "$L/tree.out"
-    grep -q 'app/web.0: its output is lost' "$L/tree.out"
+    grep -q 'app/web.0: .*output is lost' "$L/tree.out"
     mount -o remount,rw "$L/log"
     kill -HUP "$TREE"
     eventually has "$OUT/app.log" '^beat$'
@@ -197,7 +197,7 @@ PY
     # The next look is now.
     beats() { full && reload; has "$OUT/app.log" '^beat$'; }
     eventually beats
-    has "$L/log/master.log" 'rotation of .*app.log: its first [0-9]* bytes were dropped'
+    has "$L/log/master.log" 'rotating .*app.log: the first [0-9]* bytes were dropped'
     has "$OUT/app.log.1" '^the same error again$'
 }
 
@@ -212,7 +212,7 @@ PY
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     reload
     within 30 has "$OUT/app.log" '^beat$'
-    eventually has "$L/log/master.log" 'app.log has grown beyond 1 MiB and is now .*app.log.first'
+    eventually has "$L/log/master.log" 'app.log has grown beyond 1 MiB and was renamed to .*app.log.first'
     cmp -n "$(wc -c < stored)" stored "$OUT/app.log.first"
     has_room() { [ "$(df --output=avail "$OUT" | tail -n 1)" -ge 1024 ]; }
     eventually has_room
@@ -227,7 +227,7 @@ PY
     seq 300000 | tee stored "$OUT"/app.{web,other}.log "$L/log/app.log" > "$L/log/master.log"
     touch "$OUT/app.other.log.1.gz"
     start_tree
-    eventually has "$L/log/master.log" 'app.web.log.first: that file stays'
+    eventually has "$L/log/master.log" 'app.web.log.first: that file is kept'
     eventually has "$L/log/app.log" 'exited with code 7'
     eventually has "$OUT/app.web.log" '^beat$'
     for log in "$OUT"/app.{web.log.first,other.log} "$L"/log/{app,master}.log.first; do

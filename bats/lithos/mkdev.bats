@@ -26,7 +26,7 @@ setup() { cd "$BATS_TEST_TMPDIR" || return 1; }
     ln -s nowhere dev/stdout
     run lithos_mkdev dev
     [ "$status" -eq 1 ]
-    [[ "$output" == *'dev/stdout" exists already'* ]]
+    [[ "$output" == *'dev/stdout" already exists'* ]]
     [ "$(ls dev)" = stdout ]
 }
 

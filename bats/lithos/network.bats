@@ -116,7 +116,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
     web=$(knot_of app/web.0)
     printf '%s: {image: img.v1, config: /config/web.yaml, ip-addresses: [10.88.0.10]}\n' api web | processes
     reload
-    eventually grep -q 'ERROR.* app/api: .*10.88.0.10 of app/api.0 is that of app/web.0' "$L/log/master.log"
+    eventually grep -q 'ERROR.* app/api: .*10.88.0.10 is assigned to both app/api.0 and app/web.0' "$L/log/master.log"
     [ "$(knot_of app/web.0)" = "$web" ]
     running 1
     contains "$(network_of app/web.0 ip -o address show)" 'inet 10.88.0.10/24'
@@ -150,7 +150,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
     run on_host lithos_cmd --master "$L/master.yaml" app sh < /dev/null
     [ "$status" -eq 0 ]
     contains "$output" 'inet6 fd00:88::11/64'
-    lacks "$(cat "$L/log/app.log")" 'in use'
+    lacks "$(cat "$L/log/app.log")" 'IP address conflict'
 }
 
 # bats test_tags=root

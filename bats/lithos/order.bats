@@ -37,16 +37,16 @@ begun() {
     echo '{}' | processes
     entry database "$2" > "$L/processes/$1.yaml"
     run lithos_check -C "$L/master.yaml"
-    contains "$output" "$1/database.0 will start when app/db.0 has ended, which has $L/host/db"
+    contains "$output" "$1/database.0 will start after app/db.0 exits, because both use $L/host/db"
     reload
-    eventually grep -q "\"$1/database.0\" starts when \"app/db.0\" has ended" "$L/log/master.log"
+    eventually grep -q "\"$1/database.0\" will start after \"app/db.0\" exits" "$L/log/master.log"
 }
 
 # bats test_tags=root
 @test "a renamed entry starts when the old one has closed its files; who asks is told for whom it waits" {
     begun app db
     run lithos_ps
-    contains "$output" "app/database.0 <waits for the end of app/db.0>"
+    contains "$output" "app/database.0 <waiting for app/db.0 to exit>"
     run lithos_ps --json
     contains "$output" '"waits":{"app/database.0":"app/db.0"}'
     said open
@@ -59,7 +59,7 @@ begun() {
     begun shop other
     kill -9 "$TREE"; wait "$TREE" || true
     start_tree --log-level info
-    waits() { [ "$(grep -c '"shop/database.0" starts when "app/db.0" has ended' "$L/log/master.log")" -ge 2 ]; }
+    waits() { [ "$(grep -c '"shop/database.0" will start after "app/db.0" exits' "$L/log/master.log")" -ge 2 ]; }
     eventually waits
     reload
     said open
@@ -76,7 +76,7 @@ begun() {
     # The sockets of a tree that died are those of the container that still ends.
     kill -9 "$TREE"; wait "$TREE" || true
     start_tree --log-level info
-    waits() { [ "$(grep -c '"app/database.0" starts when' "$L/log/master.log")" -ge 2 ]; }
+    waits() { [ "$(grep -c '"app/database.0" will start after' "$L/log/master.log")" -ge 2 ]; }
     eventually waits
     connects
     touch "$L/host/db/go"
@@ -104,5 +104,5 @@ begun() {
     echo 'db: {image: img.v1, config: /config/db.yaml, max-surge: 1}' | processes
     run lithos_check -C "$L/master.yaml"
     [ "$status" -eq 0 ]
-    contains "$output" 'app/db: max-surge: each upgrade starts a second container on /srv/db'
+    contains "$output" 'app/db: max-surge: each rolling update starts a second container on /srv/db'
 }

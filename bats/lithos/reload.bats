@@ -175,7 +175,7 @@ setup() {
     echo 'web: {image: nosuch, config: /config/web.yaml}' > "$L/new.yaml"
     run "$L/lax/lithos_switch" --master "$L/master.yaml" app "$L/new.yaml"
     [ "$status" -eq 3 ]
-    [[ "$output" == *"the tree refused it"*nosuch* ]]
+    [[ "$output" == *"the supervisor rejected it"*nosuch* ]]
     running 1
 }
 
@@ -190,7 +190,7 @@ setup() {
     run lithos_switch --master "$L/master.yaml" app "$L/new.yaml"
     kill -CONT "$TREE"
     [ "$status" -eq 3 ]
-    contains "$output" 'the tree has not confirmed it in 10s'
+    contains "$output" 'the supervisor did not confirm the reload within 10s'
     [ $((SECONDS - before)) -ge 9 ]
     [ $((SECONDS - before)) -le 20 ]
     # The file is in place, and the tree goes by it as soon as it can.
@@ -221,7 +221,7 @@ setup() {
     cp "$L/master.yaml" "$L/kept"
     sed -i "s|^default-log-dir.*|default-log-dir: $L/no/such/dir|" "$L/master.yaml"
     kill -HUP "$TREE"
-    eventually grep -q "no reload.*$L/no/such/dir" "$L/log/master.log"
+    eventually grep -q "cannot reload.*$L/no/such/dir" "$L/log/master.log"
     cp "$L/kept" "$L/master.yaml"
     # A directory in place of the log, as nothing is read-only for root here.
     mv "$L/log/master.log" "$L/log/old"; mkdir "$L/log/master.log"; rm "$L/bin/lithos_knot"
@@ -279,7 +279,7 @@ setup() {
     tree() { run lithos_tree -C "$L/master.yaml" "$1"; }
     tree --reload
     [ "$status" -eq 1 ]
-    contains "$output" 'no running lithos_tree'
+    contains "$output" 'does not contain the PID of a running lithos_tree'
     start_tree
     eventually running 2
     before=$(knots)

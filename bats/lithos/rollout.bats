@@ -89,7 +89,7 @@ replaced_when_ready() {
 }
 
 # bats test_tags=root
-@test "what is not ready in its time is said, and the upgrade stands still" {
+@test "what did not become ready is said, and the upgrade stands still" {
     service web 'mark /data/marks sleep 1000' 'ready: {file: /data/go, timeout: 1}'
     touch "$L/host/data/go"
     version 1 'max-surge: 1'
@@ -98,7 +98,7 @@ replaced_when_ready() {
     sleep 0.3; rm "$DATA/go"
     version 2 'max-surge: 1'
     reload
-    eventually grep -q 'WARN.*app/web.1 is not ready in' "$L/log/master.log"
+    eventually grep -q 'WARN.*app/web.1 did not become ready' "$L/log/master.log"
     marked $'+app/web.0 1\n+app/web.1 2'
     running 2
 }
@@ -189,12 +189,12 @@ stopped() { marks | grep -c '^-'; }
 }
 
 # bats test_tags=root
-@test "kill -9 of the tree in the middle: what is not ready in its time is said by the next one, and the upgrade stands still" {
+@test "kill -9 of the tree in the middle: what did not become ready is said by the next one, and the upgrade stands still" {
     taken_over 'ready: {file: /tmp/ready, timeout: 3}'
-    ! grep -q 'is not ready in its time' "$L/log/master.log" || false
-    eventually grep -q 'WARN.*app/web.0 is not ready in its time' "$L/log/master.log"
+    ! grep -q 'did not become ready' "$L/log/master.log" || false
+    eventually grep -q 'WARN.*app/web.0 did not become ready' "$L/log/master.log"
     sleep 1.5
-    [ "$(grep -c 'is not ready in its time' "$L/log/master.log")" -eq 1 ]
+    [ "$(grep -c 'did not become ready' "$L/log/master.log")" -eq 1 ]
     [ "$(stopped)" -eq 1 ]
     running 3
 }

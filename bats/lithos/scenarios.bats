@@ -20,7 +20,7 @@ metric() { python3 "$VAGGA_BATS/fixtures/metrics.py" "$L/run/metrics" "$@"; }
         "lithos_switch --master $none app $L/processes/app.yaml" "lithos_cmd --master $none app sh"; do
         run $tool
         [ "$status" -eq 1 ] || { echo "$tool: $status"; false; }
-        contains "$output" "$none: cannot read the file: No such file or directory (os error 2); an empty file there means the defaults"
+        contains "$output" "$none: cannot read the file: No such file or directory (os error 2); create an empty file to use the defaults"
     done
 }
 
@@ -69,12 +69,12 @@ YAML
     printf '%s\n' 'executable: /bin/missing' 'restart-timeout: 0' | container web
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree --log-level info
-    twice() { [ "$(grep -c 'ERROR.*app/web.0" could not be started: execute "/bin/missing": No such file' "$L/log/master.log")" -ge 2 ]; }
+    twice() { [ "$(grep -c 'ERROR.*app/web.0" could not be started: cannot execute "/bin/missing": No such file' "$L/log/master.log")" -ge 2 ]; }
     begin=$(date +%s%N)
     eventually twice
     [ $(($(date +%s%N) - begin)) -ge 800000000 ]
     running 0
-    grep -q -- '----- Cannot start "app/web.0": execute "/bin/missing": No such file' "$L/log/stderr/app.log"
+    grep -q -- '----- Cannot start "app/web.0": cannot execute "/bin/missing": No such file' "$L/log/stderr/app.log"
 }
 
 # bats test_tags=root

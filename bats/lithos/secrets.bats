@@ -169,7 +169,7 @@ SH
         refused "secret-files.$bad"
         run lithos_check -C "$L/master.yaml"
         [ "$status" -eq 1 ]
-        contains "$output" 'is not a file name'
+        contains "$output" 'is not a valid file name'
     done
     script s "secret-files: {x: \"$SECRET\"}" 'volumes: {/run: !Tmpfs {}}' <<< 'true'
     refused 'volumes./run'

@@ -133,10 +133,10 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     is_taken() { [ "$(listeners 17019)" -eq 1 ]; }
     eventually is_taken
     start_tree
-    eventually grep -q "can't listen on 0.0.0.0:17019" "$L/log/master.log"
+    eventually grep -q "cannot listen on 0.0.0.0:17019" "$L/log/master.log"
     sleep 2
     kill "$taken"
-    [ "$(grep -c "can't listen" "$L/log/master.log")" -le 5 ]
+    [ "$(grep -c "cannot listen" "$L/log/master.log")" -le 5 ]
     eventually running 1
 }
 

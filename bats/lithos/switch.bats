@@ -24,7 +24,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     chmod 640 new.yaml
     switch app new.yaml
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *warning*"no tree runs"* ]]
+    [[ "$stderr" == *warning*"the supervisor is not running"* ]]
     cmp new.yaml processes/app.yaml
     [ "$(stat -c %a processes/app.yaml)" = 640 ]
     [ "$(ls -A processes)" = app.yaml ]
@@ -34,7 +34,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     echo 'web: [' > new.yaml
     switch app new.yaml
     [ "$status" -eq 1 ]
-    [[ "$stderr" == *"nothing has been changed"* ]]
+    [[ "$stderr" == *"nothing was changed"* ]]
     unchanged
 }
 
@@ -84,7 +84,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     switch -v app new.yaml
     # It ends by the signal, so it has not confirmed.
     [ "$status" -eq 3 ]
-    [[ "$stderr" == *"process $tree reloads"*"the tree ended"* ]]
+    [[ "$stderr" == *"reloading the supervisor (process $tree)"*"the supervisor exited"* ]]
     local ended=0
     wait "$tree" || ended=$?
     [ "$ended" -eq 131 ]
@@ -94,7 +94,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     mkdir run/master.pid
     switch app new.yaml
     [ "$status" -eq 3 ]
-    [[ "$stderr" == *'the file is in place, but it is unknown whether a tree runs'* ]]
+    [[ "$stderr" == *"the processes file was replaced, but the supervisor's PID file cannot be read"* ]]
     cmp new.yaml processes/app.yaml
 }
 

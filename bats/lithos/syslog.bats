@@ -72,16 +72,16 @@ said() { grep -qE -- "$2" "$L/log/$1" 2>/dev/null; }
     deafen
     rm "$HOST/log"
     touch "$L/host/data/end"
-    eventually said master.log 'WARN. syslog cannot be reached .No such file'
+    eventually said master.log 'WARN. cannot connect to syslog .No such file'
     eventually said master.log 'app/web.0.* exited with code 7'
     # The knot was connected to the socket that nobody holds any more.
-    eventually said app.log 'WARN. syslog cannot be reached .Connection refused'
+    eventually said app.log 'WARN. cannot connect to syslog .Connection refused'
     eventually said app.log 'Process "app/web.0" exited with code 7'
     : > "$L/heard"
     listen
     eventually heard 'li.[0-9]*.: .*app/web.0.* exited with code 7'
     eventually heard 'li-app: Starting'
-    [ "$(grep -c 'syslog cannot' "$L/log/master.log")" -eq 1 ]
+    [ "$(grep -c 'cannot connect to syslog' "$L/log/master.log")" -eq 1 ]
 }
 
 # bats test_tags=root
@@ -93,7 +93,7 @@ said() { grep -qE -- "$2" "$L/log/$1" 2>/dev/null; }
     # More messages than a socket holds.
     many() { [ "$(starts app/web.0)" -ge 20 ]; }
     eventually many
-    said master.log 'syslog cannot be reached .Resource temporarily unavailable'
+    said master.log 'cannot connect to syslog .Resource temporarily unavailable'
     kill -CONT "$daemon"
     eventually heard 'Starting container "app/web.0"'
     kill -TERM "$TREE"
@@ -106,7 +106,7 @@ said() { grep -qE -- "$2" "$L/log/$1" 2>/dev/null; }
     sed -i 's/local3/local9/' "$L/master.yaml"
     start_tree
     eventually running 1
-    grep -q 'syslog-facility "local9" is not known' "$L/tree.out"
+    grep -q 'unknown syslog-facility "local9"' "$L/tree.out"
     said master.log 'Starting container'
 }
 

@@ -193,7 +193,7 @@ setup() {
     answers() { (: < /dev/tcp/127.0.0.1/17312); }
     eventually answers
     start_tree
-    eventually grep -q 'app/taken.0 is not ready in its time' "$L/log/master.log"
+    eventually grep -q 'app/taken.0 did not become ready' "$L/log/master.log"
     kill "$other"
     eventually grep -q '"ready":true' "$L/run/knots/app/own.0.exit"
     grep -q '"ready":false' "$L/run/knots/app/taken.0.exit"
@@ -269,7 +269,7 @@ strangely() {
     shell web 'sleep 1000 & true' 'restart-timeout: 60'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
-    eventually grep -q 'app/web.0: .*it has to stay in the foreground' "$L/log/app.log"
+    eventually grep -q 'app/web.0: .*configure the program to run in the foreground' "$L/log/app.log"
     shell web 'true' 'restart-timeout: 0.1'
     stop_tree
     rm "$L/log/app.log"

@@ -56,18 +56,18 @@ entry() { echo "$1: {image: img.v1, config: /config/${2:-$1}.yaml, variables: {}
     shell bad 'sleep 0.1; exit 1'
     waited 2 "$(entry web)" "$(entry bad)"
     [ "$status" -eq 4 ]
-    contains "$stderr" 'the file is in place, but after 2s app/bad.0 '
+    contains "$stderr" 'the processes file was replaced, but the wait timed out after 2s: app/bad.0 '
     sed -i 's/timeout: 60/timeout: 0.2/' "$IMAGE/config/web.yaml"
     waited 60 "$(entry new web)"
     [ "$status" -eq 4 ]
-    contains "$stderr" 'app/new.0 was not ready in its time'
+    contains "$stderr" 'app/new.0 did not become ready within its readiness timeout'
     kill -9 "$TREE"; wait "$TREE" || true
     waited 60 "$(entry new web)"
     [ "$status" -eq 4 ]
-    contains "$stderr" 'no tree runs'
+    contains "$stderr" 'the supervisor is not running'
     waited 60
     [ "$status" -eq 4 ]
-    contains "$stderr" 'no tree runs, and app/new.0 has not ended'
+    contains "$stderr" 'the supervisor is not running, and app/new.0 has not exited'
     knots | xargs kill -9
     eventually running 0
     waited 60

@@ -174,7 +174,7 @@ YAML
     sed -i s/hello/hallo/ "$index"
     run --separate-stderr vagga _verify hello
     [ "$status" -eq 124 ]
-    contains "$stderr" 'changed or cut off'
+    contains "$stderr" 'modified or truncated'
     run vagga _hardlink
     [ "$status" -eq 0 ]
     run --separate-stderr vagga _verify hello

@@ -25,7 +25,7 @@ pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String>
     let state = read.and_then(|text| Ok(serde_json::from_slice(&text)?));
     state
         .map(Some)
-        .map_err(|e| format!("state of the former program: {e}"))
+        .map_err(|e| format!("cannot read the state saved before the reload: {e}"))
 }
 
 /// Executes `program` in place of this one, with the same arguments and environment but for the variables in

@@ -112,7 +112,7 @@ impl Journal {
             Some(Err(e)) if !self.unheard.replace(true) => {
                 self.append(
                     Level::Warn,
-                    &format!("syslog cannot be reached ({e}): messages go here"),
+                    &format!("cannot connect to syslog ({e}); logging to this file instead"),
                 );
             }
             _ => {}

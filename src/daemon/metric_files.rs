@@ -23,7 +23,7 @@ pub fn place(program: &Path, default: &Path, executes: bool) -> PathBuf {
         let env: Vec<_> = kept.chain([(CANTAL_PATH.into(), default.into())]).collect();
         let why = process::exec(program, &argv, &env);
         complain(&format!(
-            "Warning: metrics are written to {}, but cantal will not find them, as CANTAL_PATH cannot be set: {why}\n",
+            "Warning: cannot set CANTAL_PATH, so cantal will not find the metrics in {}: {why}\n",
             default.display()
         ));
     }

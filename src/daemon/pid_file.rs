@@ -31,7 +31,7 @@ impl PidFile {
         match claim(path, program) {
             Ok(Ok(lock)) => Ok(PidFile { lock, program }),
             Ok(Err(pid)) => Err(runs(program, pid, path)),
-            Err(e) => Err(format!("pid file {}: {e}", path.display())),
+            Err(e) => Err(format!("cannot use PID file {}: {e}", path.display())),
         }
     }
 

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 /// Errors: /proc is not there, or the path is not text.
 pub fn own() -> Result<PathBuf, String> {
     let link = "/proc/self/exe";
-    let path = std::fs::read_link(link).map_err(|e| format!("own executable: {link}: {e}"))?;
+    let path = std::fs::read_link(link)
+        .map_err(|e| format!("cannot find this program's executable: {link}: {e}"))?;
     let text = path
         .to_str()
-        .ok_or_else(|| format!("own executable: {path:?} is not UTF-8"))?;
+        .ok_or_else(|| format!("the path of this program's executable is not valid UTF-8: {path:?}"))?;
     // So the kernel marks a file that was replaced.
     Ok(text.strip_suffix(" (deleted)").unwrap_or(text).into())
 }
@@ -23,7 +24,7 @@ pub fn sibling(name: &str) -> Result<PathBuf, String> {
     match path.is_file() {
         true => Ok(path),
         false => Err(format!(
-            "{} is missing: {} is not completely installed",
+            "{} is missing; reinstall {}",
             path.display(),
             name.split('_').next().unwrap_or(name)
         )),

@@ -89,10 +89,11 @@ impl Syslog {
     /// Errors: a text that names the key `syslog-facility`.
     pub fn new(name: &str, tag: String) -> Result<Syslog, String> {
         let facility = facility(name).ok_or_else(|| {
-            format!("syslog-facility {name:?} is not known: one of daemon, user, local0 to local7…; logs go to files")
+            format!("unknown syslog-facility {name:?}, expected a facility such as daemon, user or local0 to local7; \
+             logging to files instead")
         })?;
         Ok(Syslog {
-            socket: Socket::datagrams().map_err(|e| format!("syslog-facility: {e}"))?,
+            socket: Socket::datagrams().map_err(|e| format!("cannot create a socket for syslog: {e}"))?,
             by_path: true,
             facility,
             tag,

@@ -99,7 +99,7 @@ pub fn of_file(
     }
     match file.read(&mut [0])? {
         0 => Ok(out),
-        _ => Err(io::Error::other("it grew while it was read")),
+        _ => Err(io::Error::other("the file grew while it was being read")),
     }
 }
 

@@ -64,7 +64,7 @@ impl Index {
         let (hash, block_size, attributes, footer) =
             read(text, &mut |path, node| match nodes.insert(path, node) {
                 None => Ok(()),
-                Some(_) => Err("the path is there twice"),
+                Some(_) => Err("duplicate path"),
             })?;
         Ok(Index {
             hash,
@@ -86,15 +86,15 @@ pub(super) fn read<'a>(
     text: &'a str,
     take: &mut dyn FnMut(PathBuf, Node) -> Result<(), &'static str>,
 ) -> Result<Frame<'a>, String> {
-    let (header, rest) = text.split_once('\n').ok_or("it is empty")?;
+    let (header, rest) = text.split_once('\n').ok_or("the index is empty")?;
     let (hash, block_size, attributes) = parse_header(header)?;
     let body_end = rest.strip_suffix('\n').and_then(|t| t.rfind('\n'));
     let (body, footer) = match body_end.and_then(|at| rest.split_at_checked(at + 1)) {
         Some((body, footer)) => (body, footer.trim_end_matches('\n')),
-        None => return Err("it is cut off".into()),
+        None => return Err("the index is truncated".into()),
     };
     if hash.of(body.as_bytes()).to_hex() != footer {
-        return Err("its last line is not the digest of the others: it was changed or cut off".into());
+        return Err("checksum mismatch: the index was modified or truncated".into());
     }
     let mut dir: Option<PathBuf> = None;
     for (n, line) in body.lines().enumerate() {
@@ -102,7 +102,7 @@ pub(super) fn read<'a>(
             None => parse_dir(line).map(|path| (path, Node::Dir)),
             Some(line) => dir
                 .as_deref()
-                .ok_or("a file without a directory")
+                .ok_or("file entry before any directory entry")
                 .and_then(|dir| parse_entry(line, dir, block_size)),
         };
         let taken = found.and_then(|(path, node)| {
@@ -133,7 +133,7 @@ type Header = (HashKind, u64, Option<String>);
 fn parse_header(line: &str) -> Result<Header, String> {
     let mut words = line.split(' ');
     if words.next() != Some(MAGIC) {
-        return Err(format!("it does not begin with {MAGIC}"));
+        return Err(format!("the index does not start with {MAGIC}"));
     }
     let name = words.next().unwrap_or_default();
     let hash = HashKind::find(name).ok_or_else(|| format!("unknown hash function {name:?}"))?;
@@ -145,37 +145,45 @@ fn parse_header(line: &str) -> Result<Header, String> {
             attributes = Some(digest.to_string());
         }
     }
-    let block_size = block_size.ok_or("no sensible block_size in the first line")?;
+    let block_size = block_size.ok_or("missing or invalid block_size in the first line")?;
     Ok((hash, block_size, attributes))
 }
 
 fn parse_dir(line: &str) -> Result<PathBuf, &'static str> {
-    let path = PathBuf::from(unescape(line).ok_or("bad escape")?);
+    let path = PathBuf::from(unescape(line).ok_or("invalid escape sequence")?);
     let plain = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
     match path.as_os_str().as_bytes().strip_prefix(b"/") {
         Some(b"") => Ok(path),
         Some(rest) if rest.split(|b| *b == b'/').all(plain) => Ok(path),
-        _ => Err("not a plain absolute path"),
+        _ => Err("not a normalized absolute path"),
     }
 }
 
 fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Node), &'static str> {
     let mut words = line.split(' ');
-    let name = unescape(words.next().unwrap_or_default()).ok_or("bad escape")?;
+    let name = unescape(words.next().unwrap_or_default()).ok_or("invalid escape sequence")?;
     if matches!(name.as_bytes(), b"" | b"." | b"..") || name.as_bytes().contains(&b'/') {
-        return Err("not the name of a file");
+        return Err("invalid file name");
     }
     let path = dir.join(&name);
     let node = match words.next() {
-        Some("s") => Node::Link(words.next().and_then(unescape).ok_or("a link without its text")?),
+        Some("s") => Node::Link(
+            words
+                .next()
+                .and_then(unescape)
+                .ok_or("missing or invalid symbolic link target")?,
+        ),
         Some(kind @ ("f" | "x")) => {
-            let size: u64 = words.next().and_then(|n| n.parse().ok()).ok_or("no size")?;
+            let size: u64 = words
+                .next()
+                .and_then(|n| n.parse().ok())
+                .ok_or("missing or invalid file size")?;
             let mut digests = Vec::new();
             for word in words.by_ref() {
-                digests.extend(digest(word).ok_or("not a digest")?);
+                digests.extend(digest(word).ok_or("invalid block digest")?);
             }
             if digests.len() as u64 / DIGEST as u64 != size.div_ceil(block_size) {
-                return Err("the number of digests does not fit the size");
+                return Err("the number of block digests does not match the file size");
             }
             Node::File {
                 exec: kind == "x",
@@ -183,11 +191,11 @@ fn parse_entry(line: &str, dir: &Path, block_size: u64) -> Result<(PathBuf, Node
                 digests,
             }
         }
-        _ => return Err("neither a file nor a link"),
+        _ => return Err("unknown entry type; expected a file or a symbolic link"),
     };
     match words.next() {
         None => Ok((path, node)),
-        Some(_) => Err("more than there should be"),
+        Some(_) => Err("unexpected data at the end of the line"),
     }
 }
 
@@ -365,7 +373,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
     fn bad_indexes_are_refused() {
         assert!(Index::parse(&EXAMPLE.replace("zero", "nero"))
             .unwrap_err()
-            .contains("changed"));
+            .contains("modified"));
         assert!(Index::parse(&EXAMPLE.replace("blake3", "crc"))
             .unwrap_err()
             .contains("unknown hash"));
@@ -378,17 +386,17 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
             assert!(Index::parse(text).is_err(), "{text:?}");
         }
         for (body, part) in [
-            ("  a f 0\n", "without a directory"),
-            ("/\n  .. f 0\n", "not the name"),
-            ("/\n  a\\x2fb f 0\n", "not the name"),
-            ("/\n  a\\x0 f 0\n", "bad escape"),
-            ("/\n  a f 1\n", "number of digests"),
-            ("/\n  a f 18446744073709551615\n", "number of digests"),
-            ("/\n  a f 0\n  a f 0\n", "twice"),
-            ("/\n  a s\n", "link without"),
-            ("/\n  a s b c\n", "more than"),
-            ("/../etc\n", "plain absolute"),
-            ("etc\n", "plain absolute"),
+            ("  a f 0\n", "before any directory"),
+            ("/\n  .. f 0\n", "invalid file name"),
+            ("/\n  a\\x2fb f 0\n", "invalid file name"),
+            ("/\n  a\\x0 f 0\n", "invalid escape"),
+            ("/\n  a f 1\n", "number of block digests"),
+            ("/\n  a f 18446744073709551615\n", "number of block digests"),
+            ("/\n  a f 0\n  a f 0\n", "duplicate"),
+            ("/\n  a s\n", "symbolic link target"),
+            ("/\n  a s b c\n", "unexpected data"),
+            ("/../etc\n", "normalized absolute"),
+            ("etc\n", "normalized absolute"),
             ("/\n  a p 0\n", "neither"),
         ] {
             let e = Index::parse(&signed(body)).unwrap_err();

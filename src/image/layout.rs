@@ -91,12 +91,12 @@ impl Layout {
     /// Reads both texts, one after the other. Errors: which line of which text is wrong.
     pub fn read(texts: &str) -> Result<Layout, String> {
         if texts.len() > LONGEST {
-            return Err("the description is longer than 32 MiB".into());
+            return Err("the image's file index is larger than 32 MiB".into());
         }
         // No line of the first text can begin so: names are escaped, and stand behind a slash or two blanks.
         let at = texts
             .find(&format!("\n{MAGIC}"))
-            .ok_or("the attributes are missing")?;
+            .ok_or("the attributes section is missing")?;
         let (index, attributes) = texts.split_at(at + 1);
         let mut lines = attributes.lines().skip(1);
         let mut layout = Layout {
@@ -108,7 +108,9 @@ impl Layout {
         let mut seen = HashMap::new();
         let mut bad = None;
         let (_, block_size, ..) = index::read(index, &mut |path, node| {
-            let line = lines.next().ok_or("it has no line among the attributes")?;
+            let line = lines
+                .next()
+                .ok_or("the entry has no line in the attributes section")?;
             let path = path.strip_prefix("/").map_err(|_| "not an absolute path")?;
             let told = attributes_of(line).inspect_err(|_| {
                 bad = Some(layout.entries.len() + 2);
@@ -126,7 +128,7 @@ impl Layout {
         let is_one_file = matches!(&layout.entries[..], [_, only] if only.path == Path::new(ONLY_FILE) && matches!(only.what, What::File { .. }));
         if layout.is_file() && !(is_one_file && BLOCKS_OF_FILES.contains(&block_size)) {
             return Err(format!(
-                "index: line 1: these are no blocks of {block_size} bytes"
+                "index: line 1: unsupported block size of {block_size} bytes"
             ));
         }
         let written = layout.description();
@@ -137,7 +139,7 @@ impl Layout {
             if ours != theirs {
                 let same = ours.lines().zip(theirs.lines()).take_while(|(a, b)| a == b);
                 return Err(format!(
-                    "{what}: line {}: it is written in another way than it should be",
+                    "{what}: line {}: not in canonical form",
                     same.count() + 1
                 ));
             }
@@ -156,26 +158,26 @@ impl Layout {
     ) -> Result<(), &'static str> {
         let is_dir = node == Node::Dir;
         if self.entries.len() >= MOST_ENTRIES {
-            return Err("it has more than 1,000,000 entries");
+            return Err("the image has more than 1,000,000 entries");
         }
         if path.as_os_str().len() > LONGEST_PATH {
             return Err("the path is longer than 4095 bytes");
         }
         match self.entries.last() {
             None if !is_dir || !path.as_os_str().is_empty() => {
-                return Err("the first line has to be that of the top, /")
+                return Err("the first entry must be the root directory, /")
             }
             Some(last) if order(last, path, is_dir) != Ordering::Less => {
-                return Err("the path is there twice, or not in its place")
+                return Err("the path is a duplicate or out of order")
             }
             _ => {}
         }
         let is_below_dir = path.parent().is_none_or(|parent| seen.get(parent) == Some(&true));
         if !is_below_dir {
-            return Err("its directory does not come before it");
+            return Err("the entry is listed before its parent directory");
         }
         if seen.insert(path.into(), is_dir).is_some() {
-            return Err("the path is there twice");
+            return Err("duplicate path");
         }
         let what = match (node, content) {
             (Node::Dir, None) => What::Dir,
@@ -190,7 +192,7 @@ impl Layout {
                 self.blocks.extend(digests.map(|digest| Block { entry, digest }));
                 What::File { size, content, first }
             }
-            _ => return Err("index and attributes disagree about what it is"),
+            _ => return Err("the index and the attributes have different file types for this entry"),
         };
         self.entries.push(Entry {
             path: path.into(),
@@ -360,29 +362,31 @@ fn attributes_of(line: &str) -> Result<(Attributes, Option<[u8; DIGEST]>), &'sta
     let mut words = line.split(' ');
     let mut number = || words.next().and_then(|word| word.parse::<i64>().ok());
     let octal = number().and_then(|digits| u32::from_str_radix(&digits.to_string(), 8).ok());
-    let mode = octal.filter(|mode| *mode <= 0o7777).ok_or("no sensible mode")?;
+    let mode = octal
+        .filter(|mode| *mode <= 0o7777)
+        .ok_or("missing or invalid mode")?;
     let mut id = || number().and_then(|id| u32::try_from(id).ok());
-    let (uid, gid) = id().zip(id()).ok_or("no sensible owner")?;
-    let seconds = number().ok_or("no time")?;
+    let (uid, gid) = id().zip(id()).ok_or("missing or invalid owner")?;
+    let seconds = number().ok_or("missing or invalid modification time")?;
     let content = match words.next() {
         Some("-") => None,
         word => {
             let bytes = word.and_then(|word| word.from_hex().ok());
             let digest = bytes.and_then(|bytes| bytes.try_into().ok());
-            Some(digest.ok_or("no digest of the content")?)
+            Some(digest.ok_or("missing or invalid content digest")?)
         }
     };
     let mut more: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
     for word in words {
-        let (name, value) = word.split_once('=').ok_or("an attribute without a value")?;
-        let name = name.from_hex().map_err(|_| "not the name of an attribute")?;
-        let value = value.from_hex().map_err(|_| "not the value of an attribute")?;
+        let (name, value) = word.split_once('=').ok_or("extended attribute without a value")?;
+        let name = name.from_hex().map_err(|_| "invalid extended attribute name")?;
+        let value = value.from_hex().map_err(|_| "invalid extended attribute value")?;
         let users = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
         if !(users || name == b"security.capability") || name.contains(&0) {
-            return Err("only attributes user.* and security.capability travel with an image");
+            return Err("an image may only contain the extended attributes user.* and security.capability");
         }
         if more.last().is_some_and(|(last, _)| *last >= name) || more.len() >= MOST_ATTRIBUTES {
-            return Err("attributes twice, not sorted, or more than 100");
+            return Err("extended attributes must be unique, sorted, and at most 100 per file");
         }
         more.push((name, value));
     }

@@ -79,7 +79,7 @@ fn record(visit: &Visit<'_>, piece: &mut [u8]) -> io::Result<String> {
         Kind::BlockDevice => ("block", device()),
         Kind::Fifo => ("fifo", "-".into()),
         Kind::Socket => ("socket", "-".into()),
-        Kind::Unknown => return Err(io::Error::other("this type of file is unknown")),
+        Kind::Unknown => return Err(io::Error::other("unknown file type")),
     };
     let mode = match kind {
         "link" => 0o777,

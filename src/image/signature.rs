@@ -17,7 +17,7 @@ impl fmt::Display for BadForm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "is not the signature of an image ({VERSION}:DIGEST:SIGNATURE): make it with lithos_crypt sign"
+            "is not a valid image signature ({VERSION}:DIGEST:SIGNATURE); create one with lithos crypt sign"
         )
     }
 }

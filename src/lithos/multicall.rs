@@ -111,7 +111,7 @@ pub fn main() -> i32 {
         Some(subcommand) => subcommand.run(TOOL.name, &args[1..]),
         None if first == "--link" => link_all().map_or_else(|e| TOOL.fatal(&e), |()| 0),
         None => match TOOL.with_subcommands(SUBCOMMANDS).read(args) {
-            Ok(_) => TOOL.wrong("The command must be the first argument"),
+            Ok(_) => TOOL.wrong("the command must be the first argument"),
             Err(exit) => exit,
         },
     }

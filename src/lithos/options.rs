@@ -4,7 +4,7 @@
 use crate::cli::Arity;
 use crate::cli::{Flag, Offer, Positional};
 
-const MASTER: &str = "Master file (default: /etc/lithos/master.yaml)";
+const MASTER: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 
 /// The master file, of tools that have no other configuration to name: tree, check, clean.
 pub const fn config<K: Copy>(key: K) -> Flag<K> {
@@ -18,17 +18,12 @@ pub const fn master<K: Copy>(key: K) -> Flag<K> {
 
 /// The log goes to standard error as well.
 pub const fn log_stderr<K: Copy>(key: K) -> Flag<K> {
-    Flag::new(key, &["--log-stderr"], "Write the log to standard error, too")
+    Flag::new(key, &["--log-stderr"], "Also write the log to standard error")
 }
 
 /// Level of the log.
 pub const fn log_level<K: Copy>(key: K) -> Flag<K> {
-    Flag::new(
-        key,
-        &["--log-level"],
-        "Level of the log instead of the configured one",
-    )
-    .takes("LEVEL")
+    Flag::new(key, &["--log-level"], "Override the configured log level").takes("LEVEL")
 }
 
 /// Says more; what, is the tool's.

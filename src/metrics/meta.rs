@@ -116,7 +116,7 @@ impl Description {
 pub fn parse(text: &str) -> Result<Vec<Field>, MetaError> {
     let whole = |why| MetaError { line: 0, why };
     if text.len() > MAX_TEXT {
-        return Err(whole("longer than a MiB"));
+        return Err(whole("the metrics metadata is larger than 1 MiB"));
     }
     match parse_first(text)? {
         (fields, false) => Ok(fields),
@@ -165,12 +165,12 @@ fn parse_line(line: &str) -> Result<(Field, &str), &'static str> {
         .filter(|w| w.bytes().all(|b| b.is_ascii_digit()))
         .and_then(|w| w.parse::<usize>().ok())
         .filter(|n| *n <= limit)
-        .ok_or("bad length of the field")?;
+        .ok_or("invalid field length")?;
     let parameter = words.next();
     let kind = kind(word, parameter)?;
     let json = match (kind, right) {
         (Kind::Pad, _) => String::new(),
-        (_, None) => return Err("no description"),
+        (_, None) => return Err("missing field description"),
         (_, Some(json)) => description(json.trim())?,
     };
     let bounds = parameter.filter(|_| word == "histogram").unwrap_or_default();
@@ -220,7 +220,7 @@ fn kind(word: &str, parameter: Option<&str>) -> Result<Kind, &'static str> {
 fn description(json: &str) -> Result<String, &'static str> {
     serde_json::from_str::<serde::de::IgnoredAny>(json)
         .map(|_| json.to_string())
-        .map_err(|_| "the description is not JSON")
+        .map_err(|_| "the field description is not valid JSON")
 }
 
 #[cfg(test)]

@@ -35,9 +35,9 @@ impl fmt::Display for BadFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BadFile::Io(e) => write!(f, "{e}"),
-            BadFile::Owner(uid) => write!(f, "it belongs to user {uid}: chown it to 0"),
-            BadFile::Mode(mode) => write!(f, "its mode is {mode:04o}: chmod it to 0600"),
-            BadFile::Shape => write!(f, "not a regular file of at most {} kiB", LARGEST >> 10),
+            BadFile::Owner(uid) => write!(f, "the file is owned by user {uid}; run chown root on it"),
+            BadFile::Mode(mode) => write!(f, "the file has mode {mode:04o}; run chmod 0600 on it"),
+            BadFile::Shape => write!(f, "must be a regular file of at most {} KiB", LARGEST >> 10),
             BadFile::Key(bad) => write!(f, "{bad}"),
         }
     }

@@ -40,16 +40,16 @@ pub enum BadKey {
 impl fmt::Display for BadKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BadKey::NoKey => write!(f, "no key of OpenSSH in it"),
+            BadKey::NoKey => write!(f, "no OpenSSH key found"),
             BadKey::Kind(kind) => write!(
                 f,
-                "a {kind} key cannot be used: make one with `ssh-keygen -t ed25519`"
+                "{kind} keys are not supported; create a key with `ssh-keygen -t ed25519`"
             ),
             BadKey::Encrypted => write!(
                 f,
-                "a password protects the key: remove it with `ssh-keygen -p -N ''`"
+                "the key is protected by a passphrase; remove it with `ssh-keygen -p -N ''`"
             ),
-            BadKey::Damaged(what) => write!(f, "the key is damaged: {what}"),
+            BadKey::Damaged(what) => write!(f, "the key is corrupt: {what}"),
             BadKey::Number(n, bad) => write!(f, "key {n}: {bad}"),
         }
     }
@@ -64,7 +64,7 @@ pub fn public(text: &str) -> Result<PublicKey, BadKey> {
         return Err(BadKey::NoKey);
     };
     match kind {
-        TYPE => public_blob(&base64::decode(body).ok_or(BadKey::Damaged("it is not base64"))?),
+        TYPE => public_blob(&base64::decode(body).ok_or(BadKey::Damaged("invalid base64"))?),
         kind if kind.starts_with("ssh-") || kind.contains("sha2") => Err(BadKey::Kind(kind.to_string())),
         _ => Err(BadKey::NoKey),
     }
@@ -118,10 +118,10 @@ fn blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, BadKey> {
             match lines.next() {
                 Some(line) if line.starts_with(END) => break,
                 Some(line) => body.push_str(line),
-                None => return Err(BadKey::Damaged("its END line is missing")),
+                None => return Err(BadKey::Damaged("the END line is missing")),
             }
         }
-        found.push(base64::decode(&body).ok_or(BadKey::Damaged("it is not base64"))?);
+        found.push(base64::decode(&body).ok_or(BadKey::Damaged("invalid base64"))?);
     }
     match found.is_empty() {
         true => Err(BadKey::NoKey),
@@ -133,19 +133,19 @@ fn private_block(bytes: &[u8]) -> Result<PrivateKey, BadKey> {
     let mut reader = Reader(
         bytes
             .strip_prefix(MAGIC)
-            .ok_or(BadKey::Damaged("not openssh-key-v1"))?,
+            .ok_or(BadKey::Damaged("not in openssh-key-v1 format"))?,
     );
     let (cipher, kdf, _options) = (reader.string()?, reader.string()?, reader.string()?);
     if cipher != b"none" || kdf != b"none" {
         return Err(BadKey::Encrypted);
     }
     if reader.number()? != 1 {
-        return Err(BadKey::Damaged("it does not hold one key"));
+        return Err(BadKey::Damaged("expected exactly one key per block"));
     }
     reader.string()?;
     let mut private = Reader(reader.string()?);
     if private.number()? != private.number()? {
-        return Err(BadKey::Damaged("its check numbers differ"));
+        return Err(BadKey::Damaged("the check integers do not match"));
     }
     kind(private.string()?)?;
     let public: [u8; 32] = sized(private.string()?)?;
@@ -154,10 +154,10 @@ fn private_block(bytes: &[u8]) -> Result<PrivateKey, BadKey> {
     seed.iter_mut()
         .zip(both.iter())
         .for_each(|(to, from)| *to = *from);
-    let key = PrivateKey::from_seed(&seed).ok_or(BadKey::Damaged("it is not a point of the curve"))?;
+    let key = PrivateKey::from_seed(&seed).ok_or(BadKey::Damaged("not a valid ed25519 curve point"))?;
     match key.public().ed25519() == &public && both.ends_with(&public) {
         true => Ok(key),
-        false => Err(BadKey::Damaged("its halves do not belong together")),
+        false => Err(BadKey::Damaged("the private and public parts do not match")),
     }
 }
 
@@ -166,9 +166,9 @@ fn public_blob(bytes: &[u8]) -> Result<PublicKey, BadKey> {
     kind(reader.string()?)?;
     let key = sized(reader.string()?)?;
     if !reader.0.is_empty() {
-        return Err(BadKey::Damaged("something follows it"));
+        return Err(BadKey::Damaged("unexpected data after the key"));
     }
-    PublicKey::new(key).ok_or(BadKey::Damaged("it is not a point of the curve"))
+    PublicKey::new(key).ok_or(BadKey::Damaged("not a valid ed25519 curve point"))
 }
 
 fn kind(name: &[u8]) -> Result<(), BadKey> {
@@ -179,12 +179,10 @@ fn kind(name: &[u8]) -> Result<(), BadKey> {
 }
 
 fn sized<const N: usize>(bytes: &[u8]) -> Result<[u8; N], BadKey> {
-    bytes
-        .try_into()
-        .map_err(|_| BadKey::Damaged("its length is wrong"))
+    bytes.try_into().map_err(|_| BadKey::Damaged("wrong key length"))
 }
 
-const SHORT: BadKey = BadKey::Damaged("it ends too early");
+const SHORT: BadKey = BadKey::Damaged("the data is truncated");
 
 /// What remains of the bytes.
 struct Reader<'a>(&'a [u8]);
@@ -243,21 +241,21 @@ mod tests {
     #[test]
     fn other_files_are_refused_with_a_reason() {
         for (text, part) in [
-            ("", "no key"),
-            ("ssh-rsa AAAAB3NzaC1yc2E x", "ssh-rsa key cannot"),
-            ("ecdsa-sha2-nistp256 AAAA x", "cannot be used"),
-            ("ssh-ed25519 AAAA!", "not base64"),
-            ("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5", "too early"),
-            ("hello world", "no key"),
+            ("", "no OpenSSH key"),
+            ("ssh-rsa AAAAB3NzaC1yc2E x", "ssh-rsa keys are not supported"),
+            ("ecdsa-sha2-nistp256 AAAA x", "not supported"),
+            ("ssh-ed25519 AAAA!", "invalid base64"),
+            ("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5", "truncated"),
+            ("hello world", "no OpenSSH key"),
         ] {
             let error = public(text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");
         }
         for (text, part) in [
-            ("", "no key"),
+            ("", "no OpenSSH key"),
             (
                 "-----BEGIN RSA PRIVATE KEY-----\nAAAA\n-----END RSA PRIVATE KEY-----",
-                "RSA PRIVATE KEY key cannot",
+                "RSA PRIVATE KEY keys are not supported",
             ),
             ("-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA", "END line"),
             (

@@ -54,19 +54,22 @@ pub enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reason::Form => write!(f, "not of the form v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD"),
+            Reason::Form => write!(f, "expected the format v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD"),
             Reason::Version(version) => {
-                write!(f, "version {version:?} of the format is not supported, only v2")
+                write!(f, "unsupported format version {version:?}; only v2 is supported")
             }
-            Reason::Base64 => write!(f, "the payload is not base64"),
+            Reason::Base64 => write!(f, "the payload is not valid base64"),
             Reason::Short => write!(f, "the payload is too short"),
-            Reason::OtherKey(hash) => write!(f, "it is encrypted for another key, {hash}"),
-            Reason::Tampered => write!(f, "the payload cannot be decrypted: it was changed"),
-            Reason::NoNamespace => write!(f, "there is no namespace inside"),
-            Reason::Hash(of) => write!(f, "the hash of the {of} does not fit"),
-            Reason::Namespace(name) => write!(f, "its namespace {name:?} is not allowed here"),
-            Reason::Text => write!(f, "it holds a zero byte or is not UTF-8"),
-            Reason::Nothing => write!(f, "there is no value or no key to try"),
+            Reason::OtherKey(hash) => write!(f, "it was encrypted for a different key (key hash {hash})"),
+            Reason::Tampered => write!(f, "the payload is corrupt or was modified"),
+            Reason::NoNamespace => write!(f, "the decrypted payload contains no namespace"),
+            Reason::Hash(of) => write!(f, "the {of} hash does not match"),
+            Reason::Namespace(name) => write!(
+                f,
+                "its namespace {name:?} is not allowed; add it to secrets-namespaces in the sandbox"
+            ),
+            Reason::Text => write!(f, "the value contains a NUL byte or is not valid UTF-8"),
+            Reason::Nothing => write!(f, "no encrypted value or no private key was given"),
         }
     }
 }

@@ -45,8 +45,10 @@ pub fn has_scheduler(name: &str) -> bool {
 fn device(stat: &FileStat) -> io::Result<Device> {
     let is_block = SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFBLK;
     let number = if is_block { stat.st_rdev } else { stat.st_dev };
-    let none =
-        || io::Error::other("is not on a disk (memory, network, overlay, btrfs): name the block device");
+    let none = || {
+        io::Error::other("is not directly on a block device (tmpfs, network, overlay or btrfs); give the path of the block \
+         device instead")
+    };
     // The kernel gives major number 0 to what has no device.
     match (u32::try_from(major(number)), u32::try_from(minor(number))) {
         (Ok(major), Ok(minor)) if major != 0 => Ok((major, minor)),
@@ -65,7 +67,7 @@ fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
     let parsed = text.trim().split_once(':');
     parsed
         .and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
-        .ok_or_else(|| io::Error::other(format!("{}/../dev holds no device", own.display())))
+        .ok_or_else(|| io::Error::other(format!("{}/../dev contains no device number", own.display())))
 }
 
 #[cfg(test)]
@@ -92,7 +94,7 @@ mod tests {
     #[test]
     fn what_is_on_no_disk_is_said() {
         let error = disk(Path::new("/proc/self")).unwrap_err().to_string();
-        assert!(error.contains("not on a disk"), "{error}");
+        assert!(error.contains("not directly on a block device"), "{error}");
         assert!(disk(Path::new("/no/such/path")).is_err());
         let same = disk_beneath(Path::new("/"), Path::new("proc/version")).unwrap_err();
         assert_eq!(same.to_string(), error);

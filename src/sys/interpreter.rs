@@ -31,10 +31,12 @@ pub fn fault(head: &[u8]) -> Option<&'static str> {
     let Some(rest) = head.strip_prefix(b"#!") else {
         return match head {
             [] => Some("is empty"),
-            [0xef, 0xbb, 0xbf, b'#', b'!', ..] => Some("begins with a byte-order mark, which has to go"),
+            [0xef, 0xbb, 0xbf, b'#', b'!', ..] => {
+                Some("starts with a byte-order mark (BOM); remove it so that the file starts with #!")
+            }
             // Other formats may be known to the machine (binfmt_misc).
             _ if head.contains(&0) || std::str::from_utf8(head).is_err() => None,
-            _ => Some("is a text that does not begin with #! and an interpreter, as #!/bin/sh"),
+            _ => Some("is a text file without a #! line; add one, such as #!/bin/sh"),
         };
     };
     let line = rest.split(|b| *b == b'\n').next()?;
@@ -47,9 +49,9 @@ pub fn fault(head: &[u8]) -> Option<&'static str> {
         true => words.next_back().unwrap_or(name),
         false => name,
     };
-    sought
-        .ends_with(b"\r")
-        .then_some("has line ends of Windows, which become part of the interpreter's name: remove them (sed -i 's/\\r$//')")
+    sought.ends_with(b"\r").then_some(
+        "has Windows (CRLF) line endings, which break its #! line; convert them with sed -i 's/\\r$//'",
+    )
 }
 
 /// The loader that an ELF file names; `Some(None)`: it is static. `None`: it is no ELF file, or cut off

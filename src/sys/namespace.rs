@@ -98,7 +98,7 @@ impl IdMap {
                 _ => {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
-                        format!("line {}: not an id map: {line:?}", n + 1),
+                        format!("line {}: invalid ID mapping: {line:?}", n + 1),
                     ));
                 }
             }
@@ -209,7 +209,7 @@ fn write_proc(pid: i32, name: &str, content: &str) -> io::Result<()> {
         .write(true)
         .open(&path)
         .and_then(|mut file| file.write_all(content.as_bytes()))
-        .map_err(|e| io::Error::new(e.kind(), format!("can't write {path}: {e}")))
+        .map_err(|e| io::Error::new(e.kind(), format!("cannot write {path}: {e}")))
 }
 
 /// Starts `PROGRAM PID INSIDE OUTSIDE COUNT …` with its messages going into `messages`.
@@ -226,7 +226,7 @@ fn start_helper(program: &Path, pid: i32, map: &IdMap, messages: BorrowedFd<'_>)
         ignored: 0,
     };
     process::spawn(&start)
-        .map_err(|e| io::Error::new(e.kind(), format!("can't start {}: {e}", program.display())))
+        .map_err(|e| io::Error::new(e.kind(), format!("cannot start {}: {e}", program.display())))
 }
 
 fn finish_helper(program: &Path, child: &Child, messages: &str) -> io::Result<()> {

@@ -50,7 +50,7 @@ pub struct BadLine {
 
 impl fmt::Display for BadLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: Bad syntax", self.line)
+        write!(f, "line {}: invalid syntax", self.line)
     }
 }
 

@@ -37,7 +37,7 @@ is_limited() {
 
 disk_is_limited() {
     equal "$(cat $one/io.max)" "7:0 rbps=max wbps=1048576 riops=500 wiops=max"
-    grep -q 'limits of the disk of /no/such/disk' /var/log/lithos/one.log || { logs; return 1; }
+    grep -q 'I/O limits for the disk that holds /no/such/disk' /var/log/lithos/one.log || { logs; return 1; }
 }
 
 # write_in GROUP: seconds that it takes a process there to write three mebibytes, past the page cache.

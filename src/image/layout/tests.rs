@@ -63,48 +63,58 @@ fn what_leads_out_or_is_there_twice_is_refused_with_its_line() {
     let texts = texts(&root);
     assert!(Layout::read(&changed(&texts, "/a", "/a")).is_ok());
     for (from, to, part) in [
-        ("  a- f", "  ../a f", "line 3: not the name"),
-        ("  a- f", "  a\\x2fb f", "line 3: not the name"),
-        ("  a- f", "  z f", "line 4: the path is there twice"),
-        ("  a- f", "  a f", "line 5: the path is there twice"),
-        ("\n/a\n", "\n/a/..\n", "line 5: not a plain"),
+        ("  a- f", "  ../a f", "line 3: invalid file name"),
+        ("  a- f", "  a\\x2fb f", "line 3: invalid file name"),
+        (
+            "  a- f",
+            "  z f",
+            "line 4: the path is a duplicate or out of order",
+        ),
+        ("  a- f", "  a f", "line 5: duplicate path"),
+        ("\n/a\n", "\n/a/..\n", "line 5: not a normalized"),
         (
             "\n/a/z\n",
             "\n/b/z\n",
-            "line 8: its directory does not come before",
+            "line 8: the entry is listed before its parent",
         ),
         (
             "\n/a/z\n",
             "\n/a/link/z\n",
-            "line 8: its directory does not come before",
+            "line 8: the entry is listed before its parent",
         ),
-        ("  z x 41", "  z x 99999", "line 4: the number of digests"),
-        ("  z x 41", "  z f 41", "line 4: it is written in another way"),
-        ("  z x 41", "  z x 041", "line 4: it is written in another way"),
+        ("  z x 41", "  z x 99999", "line 4: the number of block digests"),
+        ("  z x 41", "  z f 41", "line 4: not in canonical form"),
+        ("  z x 41", "  z x 041", "line 4: not in canonical form"),
         (
             "block_size=32768",
             "block_size=65536",
-            "line 6: the number of digests",
+            "line 6: the number of block digests",
         ),
         (
             "block_size=32768",
             "block_size=32768 more=1",
-            "line 1: it is written",
+            "line 1: not in canonical form",
         ),
         (" -\n", " 00\n", "attributes: line 2: no digest"),
         (
             " -\n",
             " - 757365722e78=00 757365722e78=00\n",
-            "line 2: attributes twice",
+            "line 2: extended attributes must be unique",
         ),
-        (" -\n", " - 74727573746564=00\n", "line 2: only attributes"),
-        (MAGIC, "ATTRIBUTES.v2\n", "the attributes are missing"),
+        (
+            " -\n",
+            " - 74727573746564=00\n",
+            "line 2: an image may only contain",
+        ),
+        (MAGIC, "ATTRIBUTES.v2\n", "the attributes section is missing"),
     ] {
         let error = Layout::read(&changed(&texts, from, to)).unwrap_err();
         assert!(error.contains(part), "{from:?} {to:?}: {error}");
     }
     let short = texts.trim_end().rsplit_once('\n').unwrap().0;
-    assert!(Layout::read(short).unwrap_err().contains("no line among"));
+    assert!(Layout::read(short)
+        .unwrap_err()
+        .contains("no line in the attributes"));
     assert!(Layout::read(&(texts.clone() + "755 0 0 0 -\n"))
         .unwrap_err()
         .contains("line 11"));
@@ -123,7 +133,7 @@ fn an_image_that_is_a_file_has_small_blocks_and_its_seal() {
     assert_eq!(layout.seal(), seal::of_file(&file).unwrap());
     fs::remove_file(t.0.join("a/big")).unwrap();
     let error = Layout::read(&changed(&texts(&root), "=32768", "=4096")).unwrap_err();
-    assert!(error.contains("no blocks of 4096 bytes"), "{error}");
+    assert!(error.contains("unsupported block size of 4096 bytes"), "{error}");
 }
 
 static TEXTS: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| texts(&sample().1));

@@ -18,7 +18,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
     let master: Master = config::read(master_path).map_err(|e| e.to_string())?;
     let (sandbox_name, rest) = name
         .split_once('/')
-        .ok_or_else(|| format!("--explain {name:?}: should be SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER"))?;
+        .ok_or_else(|| format!("--explain {name:?}: expected SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER"))?;
     let file = master
         .sandboxes_dir(master_path)
         .join(format!("{sandbox_name}.yaml"));
@@ -32,7 +32,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
         let all: Vec<&str> = processes.keys().map(String::as_str).collect();
         let all = all.join(", ");
         format!(
-            "--explain {name:?}: {} has no such process; it has {all}",
+            "--explain {name:?}: no such process in {}; available processes: {all}",
             path.display()
         )
     })?;
@@ -77,8 +77,8 @@ fn around(loaded: &load::Loaded, name: &InstanceName, entry: &ProcessEntry) -> S
     );
     // Writing to a text cannot fail.
     let _ = match &master.cgroup_name {
-        Some(slice) => writeln!(text, "control group {slice}/{}", name.scope()),
-        None => writeln!(text, "control group none"),
+        Some(slice) => writeln!(text, "cgroup {slice}/{}", name.scope()),
+        None => writeln!(text, "cgroup none"),
     };
     let _ = match entry.kind {
         ProcessKind::Daemon => writeln!(
@@ -87,7 +87,7 @@ fn around(loaded: &load::Loaded, name: &InstanceName, entry: &ProcessEntry) -> S
             entry.instances,
             Duration::from_millis(container.restart_timeout)
         ),
-        ProcessKind::Command => writeln!(text, "run by lithos_cmd {} {}", name.sandbox, name.process),
+        ProcessKind::Command => writeln!(text, "run by lithos cmd {} {}", name.sandbox, name.process),
     };
     let names: Vec<&str> = container.secret_environ.keys().map(String::as_str).collect();
     if !names.is_empty() {

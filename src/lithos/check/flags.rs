@@ -25,35 +25,36 @@ pub enum Opt {
 
 const FLAGS: &[Flag<Opt>] = &[
     options::config(Opt::Config),
-    options::verbose(Opt::Verbose, "Print the name and the address of the host"),
+    options::verbose(Opt::Verbose, "Print the hostname and IP address of the host"),
     Flag::new(
         Opt::Sandbox,
         &["--sandbox", "--sandbox-name", "-T", "--tree", "--subtree-name"],
-        "Sandbox that the next option is for",
+        "Select the sandbox for the following --alternate-config",
     )
     .takes("NAME"),
     Flag::new(
         Opt::Alternate,
         &["--alternate-config"],
-        "Use this processes file for that sandbox",
+        "Check this processes file instead of the sandbox's current one",
     )
     .takes("FILE"),
     Flag::new(
         Opt::Only,
         &["--only"],
-        "What is wrong with other sandboxes than this one is a warning",
+        "Report errors in all other sandboxes as warnings",
     )
     .takes("NAME"),
     Flag::new(
         Opt::Container,
         &["--check-container"],
-        "Check nothing but this container file; needs no configuration of the host",
+        "Check only this container file; no host configuration is needed",
     )
     .takes("FILE"),
     Flag::new(
         Opt::Explain,
         &["--explain"],
-        "Print the plan of this container (mounts, ids, capabilities, limits) and start nothing; SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER",
+        "Print a container's setup (mounts, IDs, capabilities, limits) without starting it; give \
+         SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER",
     )
     .takes("CONTAINER"),
 ];
@@ -65,17 +66,18 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 8,
         description: &[
-            "Reads everything that lithos_tree would read and says all that is wrong with it, by the same rules that the \
-             tree and the knots apply. Prints nothing when all is well.",
+            "Reads the configuration and images as the supervisor would, and reports every error and warning. \
+             It applies the same rules as lithos_tree and lithos_knot. It prints nothing if there are no \
+             problems.",
         ],
         lists: &[
-            ("FILES", &[(DEFAULT_PATH, "The master file.")]),
+            ("FILES", &[(DEFAULT_PATH, "The master configuration file.")]),
             (
                 "EXIT STATUS",
-                &[("0", "No error, perhaps warnings."), ("1", "At least one error."), ("2", "Wrong usage.")],
+                &[("0", "No errors were found. There may be warnings."), ("1", "At least one error was found."), ("2", "Invalid command line.")],
             ),
         ],
         see_also: &["lithos_switch(8)", "lithos_tree(8)"],
     },
-    ..Tool::new("lithos_check", "checks configurations and images before they are used")
+    ..Tool::new("lithos_check", "validates the configuration and images before they are used")
 };

@@ -23,14 +23,15 @@ pub fn look(master: &Master, report: &mut Report) {
     if !mount::can_restrict() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         report.error(format!(
-            "no container can start on this machine: they need mount_setattr(2) of Linux 5.12, and the kernel is {}",
+            "cannot run containers on this host: lithos needs Linux 5.12 or later for mount_setattr(2), but \
+             the kernel is {}",
             release.trim_end()
         ));
     }
     if !master.devfs_dir.join("pts").is_dir() {
         let dir = master.devfs_dir.display();
         report.error(format!(
-            "devfs-dir {dir} with its directory `pts` is missing: run lithos_mkdev {dir}"
+            "devfs-dir {dir} or its `pts` subdirectory is missing; run lithos mkdev {dir}"
         ));
     }
     let own = master.directories();
@@ -39,7 +40,9 @@ pub fn look(master: &Master, report: &mut Report) {
         let parent = dir.parent().unwrap_or(Path::new("/"));
         if !dir.is_dir() && !parent.is_dir() && !made.iter().any(|one| one.as_path() == parent) {
             let (dir, parent) = (dir.display(), parent.display());
-            report.error(format!("{dir} cannot be created: there is no directory {parent}"));
+            report.error(format!(
+                "cannot create {dir}: the parent directory {parent} does not exist"
+            ));
         }
         made.push(dir);
     }

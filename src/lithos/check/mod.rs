@@ -30,7 +30,8 @@ use crate::sys::calendar::Date;
 use crate::sys::netlink::Netlink;
 
 /// What there is to be said of a key that is only accepted.
-const IDLE_KEY: &str = "has no effect any more, remove it: a restart always makes a new container";
+const IDLE_KEY: &str =
+    "no longer has any effect because a restart always creates a new container; remove this key";
 
 /// Entry point of the executable; returns the exit code.
 pub fn main() -> i32 {
@@ -144,7 +145,7 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
     if let Some(name) = master.syslog_facility.as_ref() {
         if syslog::facility(name).is_none() {
             report.warning(&format!(
-                "syslog-facility {name:?} is not known: logs go to files"
+                "unknown syslog-facility {name:?}; logging to files instead"
             ));
         }
     }
@@ -158,12 +159,17 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
     let dir = master.sandboxes_dir(&path);
     let mut files = match sandboxes::list(&dir) {
         Ok(files) => files,
-        Err(e) => return report.error(format!("directory of sandboxes {}: {e}", dir.display())),
+        Err(e) => {
+            return report.error(format!(
+                "cannot list the sandboxes directory {}: {e}",
+                dir.display()
+            ))
+        }
     };
     for file in sandboxes::misnamed(&dir) {
         let file = file.display();
         report.warning(&format!(
-            "{file} is not read: the names of sandbox files end with .yaml"
+            "{file} is ignored: the name of a sandbox file must end with .yaml"
         ));
     }
     let only = parsed.last(Opt::Only);
@@ -172,7 +178,7 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
     files.sort_by_key(|file| only.is_some() && asked(&file.name));
     let named = alternates.keys().map(String::as_str).chain(only);
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
-        report.error(format!("there is no sandbox {name:?} in {}", dir.display()));
+        report.error(format!("sandbox {name:?} not found in {}", dir.display()));
     }
     let mut taken = Taken::default();
     for file in &files {
@@ -201,7 +207,7 @@ fn say_who_waits(master: &Path, alternates: &BTreeMap<String, PathBuf>, report: 
     let preview = tree::preview_of(&master, alternates).unwrap_or_default();
     for (name, Behind { name: other, what }) in preview.waits {
         report.warning(&format!(
-            "{name} will start when {other} has ended, which has {what}"
+            "{name} will start after {other} exits, because both use {what}"
         ));
     }
 }
@@ -247,7 +253,7 @@ fn check_sandbox(
         ("allow-groups", sandbox.allow_groups.is_empty()),
     ] {
         if empty {
-            report.error(format!("sandbox {name}: {key} is empty, so that nothing can run"));
+            report.error(format!("sandbox {name}: {key} is empty, so no container can run; list the allowed IDs in the sandbox file"));
         }
     }
     if let Some(bridged) = &sandbox.bridged_network {
@@ -256,7 +262,10 @@ fn check_sandbox(
         }
         let hook = bridged.after_setup_command.first().map(Path::new);
         if let Some(hook) = hook.filter(|hook| !hook.is_absolute() || !hook.exists()) {
-            let text = format!("after-setup-command: there is no program {}", hook.display());
+            let text = format!(
+                "after-setup-command: program {} not found; give the absolute path of an existing program",
+                hook.display()
+            );
             report.error(format!("sandbox {name}: {text}"));
         }
     }
@@ -322,7 +331,7 @@ impl Checker<'_> {
         }
         if entry.kind == ProcessKind::Command && !is_command_name(process) {
             report.error(format!(
-                "{place}: the name of a command may have only letters, digits, - and _"
+                "{place}: a command name may contain only letters, digits, - and _"
             ));
         }
         let container = match self.container(entry) {

@@ -72,7 +72,7 @@ fn mount(view: &mut View<'_>, op: &Op, made: &[Directory]) -> Result<(), Fault> 
         // Nothing that confines a container is mounted where a link leads.
         if is_kernels && (found.path != target || !found.is_directory()) {
             let text = format!(
-                "{} must be an ordinary directory in {}",
+                "{} must be a directory, not a symbolic link or a file, in {}",
                 target.display(),
                 found.place()
             );
@@ -117,7 +117,13 @@ fn ground(source: &Source, made: &[Directory]) -> Result<Ground, Fault> {
         io::ErrorKind::NotFound => Fault::Wrong(format!("{} does not exist: {advice}", path.display())),
         _ => Fault::Wrong(format!("{}: {e}", path.display())),
     };
-    let root = Root::open(dir).map_err(|e| fail(dir, "the sandbox file names it, create it", &e))?;
+    let root = Root::open(dir).map_err(|e| {
+        fail(
+            dir,
+            "create this directory, or correct the path in the sandbox file",
+            &e,
+        )
+    })?;
     let shown: PathBuf = dir.join(path.strip_prefix("/").unwrap_or(path));
     match root.open_with(path, OFlag::O_PATH, 0) {
         Err(e) if e.kind() == io::ErrorKind::NotFound && made.is_some() => Ok(Ground::New),
@@ -156,16 +162,22 @@ fn program(view: &View<'_>, path: &Path) -> Result<(), Fault> {
             .reach(&next)
             .map_err(about(&format!("{} needs {}", path.display(), next.display())))?;
     }
-    Err(Fault::Wrong(format!("{}: too many interpreters", path.display())))
+    Err(Fault::Wrong(format!(
+        "{}: too many nested interpreters; check its #! line",
+        path.display()
+    )))
 }
 
 fn executable(view: &View<'_>, found: &Found<'_>) -> Result<(), Fault> {
     let path = found.path.display();
     let why = match &found.stat {
         None => return Ok(()),
-        Some(stat) if stat.kind() != Kind::File => format!("{path} of {} is not a program", found.place()),
+        Some(stat) if stat.kind() != Kind::File => {
+            format!("{path} in {} is not a regular file", found.place())
+        }
         Some(_) if found.is_mounted(Flags::NOEXEC) => format!(
-            "{path}: no program can be started from {}: put it into the image, or set `allow-exec-volumes: true` in the sandbox",
+            "cannot execute {path}: {} is mounted noexec; move the program into the image, or set \
+             `allow-exec-volumes: true` in the sandbox",
             found.place()
         ),
         Some(_) if view.may_execute(found) => return Ok(()),
@@ -196,7 +208,8 @@ fn unwritable_volume(view: &View<'_>, op: &Op, design: &Design) -> Option<Fault>
     (is_meant && !view.may_write(&found) && is_unusable()).then(|| {
         let host = dir.join(path.strip_prefix("/").unwrap_or(path));
         Fault::Odd(format!(
-            "volume {}: user {} of the container, {uid} of the machine, may not write to {}, which belongs to {owner}: chown -R {uid} it",
+            "volume {}: container user {} (host user {uid}) cannot write to {}, which is owned by {owner}; \
+             run chown -R {uid} on it",
             target.display(),
             ids.uid,
             host.display()
@@ -223,11 +236,11 @@ fn output(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     let shown = path.display();
     match found.stat.as_ref().is_some_and(is_disk) {
         true if found.is_mounted(Flags::READ_ONLY) => Err(Fault::Wrong(format!(
-            "{shown} cannot be written to: {} is read-only",
+            "cannot write to {shown}: {} is read-only",
             found.place()
         ))),
         true if !view.may_write(&found) => Err(Fault::Wrong(format!(
-            "{shown} cannot be written to by the user of the process"
+            "the container's user has no permission to write to {shown}"
         ))),
         _ => Ok(()),
     }
@@ -239,7 +252,7 @@ fn open_files(wanted: u64) -> Option<Fault> {
     let most: u64 = text.trim().parse().ok()?;
     (wanted > most).then(|| {
         let text =
-            format!("fileno-limit: {wanted} is more than this machine allows, {most} (sysctl fs.nr_open)");
+            format!("fileno-limit: {wanted} exceeds the host's limit of {most}; lower it, or raise the sysctl fs.nr_open");
         Fault::Wrong(text)
     })
 }

@@ -142,11 +142,11 @@ impl<'a> View<'a> {
         let is_directory = !matches!(what, Ground::File(_));
         if found.stat.is_some() && found.is_directory() != is_directory {
             let (is, has) = match is_directory {
-                true => ("a directory", "none"),
+                true => ("a directory", "a file"),
                 false => ("a file", "a directory"),
             };
             let text = format!(
-                "volume {}: is {is}, {} has {has} there",
+                "volume {}: the source is {is}, but the mount point in {} is {has}",
                 target.display(),
                 found.place()
             );
@@ -200,7 +200,10 @@ impl<'a> View<'a> {
             {
                 links += 1;
                 if links > MOST_LINKS {
-                    return Err(Fault::Wrong(format!("{}: too many links", path.display())));
+                    return Err(Fault::Wrong(format!(
+                        "{}: too many levels of symbolic links",
+                        path.display()
+                    )));
                 }
                 let to = match &found.mounted.what {
                     Ground::Directory(root) => root
@@ -220,7 +223,10 @@ impl<'a> View<'a> {
         let above = self.mounted.iter().filter(|one| path.starts_with(&one.point));
         // Of those at the same place the last.
         let Some(mounted) = above.max_by_key(|one| one.point.as_os_str().len()) else {
-            return Err(Fault::Wrong(format!("{} is not absolute", path.display())));
+            return Err(Fault::Wrong(format!(
+                "{} is not an absolute path",
+                path.display()
+            )));
         };
         let below = path.strip_prefix(&mounted.point).unwrap_or(&path);
         let is_top = below.as_os_str().is_empty();
@@ -236,7 +242,7 @@ impl<'a> View<'a> {
             Ok(stat) => Ok(Found { path, stat, mounted }),
             Err(e) if e.kind() == io::ErrorKind::NotFound && !asked.starts_with(&path) => {
                 let (asked, path) = (asked.display(), path.display());
-                let text = format!("{asked} leads to {path}, which is missing in {}", mounted.name);
+                let text = format!("{asked} resolves to {path}, which is missing in {}", mounted.name);
                 Err(Fault::Wrong(text))
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(fault(asked, &mounted.name, &e)),
@@ -281,11 +287,11 @@ impl<'a> View<'a> {
         let (path, uid) = (found.path.display(), self.ids.uid);
         match found.is_directory() {
             true => format!(
-                "user {uid} may not enter {path} of {} (mode {mode:o})",
+                "user {uid} has no permission to enter {path} in {} (mode {mode:o})",
                 found.place()
             ),
             false => format!(
-                "{path} of {} is not executable for user {uid} (mode {mode:o})",
+                "{path} in {} is not executable for user {uid} (mode {mode:o})",
                 found.place()
             ),
         }
@@ -369,9 +375,9 @@ mod tests {
         let why = wrong(view.reach("/usr/private/x".as_ref()));
         assert_eq!(
             why,
-            "user 12345 may not enter /usr/private of the volume /usr (mode 700)"
+            "user 12345 has no permission to enter /usr/private in the volume /usr (mode 700)"
         );
-        assert!(wrong(view.find("/round".as_ref())).contains("too many links"));
+        assert!(wrong(view.find("/round".as_ref())).contains("too many levels of symbolic links"));
         view.mount("/data".as_ref(), Ground::New, Flags::empty()).unwrap();
         assert_eq!(
             wrong(view.find("/data/x".as_ref())),

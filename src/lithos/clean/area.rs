@@ -39,11 +39,13 @@ impl Area {
             .map(String::as_str)
             .collect();
         if self.auto_clean.len() > 1 {
-            Err("sandboxes with this image-dir have different values of auto-clean".to_string())
+            Err("the sandboxes that share this image-dir have different auto-clean values; set the same value in \
+             all of them".to_string())
         } else if self.auto_clean.contains(&false) {
             Ok(false)
         } else if self.all_levels.len() > 1 {
-            Err("sandboxes with this image-dir have different values of image-dir-levels".to_string())
+            Err("the sandboxes that share this image-dir have different image-dir-levels values; set the same \
+             value in all of them".to_string())
         } else if !doubts.is_empty() {
             Err(doubts.join("; "))
         } else {

@@ -36,39 +36,39 @@ const FLAGS: &[Flag<Opt>] = &[
     Flag::new(
         Opt::Days,
         &["-D", "--history-days"],
-        "Count versions as in use that ended within the last DAYS days",
+        "Keep the versions that were active within the last DAYS days",
     )
     .takes("DAYS"),
     Flag::new(
         Opt::Min,
         &["--vmin", "--versions-min"],
-        "Count at least NUM versions as in use, even older ones (default: 0)",
+        "Keep at least NUM versions, regardless of their age (default: 0)",
     )
     .takes("NUM"),
     Flag::new(
         Opt::Max,
         &["--vmax", "--versions-max"],
-        "Count at most NUM versions as in use, even if there are more (default: 1000)",
+        "Keep at most NUM versions, regardless of their age (default: 1000)",
     )
     .takes("NUM"),
     Flag::new(
         Opt::Recent,
         &["--keep-recent"],
-        "Spare directories that were created or changed within this time, e.g. 1h or 2days",
+        "Keep directories that were created or modified within this period, such as 1h or 2days",
     )
     .takes("DELTA"),
     Flag::new(
         Opt::Only,
         &["--only"],
-        "Look at the image of this name and at no other; may be given several times",
+        "Consider only the image with this name; can be repeated",
     )
     .takes("NAME"),
     Flag::new(
         Opt::Logs,
         &["--clean-logs"],
-        "Also list or delete rotated history files without a version that is in use",
+        "Also list or delete rotated history files that contain no kept version",
     ),
-    options::verbose(Opt::Verbose, "Print each deletion with the time"),
+    options::verbose(Opt::Verbose, "Print each deletion with a timestamp"),
 ];
 
 /// The tool.
@@ -78,22 +78,25 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 8,
         description: &[
-            "An image is in use if an entry of a current processes file names it, if a container of it runs, or if the history \
-             of the sandbox (config-log-dir) names it in a version that is kept. With used-images-list the names in that \
-             file replace the history. The current version is always kept, and so is what a cluster needs: verwalter lists that in the \
-             file .needed of image-dir.",
-            "Candidates are directories exactly image-dir-levels below image-dir, and with image-files also files there that \
-             hold a file system. The signature of an image is deleted with it. Hidden directories, backups and \
-             symbolic links are never touched, and sandboxes with auto-clean: false are skipped.",
-            "An image directory is left alone as a whole, with a message, if it is not certain what is in use: sandboxes with this image-dir have different values of auto-clean or image-dir-levels, there is neither history nor list, or a needed part \
-             of them cannot be read.",
+            "An image is in use if a current processes file refers to it, if a running container uses it, or \
+             if it belongs to a kept version in the sandbox's deployment history (config-log-dir). If \
+             used-images-list is set, the names in that file are used instead of the history. The current \
+             version is always kept. So are the images that a cluster needs, which verwalter lists in the \
+             file .needed in image-dir.",
+            "Only directories exactly image-dir-levels below image-dir are considered. With image-files, file \
+             system images at that depth are considered too. An image's signature is deleted with the image. \
+             Hidden directories, backups and symbolic links are never deleted, and sandboxes with auto-clean: \
+             false are skipped.",
+            "An entire image-dir is skipped, with a message, if the images in use cannot be determined. This \
+             happens when its sandboxes have different values for auto-clean or image-dir-levels, or when the \
+             history or used-images-list is missing or unreadable.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
                 ("0", "Done."),
-                ("1", "A configuration file cannot be used, or a directory was left alone because of an error."),
-                ("2", "Wrong usage, or a directory could not be listed or cleaned."),
+                ("1", "A configuration file is invalid, or a directory was skipped because of an error."),
+                ("2", "Invalid command line, or a directory could not be listed or cleaned."),
             ],
         )],
         see_also: &["lithos_tree(8)", "lithos_switch(8)"],

@@ -51,7 +51,7 @@ pub fn areas(path: &Path, rules: Option<&Rules>) -> Result<(Vec<Area>, Held), St
     let path = std::path::absolute(path).map_err(|e| format!("{path:?}: {e}"))?;
     let master: Master = config::read(&path).map_err(|e| e.to_string())?;
     let dir = master.sandboxes_dir(&path);
-    let files = sandboxes::list(&dir).map_err(|e| format!("Can't list {dir:?}: {e}"))?;
+    let files = sandboxes::list(&dir).map_err(|e| format!("cannot list {dir:?}: {e}"))?;
     let mut held = Held::default();
     let containers = containers(&master.runtime_dir, &mut held)?;
     let host = Host {
@@ -86,10 +86,12 @@ pub fn areas(path: &Path, rules: Option<&Rules>) -> Result<(Vec<Area>, Held), St
 /// By their processes, by the records of the tree, and by what it goes on with although the files say
 /// something else.
 fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String> {
-    let snapshot = running::scan(Path::new("/proc")).map_err(|e| format!("Can't read /proc: {e}"))?;
+    let snapshot = running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))?;
     running::knots(&snapshot).for_each(|pid| held.add_root(pid));
     let of_process = |(sandbox, json): (String, String)| Container {
-        image: image(&json).map_err(|e| format!("a running container of sandbox {sandbox}: {e}")),
+        image: image(&json).map_err(|e| {
+            format!("cannot determine the image of a running container in sandbox {sandbox}: {e}")
+        }),
         sandbox,
     };
     let mut all: Vec<Container> = running::instances(&snapshot)
@@ -97,8 +99,8 @@ fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String>
         .map(of_process)
         .collect();
     all.extend(records(&runtime.join("knots"))?);
-    let known =
-        last_good::read(runtime).map_err(|e| format!("Last good configuration in {runtime:?}: {e}"))?;
+    let known = last_good::read(runtime)
+        .map_err(|e| format!("cannot read the last good configuration in {runtime:?}: {e}"))?;
     all.extend(known.iter().filter_map(|(key, entry)| {
         Some(Container {
             sandbox: key.split('/').next()?.to_string(),
@@ -142,7 +144,7 @@ fn records(dir: &Path) -> Result<Vec<Container>, String> {
 
 fn image(json: &str) -> Result<String, String> {
     let instance: Instance =
-        serde_json::from_str(json).map_err(|e| format!("its instance cannot be read: {e}"))?;
+        serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))?;
     Ok(instance.image)
 }
 
@@ -154,7 +156,7 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
         }
         listed => listed.and_then(|all| all.map(|e| e.map(|e| e.path())).collect()),
     };
-    listed.map_err(|e| format!("Can't list {dir:?}: {e}"))
+    listed.map_err(|e| format!("cannot list {dir:?}: {e}"))
 }
 
 /// Two spellings of a directory are one.
@@ -204,16 +206,22 @@ impl Host<'_> {
 
     fn add_history(&self, area: &mut Area, name: &str, rules: &Rules) {
         let Some(dir) = &self.master.config_log_dir else {
-            let why = format!("sandbox {name} has neither a history (config-log-dir) nor a used-images-list");
+            let why = format!("cannot determine which images sandbox {name} uses; set config-log-dir in the master file, or \
+             used-images-list in the sandbox");
             return area.missing.push(why);
         };
         let history = match history::read(dir, name) {
             Ok(history) if history.files.is_empty() => {
-                let why = format!("sandbox {name} has neither a history in {dir:?} nor a used-images-list");
+                let why = format!("cannot determine which images sandbox {name} uses: it has no deployment history in {dir:?} \
+                 and no used-images-list");
                 return area.missing.push(why);
             }
             Ok(history) => history,
-            Err(e) => return area.trouble.push(format!("history in {dir:?}: {e}")),
+            Err(e) => {
+                return area
+                    .trouble
+                    .push(format!("cannot read the deployment history in {dir:?}: {e}"))
+            }
         };
         match retention::select(&history, rules, calendar::now()) {
             Ok(kept) => {
@@ -223,12 +231,14 @@ impl Host<'_> {
                     .extend(unneeded.map(|n| dir.join(format!("{name}.log.{n}"))));
             }
             Err((0, line)) => area.trouble.push(format!(
-                "{:?}: line {line} is damaged",
+                "{:?}: line {line} is corrupt; fix or delete that line",
                 dir.join(format!("{name}.log"))
             )),
             Err((n, line)) => {
                 let file = dir.join(format!("{name}.log.{n}"));
-                area.trouble.push(format!("{file:?}: line {line} is damaged"));
+                area.trouble.push(format!(
+                    "{file:?}: line {line} is corrupt; fix or delete that line"
+                ));
             }
         }
     }
@@ -238,13 +248,17 @@ impl Host<'_> {
 fn add_list(area: &mut Area, list: &Path) {
     let text = match std::fs::read_to_string(list) {
         Ok(text) => text,
-        Err(e) => return area.trouble.push(format!("used-images-list {list:?}: {e}")),
+        Err(e) => {
+            return area
+                .trouble
+                .push(format!("cannot read used-images-list {list:?}: {e}"))
+        }
     };
     for name in text.lines().map(str::trim).filter(|l| !l.is_empty()) {
         match normal(Path::new(name)).components().count() == area.levels {
             true => area.add(name),
             false => complain(&format!(
-                "{list:?}: {name:?} does not have {} components: ignored\n",
+                "{list:?}: ignoring {name:?}: an image name must have {} path components (image-dir-levels)\n",
                 area.levels
             )),
         }

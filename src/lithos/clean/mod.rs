@@ -64,7 +64,7 @@ fn options(parsed: &Parsed<Opt>) -> Result<Options, String> {
     let mut given = actions.into_iter().filter(|(key, _)| parsed.has(*key));
     let action = given.next().map_or(Action::Used, |(_, action)| action);
     if given.next().is_some() {
-        return Err("Only one of --used, --unused, --delete-unused can be given".to_string());
+        return Err("only one of --used, --unused and --delete-unused can be given".to_string());
     }
     let recent = parsed.last(Opt::Recent).map(duration::parse).transpose();
     let recent = recent.map_err(|e| format!("--keep-recent: {e}"))?;
@@ -93,7 +93,7 @@ fn options(parsed: &Parsed<Opt>) -> Result<Options, String> {
 fn number(parsed: &Parsed<Opt>, key: Opt, name: &str) -> Result<Option<u32>, String> {
     let parse = |text: &str| {
         text.parse()
-            .map_err(|_| format!("{name} {text}: a number is expected"))
+            .map_err(|_| format!("{name} {text}: expected a number"))
     };
     parsed.last(key).map(parse).transpose()
 }
@@ -111,7 +111,7 @@ fn run(options: &Options) -> Result<i32, String> {
             Ok(true) => clean(options, area, &held),
             Ok(false) => 0,
             Err(why) => {
-                complain(&format!("{:?} is left alone: {why}\n", area.dir));
+                complain(&format!("skipping {:?}: {why}\n", area.dir));
                 1
             }
         });
@@ -134,10 +134,10 @@ fn clean(options: &Options, area: &Area, held: &Held) -> i32 {
 }
 
 fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
-    let root = Root::open(&area.dir).map_err(|e| format!("can't open it: {e}"))?;
+    let root = Root::open(&area.dir).map_err(|e| format!("cannot open the directory: {e}"))?;
     let since = options.recent.and_then(|age| SystemTime::now().checked_sub(age));
     let found = candidates::list(&root, area.levels, area.image_files, since)
-        .map_err(|e| format!("can't list it: {e}"))?;
+        .map_err(|e| format!("cannot list the directory: {e}"))?;
     let is_free = |image: &&PathBuf| !area.uses(image) && !held.holds(&area.dir, image);
     let is_meant = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
     for image in found.iter().filter(is_meant).filter(is_free) {
@@ -145,7 +145,7 @@ fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
             // Deleting takes its time: an image may be in use again since the first one was.
             Action::Delete if !is_free_now(options, area, image)? => {}
             Action::Delete => {
-                delete(&root, area, image).map_err(|e| format!("can't delete {image:?}: {e}"))?;
+                delete(&root, area, image).map_err(|e| format!("cannot delete {image:?}: {e}"))?;
                 said(options, &area.dir.join(image))?;
             }
             _ => show(&area.dir.join(image))?,
@@ -195,7 +195,7 @@ fn logs(options: &Options, area: &Area) -> Result<(), String> {
         match options.action {
             Action::Delete => match std::fs::remove_file(log) {
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
-                Err(e) => return Err(format!("can't delete {log:?}: {e}")),
+                Err(e) => return Err(format!("cannot delete {log:?}: {e}")),
                 Ok(()) => said(options, log)?,
             },
             _ => show(log)?,
@@ -216,5 +216,5 @@ fn show(path: &Path) -> Result<(), String> {
 }
 
 fn line(text: &str) -> Result<(), String> {
-    print(text).map_err(|e| format!("can't write to stdout: {e}"))
+    print(text).map_err(|e| format!("cannot write to stdout: {e}"))
 }

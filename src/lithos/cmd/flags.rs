@@ -35,13 +35,13 @@ pub const TOOL: Tool<Opt> = Tool {
         Positional {
             name: "name",
             arity: Arity::Required,
-            help: "Name of an entry with kind: Command",
+            help: "Name of an entry with kind: Command in the processes file",
             offer: Offer::Nothing,
         },
         Positional {
             name: "args",
             arity: Arity::Rest,
-            help: "Further arguments of the program",
+            help: "Additional arguments for the program",
             offer: Offer::Nothing,
         },
     ],
@@ -50,22 +50,23 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 8,
         description: &[
-            "Runs a command of a sandbox once, in a container of its own, attached to standard input. Output that is redirected to a file or a pipe goes there. Otherwise it goes to the output log of the sandbox, unless the container \
-             file says interactive: true.",
-            "TERM and INT stop the container; its state directory and control group are removed in every case. Killed, \
-             lithos_cmd takes the container with it, and the next lithos_cmd or lithos_tree removes what is left. Needs \
-             root, but no running lithos_tree.",
+            "Runs a one-off command of a sandbox in a new container, with standard input attached. Output \
+             that is redirected to a file or a pipe goes there. Otherwise it goes to the sandbox's output \
+             log, unless the container file sets interactive: true.",
+            "SIGTERM and SIGINT stop the container. Its state directory and cgroup are always removed. If \
+             lithos cmd is killed, the container is killed too, and the next lithos cmd or lithos_tree cleans \
+             up after it. The command needs root, but works without a running supervisor.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
                 ("0", "The command succeeded."),
-                ("1", "There is no such command, or its container could not be set up."),
-                ("2", "Wrong command line."),
-                ("other", "That of the command; 128 and the number of the signal that killed it."),
+                ("1", "The command does not exist, or its container could not be set up."),
+                ("2", "Invalid command line."),
+                ("other", "The exit code of the command, or 128 plus the number of the signal that killed it."),
             ],
         )],
         see_also: &["lithos_tree(8)", "lithos_check(8)", "lithos_knot(8)"],
     },
-    ..Tool::new("lithos_cmd", "runs a command of a sandbox")
+    ..Tool::new("lithos_cmd", "runs a one-off command in a sandbox")
 };

@@ -61,9 +61,12 @@ fn listed_command(file: &Path, name: &str) -> Result<Instance, String> {
     let file = file.display();
     match processes.get(name) {
         Some(entry) if entry.kind == ProcessKind::Command => Ok(Instance::of(entry, 0)),
-        Some(_) => Err(format!("{file}: {name} is a daemon: only a process with `kind: Command` can be run")),
+        Some(_) => Err(format!(
+            "{file}: {name} is a daemon: only a process with `kind: Command` can be run"
+        )),
         None => Err(format!(
-            "{file}: there is no process {name}; to run /config/{name}.yaml from the deployed image, add --image {CURRENT_IMAGE}"
+            "{file}: process {name} not found; to run /config/{name}.yaml from the deployed image, add \
+             --image {CURRENT_IMAGE}"
         )),
     }
 }
@@ -99,11 +102,13 @@ impl Command {
     fn find(parsed: &Parsed<Opt>) -> Result<Command, String> {
         let mut words = parsed.positionals.iter();
         let (Some(sandbox), Some(entry)) = (words.next(), words.next()) else {
-            return Err("the names of a sandbox and of a command are required".into());
+            return Err("a sandbox name and a command name are required".into());
         };
         for word in [sandbox, entry] {
             if !is_word(word) {
-                return Err(format!("{word:?} may only hold letters, digits, `_` and `-`"));
+                return Err(format!(
+                    "invalid name {word:?}: use only letters, digits, `_` and `-`"
+                ));
             }
         }
         let path = Path::new(parsed.last(Opt::Master).unwrap_or(config::master::DEFAULT_PATH));
@@ -198,12 +203,12 @@ impl Command {
     fn clean(&self) {
         let name = self.name.to_string();
         if let Err(e) = state::remove(&self.master.state_dir(), &name) {
-            complain(&format!("state directory of {name}: {e}\n"));
+            complain(&format!("cannot remove the state directory of {name}: {e}\n"));
         }
         let record = self.master.runtime_dir.join("knots").join(format!("{name}.exit"));
         let _ = std::fs::remove_file(record);
         if let Err(e) = self.remove_group(&name) {
-            complain(&format!("control group of {name}: {e}\n"));
+            complain(&format!("cannot remove the cgroup of {name}: {e}\n"));
         }
     }
 

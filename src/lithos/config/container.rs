@@ -31,145 +31,144 @@ const FAILURES: Kind = Kind::Integer { min: 1, max: 1000 };
 const ACTIVATION: Kind = Kind::Choice(&["systemd"]);
 
 keys! {
-    /// The checked file.
+    /// A container file, which is stored in the image and describes how to run one program.
     pub struct Container {
-        /// The program, an absolute path; it is also `argv[0]`.
+        /// Absolute path of the program to run. It is also passed as `argv[0]`.
         executable: String,
-        /// Arguments of the program.
+        /// Command-line arguments for the program.
         arguments: Vec<String>,
-        /// Environment of the program.
+        /// Environment variables for the program.
         environ: BTreeMap<String, String>,
-        /// Working directory of the program, an absolute path.
+        /// Working directory of the program, as an absolute path.
         workdir: PathBuf = "/",
-        /// User of the process, as it is inside; by default that of the sandbox.
+        /// User ID of the process inside the container. Defaults to the sandbox's `default-user`.
         user_id: Option<u32> as ID,
-        /// Group of the process, as it is inside; by default that of the sandbox.
+        /// Group ID of the process inside the container. Defaults to the sandbox's `default-group`.
         group_id: Option<u32> as ID,
-        /// Whether the processes file may use it as a daemon, as a command, or as both.
+        /// Whether the processes file may run this container as a daemon, as a command, or as either.
         kind: Role,
-        /// A command has the input and output of its caller.
+        /// Connects a command to the standard input and output of its caller.
         interactive: bool,
-        /// File of the container that takes the output; by default it goes to the output log.
+        /// File inside the container that receives stdout and stderr. By default they go to the output log.
         stdout_stderr_file: Option<PathBuf> as ABSOLUTE,
-        /// For other tools.
+        /// Arbitrary data for other tools. lithos ignores it.
         #[serde(default)]
         metadata: () as ANYTHING = Default::Null,
-        /// Names that `@{name}` may stand for, and what their values may be.
+        /// Template variables that can be used as `@{name}`, and their types.
         variables: BTreeMap<String, VariableType>,
-        /// Sockets that the process gets, by port.
+        /// Listening sockets that lithos opens and passes to the process, by port.
         tcp_ports: BTreeMap<String, TcpPort>,
-        /// What is mounted, by mount point.
+        /// Volumes to mount, by mount point.
         volumes: BTreeMap<PathBuf, Volume>,
-        /// What becomes of `/etc/resolv.conf`.
+        /// How `/etc/resolv.conf` is generated.
         #[serde(deserialize_with = "or_defaults")]
         resolv_conf: ResolvConf = Default::Map,
-        /// What becomes of `/etc/hosts`.
+        /// How `/etc/hosts` is generated.
         #[serde(deserialize_with = "or_defaults")]
         hosts_file: HostsFile = Default::Map,
-        /// Most memory, in bytes.
+        /// Hard memory limit, in bytes.
         memory_limit: u64 as SIZE = i64::MAX,
-        /// Memory from which on the container is slowed down, in bytes.
+        /// Memory usage above which the container is throttled, in bytes.
         memory_high: Option<u64> as CEILING,
-        /// Swap besides the memory, in bytes; by default none with `memory-limit`.
+        /// Swap allowed in addition to memory, in bytes. With `memory-limit`, the default is no swap.
         memory_swap: Option<u64> as SIZE,
-        /// Share when processors are short, 2 to 262144.
+        /// Relative CPU weight under contention, from 2 to 262144.
         cpu_shares: u64 as CPU_SHARES = 1024,
-        /// Most processor time, also when there is more, in percent of one processor.
+        /// Hard CPU limit, in percent of one core.
         cpu_quota: Option<u64> as CEILING,
-        /// Most processes.
+        /// Maximum number of processes.
         pids_limit: Option<u64> as CEILING,
-        /// Share when disks are busy, 1 to 10000.
+        /// Relative disk I/O weight under contention, from 1 to 10000.
         io_weight: Option<u64> as IO_WEIGHT,
-        /// Most disk access, for the disk under `/` (the image) or under a volume, with the keys of `max-io`.
+        /// Disk I/O limits for the disk that holds `/` (the image) or a volume. Uses the same keys as `max-io`.
         io_limit: IoCeilings,
-        /// Most open files of a process; by default 1024, which it can raise to 524288 by itself.
+        /// Maximum number of open files per process. The default is a soft limit of 1024 and a hard limit of 524288.
         fileno_limit: Option<u64> as SIZE,
-        /// Host name; by default that of the machine, or with `bridged-network` `web-0` for the container
-        /// `web.0`.
+        /// Hostname of the container. Defaults to the host's name or, with `bridged-network`, to `web-0` for the container `web.0`.
         host_name: Option<String>,
-        /// File of `/usr/share/zoneinfo` of the machine, or `host` for the zone of the machine.
+        /// Time zone: a file in the host's `/usr/share/zoneinfo`, or `host` for the host's time zone.
         timezone: Option<String> as RELATIVE,
-        /// Largest core dump, in bytes; by default that of `lithos_tree`. With 0 there is none, also not for
-        /// the program that the machine may have for them (core(5)).
+        /// Maximum size of a core dump, in bytes. Defaults to the limit of `lithos_tree`. 0 disables core dumps, including those
+        /// piped to a handler on the host (see core(5)).
         core_limit: Option<u64> as SIZE,
-        /// Shortest time between two starts, in seconds.
+        /// Minimum interval between two starts, in seconds.
         restart_timeout: u64 as FRACTIONS = 1000,
-        /// Pauses that grow with each failure.
+        /// Exponential backoff between restarts after failures.
         #[serde(deserialize_with = "or_defaults")]
         restart_backoff: Backoff = Default::Map,
-        /// Starts the process again in the same container.
+        /// Restarts only the process and reuses its container.
         restart_process_only: bool,
-        /// Exit codes that are no failures.
+        /// Exit codes that do not count as failures.
         normal_exit_codes: Vec<u8> as EXIT_CODES = Default::List,
-        /// Signal that asks the process to stop: its name, with or without `SIG`, or its number.
+        /// Signal that stops the process: a name, with or without `SIG`, or a number.
         stop_signal: String = "TERM",
-        /// Time between the request to stop and SIGKILL, in seconds.
+        /// Grace period between the stop signal and SIGKILL, in seconds.
         kill_timeout: u64 as FRACTIONS = 5000,
-        /// How the process shows that it is ready.
+        /// Readiness check, which determines when the process has finished starting.
         ready: Option<Ready>,
-        /// How the process shows from then on that it is alive.
+        /// Liveness check, which runs once the process is ready.
         health: Option<Health>,
-        /// Secrets as variables of the environment.
+        /// Encrypted secrets to pass as environment variables.
         #[serde(deserialize_with = "alternatives")]
         secret_environ: BTreeMap<String, Vec<String>> as SECRETS,
-        /// File of the image with such a mapping as `secret-environ`.
+        /// File in the image that contains a mapping in the format of `secret-environ`.
         secret_environ_file: Option<PathBuf>,
-        /// Secrets as files, `/run/secrets/NAME`; the image must have this directory.
+        /// Encrypted secrets to provide as files at `/run/secrets/NAME`. The image must contain the directory `/run/secrets`.
         #[serde(deserialize_with = "alternatives")]
         secret_files: BTreeMap<String, Vec<String>> as SECRETS,
-        /// User ids in a user namespace of this container alone.
+        /// User ID mappings for this container's own user namespace.
         uid_map: Vec<IdMap>,
-        /// Group ids in a user namespace of this container alone.
+        /// Group ID mappings for this container's own user namespace.
         gid_map: Vec<IdMap>,
     }
 }
 
 keys! {
-    /// How a container may be used: supervised, run by hand, or both.
+    /// How a container may be run: as a supervised daemon, as a one-off command, or as either.
     pub enum Role = Daemon | Command | CommandOrDaemon;
 }
 
 keys! {
-    /// What the value of a variable may be.
+    /// The type of a template variable.
     pub enum VariableType {
-        /// A port that the sandbox allows.
+        /// A TCP port that the sandbox allows.
         TcpPort(PortVariable),
-        /// One of these texts.
+        /// One of the listed strings.
         Choice(Vec<String>),
-        /// Letters, digits, `-` and `_`.
+        /// A string of letters, digits, `-` and `_`.
         Name,
-        /// Names with dots between them.
+        /// One or more names separated by dots.
         DottedName,
     }
 }
 
 keys! {
-    /// Details of a variable that is a port.
+    /// Options for a template variable that holds a port.
     pub struct PortVariable {
-        /// Passes a listening socket, as systemd does it.
+        /// Passes a listening socket to the process using systemd's socket activation protocol.
         activation: Option<String> as ACTIVATION,
     }
 }
 
 keys! {
-    /// A listening socket of a process.
+    /// A listening socket that is passed to the process.
     #[derive(Eq)]
     pub struct TcpPort {
-        /// Descriptor of the process; 0 is standard input, 1 and 2 are refused.
+        /// File descriptor number of the socket in the process. 0 is standard input; 1 and 2 are not allowed.
         fd: u16 as DESCRIPTOR,
-        /// Address to listen on, of IPv4 or IPv6.
+        /// IPv4 or IPv6 address to listen on.
         host: IpAddr = "0.0.0.0",
-        /// `false`: a socket at `::` takes connections of IPv4, too.
+        /// If `false`, a socket bound to `::` also accepts IPv4 connections.
         ipv6_only: bool = true,
-        /// Connections that may wait.
+        /// Maximum number of pending connections.
         listen_backlog: u32 as DIGITS = 128,
-        /// Option SO_REUSEADDR of the socket.
+        /// Sets SO_REUSEADDR on the socket.
         reuse_addr: bool = true,
-        /// Gives each instance a socket of its own, with SO_REUSEPORT.
+        /// Gives each instance its own socket, using SO_REUSEPORT.
         reuse_port: bool,
-        /// Makes the descriptor non-blocking.
+        /// Makes the socket non-blocking.
         set_non_block: bool,
-        /// In a sandbox with `bridged-network`: listens on the machine's address.
+        /// In a sandbox with `bridged-network`, listens on the host's network instead of the container's.
         external: bool,
     }
 }
@@ -191,132 +190,132 @@ impl TcpPort {
 }
 
 keys! {
-    /// What is mounted.
+    /// A volume to mount in the container.
     pub enum Volume {
-        /// A directory of the machine, read-only, by its name in `readonly-paths`.
+        /// A read-only host directory, identified by its name in `readonly-paths`.
         Readonly(PathBuf as TEXT),
-        /// A directory of the machine.
+        /// A writable host directory that outlives the container.
         Persistent(Persistent),
-        /// A fresh file system in memory.
+        /// An empty in-memory file system.
         Tmpfs(Tmpfs),
-        /// A directory that lives as long as the container.
+        /// A directory that is deleted when the container exits.
         Statedir(Statedir),
     }
 }
 
 keys! {
-    /// A directory of the host that stays.
+    /// A writable host directory that outlives the container.
     #[scalar(path)]
     pub struct Persistent {
-        /// Its name in `writable-paths`.
+        /// Name of the directory in the sandbox's `writable-paths`.
         path: PathBuf = "/",
-        /// Makes the directory if it is missing, with this mode, user and group.
+        /// Creates the directory if it is missing, with the given `mode`, `user` and `group`.
         mkdir: bool,
-        /// Permissions.
+        /// Permissions of the created directory.
         mode: u32 as MODE = 0o777,
-        /// User, as it is inside.
+        /// Owner of the created directory, as a user ID inside the container.
         user: u32 as ID = 0,
-        /// Group, as it is inside.
+        /// Group of the created directory, as a group ID inside the container.
         group: u32 as ID = 0,
     }
 }
 
 keys! {
-    /// A directory that goes with the container.
+    /// A directory that is deleted when the container exits.
     #[scalar(path)]
     pub struct Statedir {
-        /// Path in the state directory of the container.
+        /// Path within the container's state directory.
         path: PathBuf = "/",
-        /// Permissions, for the whole machine; by default `0o755`, or `0o777` where others than `user` may run.
+        /// Permissions, which also apply to users on the host. Defaults to `0o755`, or to `0o777` if the container may run as a user
+        /// other than `user`.
         mode: Option<u32> as MODE,
-        /// User, as it is inside; by default that of the process.
+        /// Owner, as a user ID inside the container. Defaults to the user of the process.
         user: Option<u32> as ID,
-        /// Group, as it is inside; by default that of the process.
+        /// Group ID inside the container. Defaults to the group of the process.
         group: Option<u32> as ID,
     }
 }
 
 keys! {
-    /// A file system in memory.
+    /// An in-memory file system.
     pub struct Tmpfs {
-        /// Most bytes it can hold.
+        /// Maximum size, in bytes.
         size: u64 as SIZE = 100 << 20,
-        /// Permissions; by default `0o777`, or `0o1777` at `/tmp`, `/var/tmp` and `/dev/shm` if the process is not root.
+        /// Permissions. Defaults to `0o777`, or to `0o1777` for `/tmp`, `/var/tmp` and `/dev/shm` if the process is not root.
         mode: Option<u32> as MODE,
-        /// User, as it is inside; by default root.
+        /// Owner, as a user ID inside the container. Defaults to root.
         user: Option<u32> as ID,
-        /// Group, as it is inside; by default that of root.
+        /// Group ID inside the container. Defaults to root's group.
         group: Option<u32> as ID,
     }
 }
 
 keys! {
-    /// What becomes of `/etc/resolv.conf`.
+    /// How `/etc/resolv.conf` is generated.
     pub struct ResolvConf {
-        /// Begins with the file that the sandbox names.
+        /// Starts from a copy of the host file set in the sandbox's `resolv-conf`.
         copy_from_host: bool = true,
-        /// `true` makes it an error if it cannot be mounted, `false` forbids it; by default it is mounted
-        /// when possible.
+        /// If `true`, failing to mount the file is an error. If `false`, it is never mounted. By default it is mounted when possible.
         mount: Option<bool>,
     }
 }
 
 keys! {
-    /// What becomes of `/etc/hosts`.
+    /// How `/etc/hosts` is generated.
     pub struct HostsFile {
-        /// Begins with the file that the sandbox names.
+        /// Starts from a copy of the host file set in the sandbox's `hosts-file`.
         copy_from_host: bool = true,
-        /// Adds a line for `localhost`; by default if nothing is copied.
+        /// Adds an entry for `localhost`. Enabled by default if the host's file is not copied.
         localhost: Option<bool>,
-        /// Adds the name of the machine with its first IPv4 address, or its first IPv6 address where it has
-        /// no other; by default if nothing is copied.
+        /// Adds the host's name with its first IPv4 address, or its first IPv6 address if it has no IPv4 address. Enabled by default
+        /// if the host's file is not copied.
         public_hostname: Option<bool>,
-        /// `true` makes it an error if it cannot be mounted, `false` forbids it; by default it is mounted
-        /// when possible.
+        /// If `true`, failing to mount the file is an error. If `false`, it is never mounted. By default it is mounted when possible.
         mount: Option<bool>,
     }
 }
 
 keys! {
-    /// Pauses after failures.
+    /// Exponential backoff between restarts after failures.
     pub struct Backoff {
-        /// Doubles `restart-timeout` after each failure, up to so many seconds; 0: it stays as it is.
+        /// Maximum restart delay, in seconds. The delay starts at `restart-timeout` and doubles after each failure. 0 disables the
+        /// backoff.
         max: u64 as FRACTIONS = 0,
-        /// Lengthens the pause at random, by up to so many percent.
+        /// Maximum random increase of the delay, in percent.
         jitter: u32 as PERCENT = 10,
     }
 }
 
 keys! {
-    /// How a process shows that it is ready.
+    /// A readiness check.
     pub struct Ready {
-        /// Port that accepts connections when the process is ready.
+        /// TCP port that accepts connections once the process is ready.
         tcp: Option<String>,
-        /// File that is there when the process is ready.
+        /// File that exists once the process is ready.
         file: Option<PathBuf> as ABSOLUTE,
-        /// The process sends `READY=1` to the socket in `NOTIFY_SOCKET`, see sd_notify(3).
+        /// Waits for the process to send `READY=1` to the socket in `NOTIFY_SOCKET`; see sd_notify(3).
         notify: bool,
-        /// Time in which the process has to be ready, in seconds.
+        /// Time allowed for the process to become ready, in seconds.
         timeout: u64 as FRACTIONS = 60_000,
     }
 }
 
 keys! {
-    /// How a process shows that it is alive.
+    /// A liveness check.
     pub struct Health {
-        /// Port that accepts a connection.
+        /// TCP port that must accept connections.
         tcp: Option<String>,
-        /// File whose time changes.
+        /// File that the process must modify regularly.
         file: Option<PathBuf> as ABSOLUTE,
-        /// The process sends `WATCHDOG=1`, see sd_notify(3).
+        /// Requires the process to send `WATCHDOG=1` regularly; see sd_notify(3).
         watchdog: bool,
-        /// Seconds between two checks, or in which `WATCHDOG=1` has to come.
+        /// Interval between checks, or maximum interval between `WATCHDOG=1` messages, in seconds.
         interval: u32 as SOME_SECONDS = 10,
-        /// Seconds in which a connection has to be accepted.
+        /// Connection timeout of the `tcp` check, in seconds.
         timeout: u32 as SOME_SECONDS = 5,
-        /// Seconds in which the file has to change.
+        /// Maximum time since `file` was last modified, in seconds.
         max_age: u32 as SOME_SECONDS = 60,
-        /// Failed checks in a row after which the process is stopped and started again.
+        /// Number of consecutive failed checks after which the process is restarted.
         failures: u32 as FAILURES = 3,
     }
 }

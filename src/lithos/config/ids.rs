@@ -38,14 +38,14 @@ pub fn is_within(ranges: &[IdRange], id: u32) -> bool {
 }
 
 keys! {
-    /// A run of ids of a user namespace.
+    /// A range of IDs mapped into a user namespace.
     #[derive(Copy)]
     pub struct IdMap {
-        /// First id in the containers.
+        /// First ID inside the container.
         inside: u32 as ID,
-        /// First id of the machine.
+        /// First ID on the host.
         outside: u32 as ID,
-        /// How many ids there are.
+        /// Number of IDs in the range.
         count: u32 as ID,
     }
 }

@@ -7,16 +7,16 @@ use super::CEILING;
 use crate::config::keys::keys;
 
 keys! {
-    /// Most that may be moved in a second; without a key there is no ceiling.
+    /// Disk I/O rate limits. An omitted key means no limit.
     #[derive(Default, Eq)]
     pub struct IoRates {
-        /// Most bytes read in a second.
+        /// Maximum bytes read per second.
         read_bytes: Option<u64> as CEILING,
-        /// Most bytes written in a second.
+        /// Maximum bytes written per second.
         write_bytes: Option<u64> as CEILING,
-        /// Most reads in a second.
+        /// Maximum read operations per second.
         read_operations: Option<u64> as CEILING,
-        /// Most writes in a second.
+        /// Maximum write operations per second.
         write_operations: Option<u64> as CEILING,
     }
 }

@@ -14,39 +14,39 @@ pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";
 const COUNT: Kind = Kind::Integer { min: 0, max: 100_000 };
 
 keys! {
-    /// The checked file. Paths are as written: see the methods for what they mean.
+    /// The master file, which holds the host-wide settings of lithos.
     pub struct Master {
-        /// Directory of the sandbox files.
+        /// Directory that contains the sandbox files.
         sandboxes_dir: PathBuf = "./sandboxes",
-        /// Directory of the processes files.
+        /// Directory that contains the processes files.
         processes_dir: PathBuf = "./processes",
-        /// Process id, records of containers, metrics.
+        /// Directory for the PID file, container records and metrics.
         runtime_dir: PathBuf as ABSOLUTE = "/run/lithos",
-        /// Directories that live as long as a container.
+        /// Parent of the per-container state directories, which are deleted when their containers exit.
         state_dir: PathBuf = "state",
-        /// An empty directory on which roots are assembled.
+        /// Empty directory in which the root file systems of containers are assembled.
         mount_dir: PathBuf = "mnt",
-        /// The `/dev` of containers, made by `lithos_mkdev`.
+        /// Directory mounted as `/dev` in containers. Create it with `lithos mkdev`.
         devfs_dir: PathBuf = "/var/lib/lithos/dev",
-        /// Control group of all containers; `null`: there are none, and no limits.
+        /// Parent cgroup of all containers. `null` disables cgroups and the resource limits that need them.
         cgroup_name: Option<String> = Default::TextOrNull("lithos.slice"),
-        /// Controllers of version 1 to use, which must exist; by default the usual ones.
+        /// The cgroup v1 controllers to use, all of which must be available. Defaults to the standard controllers.
         cgroup_controllers: Vec<String>,
         /// Has no effect.
         max_automatic_standbys: Option<u32> as COUNT,
-        /// Logs of the supervisors.
+        /// Directory for the logs of `lithos_tree` and `lithos_knot`.
         default_log_dir: PathBuf = "/var/log/lithos",
-        /// History of processes files; `null`: none.
+        /// Directory for the deployment history (past versions of the processes files). `null` disables the history.
         config_log_dir: Option<PathBuf> = Default::TextOrNull("/var/log/lithos/config"),
-        /// What the processes write.
+        /// Directory for the stdout and stderr logs of containers.
         stdio_log_dir: PathBuf = "/var/log/lithos/stderr",
-        /// Log of the tree.
+        /// Log file of the supervisor, `lithos_tree`.
         log_file: PathBuf = "master.log",
-        /// `error`, `warn`, `info`, `debug` or `trace`; any other word means `warn`.
+        /// Log level: `error`, `warn`, `info`, `debug` or `trace`. Any other value means `warn`.
         log_level: String = "warn",
-        /// Logs to syslog with this facility, such as `daemon`.
+        /// Sends logs to syslog with this facility, such as `daemon`.
         syslog_facility: Option<String>,
-        /// The name in syslog.
+        /// Application name used in syslog messages.
         syslog_app_name: String = "lithos",
     }
 }
@@ -66,7 +66,7 @@ impl Level for Master {
         "log-level",
         "max-automatic-standbys",
     ];
-    const IF_MISSING: &'static str = "; an empty file there means the defaults";
+    const IF_MISSING: &'static str = "; create an empty file to use the defaults";
 }
 
 impl Master {

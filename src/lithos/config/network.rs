@@ -10,15 +10,15 @@ use crate::config::keys::{keys, Typed};
 use crate::config::Kind;
 
 keys! {
-    /// A network of its own for every container of the sandbox.
+    /// Gives every container in the sandbox its own network namespace, attached to a bridge.
     pub struct BridgedNetwork {
-        /// Bridge of the machine; it must exist.
+        /// Name of an existing bridge on the host.
         bridge: String,
-        /// Where the addresses of the containers lie; its prefix is theirs.
+        /// Subnet that contains the container addresses. Containers use its prefix length.
         network: IpNetwork,
-        /// Router; without it there is no default route.
+        /// Default gateway. Without it, containers have no default route.
         default_gateway: Option<IpAddr>,
-        /// Program that runs as root of the machine in the container's network, before its process starts.
+        /// Command that runs as host root in the container's network namespace before the container's process starts.
         after_setup_command: Vec<String>,
     }
 }
@@ -89,7 +89,8 @@ fn head(ip: IpAddr, prefix: u8) -> u128 {
 impl<'de> Deserialize<'de> for IpNetwork {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<IpNetwork, D::Error> {
         let text = String::deserialize(d)?;
-        IpNetwork::parse(&text).ok_or_else(|| D::Error::custom("not a network"))
+        IpNetwork::parse(&text)
+            .ok_or_else(|| D::Error::custom("invalid network; expected ADDRESS/PREFIX, such as 10.0.0.0/24"))
     }
 }
 

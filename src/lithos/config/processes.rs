@@ -11,30 +11,31 @@ use crate::config::Kind;
 const COUNT: Kind = Kind::Integer { min: 0, max: 100_000 };
 
 keys! {
-    /// Whether the tree supervises the instances of an entry, or `lithos_cmd` runs them.
+    /// Whether an entry is a supervised daemon or a one-off command for `lithos cmd`.
     pub enum ProcessKind = Daemon | Command;
 }
 
 keys! {
-    /// What shall run.
+    /// An entry in the processes file, which selects a container to run.
     pub struct ProcessEntry {
-        /// Image, below `image-dir`: a directory, or with `image-files` a file.
+        /// Image name, relative to `image-dir`. An image is a directory or, with `image-files`, a file.
         image: String,
-        /// Container file, an absolute path in the image.
+        /// Absolute path of the container file inside the image.
         config: String,
-        /// A daemon is supervised, a command is run by `lithos_cmd`.
+        /// A `Daemon` is supervised and restarted. A `Command` is run with `lithos cmd`.
         kind: ProcessKind,
-        /// Number of instances that run.
+        /// Number of instances (replicas) to run.
         instances: u32 as COUNT = 1,
-        /// Values for the variables of the container file.
+        /// Values for the template variables of the container file.
         variables: BTreeMap<String, String>,
-        /// Addresses of the instances in a `bridged-network`.
+        /// IP addresses of the instances in a `bridged-network`.
         ip_addresses: Vec<IpAddr>,
-        /// Instances that an upgrade may start in addition; each needs an address, too.
+        /// Number of extra instances that a rolling update may start. In a `bridged-network`, each needs an IP address too.
         max_surge: u32 as COUNT = 0,
-        /// Instances that an upgrade may stop at a time. If `max-surge` is 0, too, all are replaced at once.
+        /// Number of instances that a rolling update may stop at a time. If this and `max-surge` are both 0, all instances are
+        /// replaced at once.
         max_unavailable: u32 as COUNT = 0,
-        /// Namespaces of secrets besides those of the sandbox.
+        /// Secret namespaces allowed in addition to the sandbox's `secrets-namespaces`.
         extra_secrets_namespaces: Vec<String>,
         /// Has no effect.
         standby: Option<bool>,

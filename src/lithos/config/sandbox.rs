@@ -24,85 +24,85 @@ const AGE: Kind = Kind::Duration {
 const KEPT: Kind = Kind::Integer { min: 0, max: 1000 };
 
 keys! {
-    /// The checked file.
+    /// A sandbox file, which sets the permissions and limits for a set of containers.
     pub struct Sandbox {
-        /// Where the images are.
+        /// Directory that contains the images.
         image_dir: PathBuf = "/var/lib/lithos/containers",
-        /// Components of an image's name: with 2, images are called `a/b`.
+        /// Number of path components in an image name. With 2, images have names such as `a/b`.
         image_dir_levels: usize as LEVELS = 1,
-        /// Images may also be files with a squashfs or erofs file system.
+        /// Allows images to be squashfs or erofs files as well as directories.
         image_files: bool,
-        /// Public ed25519 keys of OpenSSH: only images signed by the owner of one of them run.
+        /// OpenSSH ed25519 public key files. If set, only images signed with one of these keys can run.
         image_keys: Vec<PathBuf> as ABSOLUTES,
-        /// Processes file, relative to `processes-dir`; by default `SB.yaml`.
+        /// Processes file, relative to `processes-dir`. Defaults to `SANDBOX.yaml`.
         config_file: Option<PathBuf>,
-        /// Log of the knots, relative to `default-log-dir`; by default `SB.log`.
+        /// Log file of the sandbox's `lithos_knot` processes, relative to `default-log-dir`. Defaults to `SANDBOX.log`.
         log_file: Option<PathBuf>,
-        /// Level of the log of the knots; by default that of the master.
+        /// Log level of the sandbox's `lithos_knot` processes. Defaults to the master file's `log-level`.
         log_level: Option<String>,
-        /// File with names of images that `lithos_clean` keeps.
+        /// File that lists the images that `lithos clean` must keep.
         used_images_list: Option<PathBuf>,
-        /// `false`: `lithos_clean` leaves `image-dir` alone.
+        /// If `false`, `lithos clean` skips `image-dir`.
         auto_clean: bool = true,
-        /// User ids in the user namespace of all containers.
+        /// User ID mappings for the user namespace of every container.
         uid_map: Vec<IdMap>,
-        /// Group ids in the user namespace of all containers.
+        /// Group ID mappings for the user namespace of every container.
         gid_map: Vec<IdMap>,
-        /// User ids that processes may have, as they are inside; an empty list permits none.
+        /// User IDs that processes may run as, inside the container. An empty list allows none.
         allow_users: Vec<IdRange>,
-        /// Group ids that processes may have, as they are inside; an empty list permits none.
+        /// Group IDs that processes may run as, inside the container. An empty list allows none.
         allow_groups: Vec<IdRange>,
-        /// User of container files without `user-id`.
+        /// User ID for container files that do not set `user-id`.
         default_user: Option<u32> as ID,
-        /// Group of container files without `group-id`.
+        /// Group ID for container files that do not set `group-id`.
         default_group: u32 as ID = 0,
-        /// Permits user 0 without a map: root of the machine.
+        /// Allows user 0 without a user namespace, which is root on the host.
         allow_root: bool,
-        /// Names for `!Readonly` volumes, and directories of the machine.
+        /// Maps the names used by `!Readonly` volumes to host directories.
         readonly_paths: BTreeMap<PathBuf, PathBuf> as VIRTUAL,
-        /// Names for `!Persistent` volumes, and directories of the machine.
+        /// Maps the names used by `!Persistent` volumes to host directories.
         writable_paths: BTreeMap<PathBuf, PathBuf> as VIRTUAL,
-        /// Permits to start programs from writable volumes.
+        /// Allows executing programs from writable volumes.
         allow_exec_volumes: bool,
-        /// Ports of the machine that containers may listen on.
+        /// Host TCP ports that containers may listen on.
         allow_tcp_ports: Vec<IdRange>,
-        /// Lines for `/etc/hosts` of the containers.
+        /// Extra entries for `/etc/hosts` in the containers.
         additional_hosts: BTreeMap<String, IpAddr>,
-        /// Containers get a copy of this file as `/etc/resolv.conf`.
+        /// Host file that is copied to `/etc/resolv.conf` in the containers.
         resolv_conf: PathBuf = "/etc/resolv.conf",
-        /// Containers get a copy of this file as `/etc/hosts`.
+        /// Host file that is copied to `/etc/hosts` in the containers.
         hosts_file: PathBuf = "/etc/hosts",
-        /// Gives every container a network of its own, of IPv4 or IPv6.
+        /// Gives every container its own network namespace with an IPv4 or IPv6 address on a bridge.
         bridged_network: Option<BridgedNetwork>,
-        /// Settings of the kernel, see sysctl(8), that every container has for itself.
+        /// Namespaced kernel parameters to set in every container; see sysctl(8).
         sysctls: BTreeMap<String, String>,
-        /// Key that opens the secrets of containers.
+        /// Private key file that decrypts the containers' secrets.
         secrets_private_key: Option<PathBuf>,
-        /// Namespaces whose secrets may be opened; without any, only secrets without a namespace.
+        /// Namespaces whose secrets may be decrypted. If empty, only secrets without a namespace are allowed.
         secrets_namespaces: Vec<String>,
-        /// Filter of system calls; `off` is for programs that need rare ones.
+        /// System call filter. Use `off` for programs that need system calls that the default filter blocks.
         seccomp: Seccomp,
-        /// Most memory of a container, in bytes.
+        /// Maximum memory per container, in bytes.
         max_memory: Option<u64> as CEILING,
-        /// Most processor time of a container, in percent of one processor.
+        /// Maximum CPU per container, in percent of one core.
         max_cpu: Option<u64> as CEILING,
-        /// Most processes of a container.
+        /// Maximum number of processes per container.
         max_pids: Option<u64> as CEILING,
-        /// Most open files of a process.
+        /// Maximum number of open files per process.
         max_fileno: Option<u64> as CEILING,
-        /// Largest core dump, in bytes; 0: there are none.
+        /// Maximum size of a core dump, in bytes. 0 disables core dumps.
         max_core: Option<u64> as SIZE,
-        /// Most disk access of a container, for the disk that holds a path, or for a block device.
+        /// Disk I/O limits per container, by block device or by a path on the disk.
         max_io: IoCeilings,
-        /// One output log for all processes, or one for each.
+        /// Whether the sandbox has one output log for all processes, or one per process.
         output_log: OutputLog,
-        /// Form of the lines of the output log.
+        /// Line format of the output log.
         output_format: OutputFormat,
-        /// Begins a new output log beyond this size, in bytes.
+        /// Rotates the output log when it exceeds this size, in bytes.
         output_rotate_size: Option<u64> as CEILING,
-        /// Begins a new output log after this time.
+        /// Rotates the output log when it reaches this age.
         output_rotate_age: Option<u64> as AGE,
-        /// Old output logs that are kept.
+        /// Number of rotated output logs to keep.
         output_rotate_keep: u32 as KEPT = 5,
     }
 }

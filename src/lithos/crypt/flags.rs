@@ -16,25 +16,25 @@ pub enum Opt {
 const PUBLIC: Flag<Opt> = Flag::new(
     Opt::File,
     &["-k", "--key-file"],
-    "Public key of OpenSSH (ssh-ed25519), as in a .pub file",
+    "OpenSSH public key file (ssh-ed25519), usually a .pub file",
 )
 .takes("PUB");
 const PRIVATE: Flag<Opt> = Flag::new(
     Opt::File,
     &["-i", "--key-file"],
-    "Private key file of OpenSSH, without a password; may hold several keys",
+    "OpenSSH private key file without a passphrase; may contain several keys",
 )
 .takes("PRIV");
 const SECRET: Flag<Opt> = Flag::new(
     Opt::Data,
     &["-d", "--data"],
-    "The encrypted secret; without this option it is read from standard input",
+    "The encrypted secret (default: read from standard input)",
 )
 .takes("SECRET");
 const TEXT: Flag<Opt> = Flag::new(
     Opt::Data,
     &["-d", "--data"],
-    "What to encrypt; without this option it is read from standard input, without its last line end",
+    "The value to encrypt (default: read from standard input, without the trailing newline)",
 )
 .takes("TEXT");
 const NAMESPACE: Flag<Opt> = Flag::new(
@@ -47,7 +47,7 @@ const NAMESPACE: Flag<Opt> = Flag::new(
 const IMAGE: Positional = Positional {
     name: "IMAGE",
     arity: Arity::Required,
-    help: "Directory, or file with a file system",
+    help: "Image directory, or a squashfs or erofs image file",
     offer: Offer::Files,
 };
 
@@ -56,31 +56,31 @@ pub const TOOL: Tool<Opt> = Tool {
     commands: &[
         Command {
             name: "encrypt",
-            about: "Print a secret that only the owner of the key can open",
+            about: "Encrypt a secret with a public key and print the result",
             flags: &[PUBLIC, TEXT, NAMESPACE],
             positionals: &[],
         },
         Command {
             name: "decrypt",
-            about: "Print the namespace on standard error and the secret on standard output, for debugging",
+            about: "Decrypt a secret for debugging; print it on standard output and its namespace on standard error",
             flags: &[PRIVATE, SECRET],
             positionals: &[],
         },
         Command {
             name: "check-key",
-            about: "Succeed if the secret was encrypted with this key, without opening it",
+            about: "Check that a secret was encrypted for this key, without decrypting it",
             flags: &[PUBLIC, SECRET],
             positionals: &[],
         },
         Command {
             name: "sign",
-            about: "Write IMAGE.sig beside an image, for sandboxes with image-keys",
+            about: "Sign an image for sandboxes that set image-keys; writes IMAGE.sig next to the image",
             flags: &[PRIVATE],
             positionals: &[IMAGE],
         },
         Command {
             name: "verify",
-            about: "Succeed if an image is what the owner of the key has signed; reads all of it",
+            about: "Verify the signature of an image against its entire contents",
             flags: &[PUBLIC],
             positionals: &[IMAGE],
         },
@@ -92,22 +92,23 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 1,
         description: &[
-            "Makes the values of `secret-environ` in container files. They are safe to publish: only a machine with the \
-             private key of a sandbox can open them, and only for the namespaces that the sandbox lists.",
-            "No privilege and no configuration is needed. Words of a command line are visible to all users of a machine \
-             while the program runs; a secret read from standard input is not.",
+            "Encrypts the values of `secret-environ` in container files. Encrypted values are safe to \
+             publish: only a host with the sandbox's private key can decrypt them, and only for the \
+             namespaces that the sandbox lists.",
+            "The command needs neither root nor configuration. Command-line arguments are visible to all \
+             users of the host while it runs, so prefer to pass secrets on standard input.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "Done; for check-key: the key fits; for verify: the image is as it was signed."),
-                ("1", "Anything else, wrong usage included."),
+                ("0", "Success. For check-key, the key matches. For verify, the signature is valid."),
+                ("1", "Any error, including an invalid command line."),
             ],
         )],
         see_also: &["ssh-keygen(1)", "lithos_check(8)"],
     },
     ..Tool::new(
         "lithos_crypt",
-        "encrypts secrets for containers, and opens and checks them; signs images",
+        "encrypts, decrypts and checks container secrets, and signs images",
     )
 };

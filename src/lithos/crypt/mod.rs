@@ -36,17 +36,18 @@ fn encrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let namespace = parsed.last(Opt::Namespace).unwrap_or_default();
     if !is_namespace(namespace) {
         return Err(format!(
-            "Namespace {namespace:?} may only hold letters, digits, `_`, `.` and `-`"
+            "invalid namespace {namespace:?}: use only letters, digits, `_`, `.` and `-`"
         ));
     }
     let key = public_key(parsed)?;
     let data = data(parsed)?;
     if data.contains('\0') {
         return Err(
-            "The secret contains a zero byte, which no variable of the environment can have".to_string(),
+            "the secret contains a NUL byte, which is not allowed in an environment variable".to_string(),
         );
     }
-    let secret = secrets::seal(&key, namespace, &data).map_err(|e| format!("Can't encrypt: {e}"))?;
+    let secret =
+        secrets::seal(&key, namespace, &data).map_err(|e| format!("cannot encrypt the secret: {e}"))?;
     write(&(secret + "\n"))
 }
 
@@ -54,22 +55,24 @@ fn encrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
 fn sign(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let keys = private_keys(parsed)?;
     let (image, dir, name) = image(parsed)?;
-    let digest = image.digest().map_err(|e| format!("Image {name:?}: {e}"))?;
+    let digest = image
+        .digest()
+        .map_err(|e| format!("cannot read image {name:?}: {e}"))?;
     let signature = keys.first().and_then(|key| Signature::make(key, &digest));
-    let signature = signature.ok_or("The key file has no key that can sign")?;
+    let signature = signature.ok_or("the key file contains no key that can be used for signing")?;
     let path = dir.path().join(format!("{name}.sig"));
     replace(&path, signature.to_string().as_bytes(), 0o644)
-        .map_err(|e| format!("Can't write {path:?}: {e}"))?;
+        .map_err(|e| format!("cannot write {path:?}: {e}"))?;
     Ok(0)
 }
 
 fn verify(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let key = public_key(parsed)?;
     let (image, dir, name) = image(parsed)?;
-    let fail = |e: &dyn std::fmt::Display| format!("Image {name:?} {e}");
+    let fail = |e: &dyn std::fmt::Display| format!("image {name:?} {e}");
     let signature = trust::signature(&dir, &name).map_err(|e| fail(&e))?;
     let signed = signature.digest_by(&key);
-    let signed = signed.ok_or_else(|| fail(&"is signed by another key"))?;
+    let signed = signed.ok_or_else(|| fail(&"is signed with a different key"))?;
     match image.digest().map_err(|e| fail(&e))? == signed {
         true => Ok(0),
         false => Err(fail(&trust::ANOTHER)),
@@ -79,7 +82,7 @@ fn verify(parsed: &Parsed<Opt>) -> Result<i32, String> {
 /// The image, the directory it is in, and its name there.
 fn image(parsed: &Parsed<Opt>) -> Result<(Content, Root, String), String> {
     let path = parsed.positionals.get(1).map(String::as_str).unwrap_or_default();
-    let fail = |e: io::Error| format!("Image {path:?}: {e}");
+    let fail = |e: io::Error| format!("cannot open image {path:?}: {e}");
     let (dir, name) = split(Path::new(path)).map_err(fail)?;
     let name = name.to_string_lossy().into_owned();
     Ok((Content::find(&dir, &name).map_err(fail)?, dir, name))
@@ -87,7 +90,7 @@ fn image(parsed: &Parsed<Opt>) -> Result<(Content, Root, String), String> {
 
 fn private_keys(parsed: &Parsed<Opt>) -> Result<Vec<PrivateKey>, String> {
     let path = key_file(parsed)?;
-    let fail = |e: &dyn std::fmt::Display| format!("Key file {path:?}: {e}");
+    let fail = |e: &dyn std::fmt::Display| format!("cannot use key file {path:?}: {e}");
     let file = fs::File::open(path).map_err(|e| fail(&e))?;
     let text = secrets::file::text(&file).map_err(|e| fail(&e))?;
     openssh::private(&text).map_err(|e| fail(&e))
@@ -96,7 +99,7 @@ fn private_keys(parsed: &Parsed<Opt>) -> Result<Vec<PrivateKey>, String> {
 fn decrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let keys = private_keys(parsed)?;
     let value = data(parsed)?;
-    let opened = first(&keys, value.trim()).map_err(|e| format!("Can't open the secret: {e}"))?;
+    let opened = first(&keys, value.trim()).map_err(|e| format!("cannot decrypt the secret: {e}"))?;
     complain(&format!("{}:\n", opened.namespace));
     write(&opened.secret)
 }
@@ -112,10 +115,10 @@ fn first(keys: &[secrets::PrivateKey], value: &str) -> Result<Opened, Reason> {
 fn check_key(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let key = public_key(parsed)?;
     let value = data(parsed)?;
-    let sealed = Sealed::parse(value.trim()).map_err(|e| format!("Bad secret: {e}"))?;
+    let sealed = Sealed::parse(value.trim()).map_err(|e| format!("invalid secret: {e}"))?;
     match sealed.is_for(&key) {
         true => Ok(0),
-        false => Err("The secret is encrypted for another key".to_string()),
+        false => Err("the secret was encrypted for a different key".to_string()),
     }
 }
 
@@ -125,15 +128,13 @@ fn is_namespace(text: &str) -> bool {
 }
 
 fn key_file(parsed: &Parsed<Opt>) -> Result<&str, String> {
-    parsed
-        .last(Opt::File)
-        .ok_or("The option --key-file is required".to_string())
+    parsed.last(Opt::File).ok_or("--key-file is required".to_string())
 }
 
 fn public_key(parsed: &Parsed<Opt>) -> Result<PublicKey, String> {
     let path = key_file(parsed)?;
-    let text = fs::read_to_string(path).map_err(|e| format!("Key file {path:?}: {e}"))?;
-    openssh::public(&text).map_err(|e| format!("Key file {path:?}: {e}"))
+    let text = fs::read_to_string(path).map_err(|e| format!("cannot read key file {path:?}: {e}"))?;
+    openssh::public(&text).map_err(|e| format!("cannot use key file {path:?}: {e}"))
 }
 
 /// `--data`, else standard input without its last line end: words of a command line are visible to every
@@ -144,7 +145,7 @@ fn data(parsed: &Parsed<Opt>) -> Result<Zeroizing<String>, String> {
     }
     let mut text = Zeroizing::new(String::new());
     let read = io::stdin().lock().take(1 << 20).read_to_string(&mut text);
-    read.map_err(|e| format!("Can't read the data from standard input: {e}"))?;
+    read.map_err(|e| format!("cannot read from standard input: {e}"))?;
     if text.ends_with('\n') {
         text.pop();
     }
@@ -157,7 +158,7 @@ fn write(text: &str) -> Result<i32, String> {
     let printed = print_exactly(text.as_bytes());
     printed
         .map(|()| 0)
-        .map_err(|e| format!("Can't write to stdout: {e}"))
+        .map_err(|e| format!("cannot write to stdout: {e}"))
 }
 
 #[cfg(test)]

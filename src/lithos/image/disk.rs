@@ -29,18 +29,18 @@ pub fn kind(file: &File) -> Option<&'static str> {
 ///
 /// Errors: one line without the path.
 pub fn mount(file: &File) -> Result<OwnedFd, String> {
-    let kind = kind(file).ok_or("is neither a directory nor a file with a squashfs or erofs file system")?;
+    let kind = kind(file).ok_or("is neither a directory nor a squashfs or erofs file")?;
     let fail = |e: io::Error| match e.kind() {
-        io::ErrorKind::PermissionDenied => format!("only root can look into a {kind} image: {e}"),
+        io::ErrorKind::PermissionDenied => format!("only root can mount this {kind} image: {e}"),
         _ => format!("{kind}: {e}"),
     };
     let device = LoopDevice::of(file).map_err(fail)?;
     let flags = Flags::READ_ONLY | Flags::NOSUID | Flags::NODEV;
     mount::detached_disk(kind, device.path(), flags).map_err(|e| match e.raw_os_error() {
         Some(libc::ENODEV) => {
-            format!("this kernel does not support {kind}: load its module, or make the image a directory")
+            format!("this kernel does not support {kind}; load the kernel module, or use a directory as the image")
         }
-        Some(libc::EINVAL) => format!("the {kind} file system is damaged, or needs a newer kernel: {e}"),
+        Some(libc::EINVAL) => format!("the {kind} file system is corrupt, or needs a newer kernel: {e}"),
         _ => fail(e),
     })
 }

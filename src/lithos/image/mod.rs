@@ -101,7 +101,9 @@ pub fn open(master: &Master, sandbox: &Sandbox, image: &str, look: Look) -> Resu
     let dir = Root::open(&sandbox.image_dir).map_err(|e| fail(&e))?;
     let content = Content::find(&dir, image).map_err(|e| fail(&e))?;
     if matches!(content, Content::File(..)) && !sandbox.image_files {
-        return Err(fail(&"is a file, which needs `image-files: true` in the sandbox"));
+        return Err(fail(
+            &"is a file; set `image-files: true` in the sandbox to allow image files",
+        ));
     }
     if !sandbox.image_keys.is_empty() {
         let keys = &sandbox.image_keys;
@@ -152,7 +154,7 @@ pub fn read(image: &Root, path: &Path) -> Result<(String, Vec<u8>), String> {
         .and_then(|file| file.take(LARGEST + 1).read_to_end(&mut bytes))
         .map_err(|e| format!("{shown}: {e}"))?;
     match bytes.len() as u64 > LARGEST {
-        true => Err(format!("{shown}: is larger than a MiB")),
+        true => Err(format!("{shown}: the file is larger than 1 MiB")),
         false => Ok((shown, bytes)),
     }
 }

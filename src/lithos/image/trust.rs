@@ -30,7 +30,7 @@ pub fn signature(dir: &Root, name: &str) -> Result<Signature, String> {
         .and_then(|found| found.take(LONGEST).read_to_end(&mut bytes));
     read.map_err(|e| match e.kind() {
         io::ErrorKind::NotFound => {
-            format!("is not signed: there is no {file} beside it, see lithos_crypt sign")
+            format!("is not signed: {file} not found next to the image; create it with lithos crypt sign")
         }
         _ => format!("{file}: {e}"),
     })?;
@@ -68,7 +68,8 @@ pub fn require(
 
 /// What to say about an image that has another digest than its signature.
 pub const ANOTHER: &str =
-    "is not what was signed: copy it again, with all owners, modes and attributes (rsync -aX --numeric-ids --delete)";
+    "does not match its signature; copy the image again, preserving owners, modes and attributes (rsync -aX \
+     --numeric-ids --delete)";
 
 /// One key is enough: another one that cannot be read stops nothing.
 fn signed_by_one_of(keys: &[PathBuf], signature: &Signature) -> Result<String, String> {
@@ -83,5 +84,7 @@ fn signed_by_one_of(keys: &[PathBuf], signature: &Signature) -> Result<String, S
             Err(e) => unusable.push_str(&format!("; {}: {e}", path.display())),
         }
     }
-    Err(format!("is signed by none of the image-keys{unusable}"))
+    Err(format!(
+        "is not signed with any of the sandbox's image-keys{unusable}"
+    ))
 }

@@ -54,7 +54,7 @@ pub fn end(how: End) -> ! {
         };
         let error = machine::set_power(power);
         complain(&format!(
-            "lithos_tree: the machine cannot be turned off or restarted: {error}\n"
+            "lithos_tree: cannot power off or reboot the host: {error}\n"
         ));
     }
     exit_now(0)
@@ -99,7 +99,7 @@ fn complete_disks() {
     machine::sync();
     let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_else(|e| {
         complain(&format!(
-            "lithos_tree: no file system can be made read-only: {e}\n"
+            "lithos_tree: cannot remount the file systems read-only: {e}\n"
         ));
         Vec::new()
     });
@@ -108,7 +108,9 @@ fn complete_disks() {
         let failed = points.iter().rev().map(|point| mount::seal(&root, point));
         let failed: Vec<io::Error> = failed.filter_map(Result::err).collect();
         for error in failed {
-            complain(&format!("lithos_tree: a file system stays writable: {error}\n"));
+            complain(&format!(
+                "lithos_tree: cannot remount a file system read-only: {error}\n"
+            ));
         }
     }
     machine::sync();

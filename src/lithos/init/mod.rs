@@ -48,10 +48,10 @@ pub fn begin() -> Vec<String> {
     if place() == Place::Machine {
         mounts::mount_missing(&mounts::FOR_MACHINES, &mut remarks);
         if let Err(e) = machine::keyboard_asks() {
-            remarks.push(format!("Ctrl-Alt-Delete restarts the machine at once: {e}"));
+            remarks.push(format!("cannot intercept Ctrl-Alt-Delete, so it will reboot the host without stopping the containers: {e}"));
         }
         if let Err(e) = loopback::up() {
-            remarks.push(format!("the network device lo stays down: {e}"));
+            remarks.push(format!("cannot bring up the loopback interface: {e}"));
         }
     }
     remarks

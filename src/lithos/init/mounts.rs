@@ -60,7 +60,7 @@ pub fn mount_missing(all: &[Wanted], remarks: &mut Vec<String>) {
             Ok(true) => {}
             Ok(false) => remarks.push(match mount(wanted) {
                 Ok(()) => format!("mounted {} on {}", wanted.kind, wanted.path),
-                Err(e) => format!("{} cannot be mounted on {}: {e}", wanted.kind, wanted.path),
+                Err(e) => format!("cannot mount {} on {}: {e}", wanted.kind, wanted.path),
             }),
             Err(e) => remarks.push(format!("{}: {e}", wanted.path)),
         }

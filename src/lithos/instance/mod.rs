@@ -89,7 +89,7 @@ impl Instance {
     ///
     /// Errors: what is wrong, with its place in the text.
     pub fn parse(json: &str) -> Result<Instance, String> {
-        serde_json::from_str(json).map_err(|e| format!("instance configuration: {e}"))
+        serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))
     }
 }
 

@@ -50,7 +50,7 @@ impl Variables<'_> {
             "lithos:name" => Ok(self.name.to_string()),
             "lithos:config_filename" => Ok(self.config.to_string()),
             "lithos:pid" => {
-                Err("@{lithos:pid} must be the whole value of a variable of the environment".into())
+                Err("@{lithos:pid} can only be used as the entire value of an environment variable".into())
             }
             _ if name.starts_with("lithos:") => Err(format!("unknown variable @{{{name}}}")),
             _ if !self.declared.contains_key(name) => Err(format!(

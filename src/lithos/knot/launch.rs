@@ -122,7 +122,10 @@ impl Launch {
         let master = Path::new(master.unwrap_or(crate::lithos::config::master::DEFAULT_PATH));
         if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
             // The program was replaced, but not the tree yet. Two of one name must not run.
-            return Err("lithos_tree is older than lithos_knot: reload it".into());
+            return Err(
+                "the running lithos_tree is older than lithos_knot; reload it with lithos tree --reload"
+                    .into(),
+            );
         }
         let loaded = load(master, name, json)?;
         let level = parsed.last(Opt::LogLevel).or(loaded.sandbox.log_level.as_deref());
@@ -200,11 +203,11 @@ impl Launch {
         let mut keep = known.to_vec();
         keep.extend(sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(channel.map(AsFd::as_fd));
-        close_all_but(3, &keep).map_err(|e| format!("inherited descriptors cannot be closed: {e}"))?;
+        close_all_but(3, &keep).map_err(|e| format!("cannot close inherited file descriptors: {e}"))?;
         for socket in design.sockets.iter().filter(wanted) {
             if !sockets.iter().any(|(_, fd)| *fd == socket.fd) {
                 let fd = listen::tcp(socket.address, &socket.options)
-                    .map_err(|e| format!("listen on {}: {e}", socket.address))?;
+                    .map_err(|e| format!("cannot listen on {}: {e}", socket.address))?;
                 sockets.push((fd, socket.fd));
             }
         }
@@ -246,7 +249,10 @@ impl Launch {
             Ok((side, read, write))
         });
         match cloned {
-            Err(e) => (self.fail(channel.as_ref(), format!("new namespaces: {e}")), true),
+            Err(e) => (
+                self.fail(channel.as_ref(), format!("cannot create namespaces: {e}")),
+                true,
+            ),
             Ok((Fork::Child, read, write)) => {
                 drop(write);
                 if !wait_for_release(read.as_fd()) {
@@ -284,8 +290,10 @@ impl Launch {
         let root = plan.prepare(base).map_err(|e| e.to_string())?;
         if self.loaded.is_of_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
             let null = root.null_device();
-            self.sockets
-                .push((null.map_err(|e| format!("standard input: {e}"))?, 0));
+            self.sockets.push((
+                null.map_err(|e| format!("cannot open /dev/null as standard input: {e}"))?,
+                0,
+            ));
         }
         Ok(root)
     }
@@ -305,8 +313,12 @@ impl Launch {
     fn make(&mut self, has_tree: bool) -> Result<Made, String> {
         let master = &self.loaded.master;
         let own = &self.design.name;
-        let state = state::make(&master.state_dir(), own)
-            .map_err(|e| format!("state directory {}: {e}", master.state_dir().join(own).display()))?;
+        let state = state::make(&master.state_dir(), own).map_err(|e| {
+            format!(
+                "cannot create the state directory {}: {e}",
+                master.state_dir().join(own).display()
+            )
+        })?;
         for directory in &self.design.directories {
             state::make_directory(directory).map_err(|e| format!("{directory}: {e}"))?;
         }
@@ -342,7 +354,7 @@ impl Launch {
                 }
                 Err(e) => self.report.say(
                     Level::Warn,
-                    &format!("{own}: its limits cannot be shown to it: {e}"),
+                    &format!("{own}: cannot mount the container's cgroup, so its program cannot read its own resource limits: {e}"),
                 ),
             }
         }
@@ -368,7 +380,7 @@ impl Launch {
             }
             (opened, _) => opened,
         };
-        made.map_err(|e| format!("exit record {}: {e}", path.display()))
+        made.map_err(|e| format!("cannot open the exit status file {}: {e}", path.display()))
     }
 
     fn inner(self, channel: Option<Passage>, made: Made) -> Inner {
@@ -425,7 +437,8 @@ impl Launch {
         let alone = channel.is_none();
         let group = scope.filter(|_| alone);
         let done = self.equip(child.pid, group).and_then(|claim| {
-            let released = nix::unistd::write(&go, b"x").map_err(|e| format!("release: {e}"));
+            let released = nix::unistd::write(&go, b"x")
+                .map_err(|e| format!("cannot resume the container's init process after setup: {e}"));
             released.map(|_| claim)
         });
         let claim = match done {
@@ -457,10 +470,12 @@ impl Launch {
         let ids = &self.design.ids;
         if ids.is_mapped() {
             write_maps(pid, &ids.uid_map, &ids.gid_map, &MapMethod::Direct)
-                .map_err(|e| format!("user namespace: {e}"))?;
+                .map_err(|e| format!("cannot set up the user namespace: {e}"))?;
         }
         if let Some(group) = group {
-            group.add(pid).map_err(|e| format!("control group: {e}"))?;
+            group
+                .add(pid)
+                .map_err(|e| format!("cannot add the container to its cgroup: {e}"))?;
         }
         bridged::connect(&self.design.network, pid, &self.report)
     }

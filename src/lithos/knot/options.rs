@@ -27,7 +27,7 @@ pub const TOOL: Tool<Opt> = Tool {
         Flag::new(
             Opt::Config,
             &["--config"],
-            "Configuration of the instance, a JSON object",
+            "Instance configuration as a JSON object",
         )
         .takes("JSON"),
         options::log_stderr(Opt::LogStderr),
@@ -36,33 +36,34 @@ pub const TOOL: Tool<Opt> = Tool {
     positionals: &[Positional {
         name: "args",
         arity: Arity::Rest,
-        help: "Further arguments of the program",
+        help: "Additional arguments for the program",
         offer: Offer::Nothing,
     }],
     values: options::VALUES,
     manual: Manual {
         section: 8,
         description: &[
-            "Started by lithos_tree and lithos_cmd, one for each container. Prepares everything on the host, then becomes \
-             the first process of the container, which starts the program and reaps what it leaves behind.",
-            "The name comes first so that a container is found with pgrep -f 'lithos_knot --name shop/web.0'; it can be \
-             entered with nsenter -a --target PID.",
+            "lithos_tree and lithos cmd start one lithos_knot for each container. It sets up the container on \
+             the host and then becomes the container's init process, which starts the program and reaps \
+             orphaned processes.",
+            "The name is the first argument, so you can find a container with pgrep -f 'lithos_knot --name \
+             shop/web.0' and enter it with nsenter -a --target PID.",
         ],
         lists: &[
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "The program ended as it should, or after a request to stop."),
+                    ("0", "The program exited normally, or was stopped on request."),
                     ("1", "The container could not be set up."),
-                    ("2", "The program failed; or a wrong command line."),
-                    ("3", "The program did not stop in kill-timeout."),
+                    ("2", "The program failed, or the command line is invalid."),
+                    ("3", "The program did not exit within kill-timeout."),
                 ],
             ),
             (
                 "SIGNALS",
                 &[
-                    ("TERM", "Stop: the program gets stop-signal, and SIGKILL after kill-timeout."),
-                    ("INT", "Do not start the program again."),
+                    ("TERM", "Stop the program: send stop-signal, then SIGKILL after kill-timeout."),
+                    ("INT", "Do not restart the program when it exits."),
                 ],
             ),
         ],

@@ -129,7 +129,7 @@ pub fn put_aside(log: &Large) -> Result<Option<Aside>, String> {
     let path = named(if is_first { ".first" } else { ".previous" });
     fs::rename(&log.path, &path).map_err(|e| {
         let (name, limit) = (log.path.display(), log.limit >> 20);
-        format!("{name} has grown beyond {limit} MiB, and cannot be renamed: {e}")
+        format!("cannot rotate {name}, which has grown beyond {limit} MiB: {e}")
     })?;
     let log = log.clone();
     Ok(Some(Aside { log, path, is_first }))
@@ -159,15 +159,16 @@ impl Aside {
         let is_full = disk(&self.path).is_some_and(|disk| disk.available < self.log.limit);
         let what = match is_full.then(|| self.cut()) {
             None if self.is_first => {
-                format!("that file stays, of later ones only the newest, {log}.previous")
+                format!("that file is kept, and later rotations keep only the newest log, as {log}.previous")
             }
             None => return None,
-            Some(Ok(0)) => "the disk is nearly full, delete that file if you can do without".to_string(),
+            Some(Ok(0)) => "the disk is nearly full; delete that file if you do not need it".to_string(),
             Some(Ok(lost)) => format!("the disk was full, so its last {lost} bytes were dropped"),
-            Some(Err(e)) => format!("the disk is nearly full, and that file cannot be cut: {e}"),
+            Some(Err(e)) => format!("the disk is nearly full, and that file cannot be truncated: {e}"),
         };
         Some(format!(
-            "{log} has grown beyond {} MiB and is now {aside}: {what} (output-rotate-size of a sandbox sets another limit for its output)",
+            "{log} has grown beyond {} MiB and was renamed to {aside}: {what} (to change the limit for output \
+             logs, set output-rotate-size in the sandbox)",
             self.log.limit >> 20
         ))
     }

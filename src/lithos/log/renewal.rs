@@ -114,7 +114,7 @@ pub fn renew(pid: i32, logs: &Logs) -> io::Result<()> {
 /// Opens a log, and makes a missing one. Errors name it.
 pub fn append(path: &Path) -> io::Result<File> {
     let opened = umask::with(|| OpenOptions::new().append(true).create(true).open(path));
-    opened.map_err(|e| io::Error::new(e.kind(), format!("log {}: {e}", path.display())))
+    opened.map_err(|e| io::Error::new(e.kind(), format!("cannot open log {}: {e}", path.display())))
 }
 
 /// Device and inode of everything that a process has open.

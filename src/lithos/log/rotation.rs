@@ -123,11 +123,12 @@ pub fn put_aside(due: &[Due]) -> Vec<String> {
         let why = match put_one_aside(path, rule) {
             Ok(0) => return None,
             Ok(lost) => {
-                format!("its first {lost} bytes were dropped: it had grown far beyond output-rotate-size, or the disk is full")
+                format!("the first {lost} bytes were dropped because the log had grown far beyond output-rotate-size, \
+                 or the disk is full")
             }
             Err(e) => e.to_string(),
         };
-        Some(format!("rotation of {}: {why}", path.display()))
+        Some(format!("rotating {}: {why}", path.display()))
     };
     due.iter().filter_map(failure).collect()
 }

@@ -11,20 +11,30 @@ pub const TOOL: Tool<Opt> = Tool {
     positionals: &[Positional {
         name: "dir",
         arity: Arity::Required,
-        help: "Directory to make, usually /var/lib/lithos/dev (`devfs-dir` of the master file)",
+        help: "Directory to create, usually /var/lib/lithos/dev (`devfs-dir` in the master file)",
         offer: Offer::Directories,
     }],
     usage_exit: 1,
     manual: Manual {
         section: 8,
         description: &[
-            "Makes DIR with its parents, the devices null, zero, full, random, urandom and tty, the directories pts and \
-             shm, and the links ptmx, fd, stdin, stdout and stderr. Every container sees it read-only as /dev.",
-            "Either all of it is made or nothing: the first error ends the program and takes back what was made. Nothing \
-             that exists is changed.",
+            "Creates DIR and its parents, with the devices null, zero, full, random, urandom and tty, the \
+             directories pts and shm, and the symbolic links ptmx, fd, stdin, stdout and stderr. The \
+             directory is mounted read-only as /dev in every container.",
+            "On the first error, the command removes everything that it has created and exits. It never \
+             changes existing files.",
         ],
-        lists: &[("EXIT STATUS", &[("0", "Everything was made."), ("1", "Anything else.")])],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "All files were created."),
+                ("1", "Any error, including an invalid command line."),
+            ],
+        )],
         see_also: &["lithos_tree(8)", "mknod(1)"],
     },
-    ..Tool::new("lithos_mkdev", "makes the device nodes that containers see as /dev")
+    ..Tool::new(
+        "lithos_mkdev",
+        "creates the device nodes that containers see in /dev",
+    )
 };

@@ -18,7 +18,7 @@ pub fn main() -> i32 {
         let done = make(&dir)?;
         print(&done)
             .map(|()| 0)
-            .map_err(|e| format!("Can't write to stdout: {e}"))
+            .map_err(|e| format!("cannot write to stdout: {e}"))
     })
 }
 
@@ -49,7 +49,7 @@ fn parents(dir: &Path) -> Result<Vec<PathBuf>, String> {
             made.iter().rev().for_each(|path: &PathBuf| {
                 let _ = std::fs::remove_dir(path);
             });
-            return Err(format!("Can't make the directory {path:?}: {e}"));
+            return Err(format!("cannot create directory {path:?}: {e}"));
         }
         made.push(path.to_path_buf());
     }
@@ -58,10 +58,10 @@ fn parents(dir: &Path) -> Result<Vec<PathBuf>, String> {
 
 /// Makes everything in the directory, beneath its descriptor.
 fn within(dir: &Path) -> Result<Vec<String>, String> {
-    let root = Root::open(dir).map_err(|e| format!("Can't open {dir:?}: {e}"))?;
+    let root = Root::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
     if let Some(name) = nodes::ALL.iter().map(|n| n.name).find(|name| root.exists(name)) {
         return Err(format!(
-            "{:?} exists already: nothing was made. Use an empty directory",
+            "{:?} already exists, so nothing was created; use an empty directory",
             dir.join(name)
         ));
     }
@@ -69,7 +69,11 @@ fn within(dir: &Path) -> Result<Vec<String>, String> {
     for node in nodes::ALL {
         if let Err(e) = node.make(&root) {
             done.iter().rev().for_each(|node| node.remove(&root));
-            return Err(format!("Can't make {:?}: {e}{}", dir.join(node.name), hint(&e)));
+            return Err(format!(
+                "cannot create {:?}: {e}{}",
+                dir.join(node.name),
+                hint(&e)
+            ));
         }
         done.push(node);
     }
@@ -78,7 +82,7 @@ fn within(dir: &Path) -> Result<Vec<String>, String> {
 
 fn hint(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::PermissionDenied => " (only root of the host may make devices)",
+        io::ErrorKind::PermissionDenied => " (only root on the host can create device nodes)",
         _ => "",
     }
 }
@@ -122,7 +126,7 @@ mod tests {
         std::fs::create_dir(top.join("there")).unwrap();
         std::fs::write(top.join("there/tty"), "").unwrap();
         let error = make(&top.join("there")).unwrap_err();
-        assert!(error.contains("there/tty\" exists already"), "{error}");
+        assert!(error.contains("there/tty\" already exists"), "{error}");
         assert_eq!(std::fs::read_dir(top.join("there")).unwrap().count(), 1);
         assert!(make(&top.join("there/tty/x")).is_err());
         std::fs::write(top.join("file"), "").unwrap();

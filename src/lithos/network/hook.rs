@@ -74,7 +74,7 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
         Some((_, Status::Signaled(signal))) => {
             Err(named(io::Error::other(format!("killed by signal {signal}"))))
         }
-        _ => Err(named(io::Error::other("its end was not seen"))),
+        _ => Err(named(io::Error::other("cannot determine its exit status"))),
     }
 }
 

@@ -53,7 +53,7 @@ impl Addresses {
                 Entry::Occupied(is) if kind == ProcessKind::Command && is.get().1 == kind => {}
                 Entry::Occupied(is) => {
                     let (BridgeAddress { bridge, ip }, (other, _)) = (address, is.get());
-                    let text = format!("{ip} of {name} is that of {other}, too, on the bridge {bridge}");
+                    let text = format!("{ip} is assigned to both {name} and {other} on bridge {bridge}; give each instance its own address");
                     taken.into_iter().for_each(|address| drop(self.0.remove(address)));
                     return Err(Violation::new("ip-addresses", text));
                 }
@@ -82,7 +82,8 @@ mod tests {
         let wrong = take(daemon, &[(&two, "b/job.0"), (&one, "b/job.1")]).unwrap_err();
         assert_eq!(
             wrong.to_string(),
-            "ip-addresses: 10.0.0.1 of b/job.1 is that of app/web.0, too, on the bridge br0"
+            "ip-addresses: 10.0.0.1 is assigned to both b/job.1 and app/web.0 on bridge br0; \
+             give each instance its own address"
         );
         let command = ProcessKind::Command;
         take(command, &[(&two, "b/sh.0")]).expect("it was not taken by halves");

@@ -20,12 +20,12 @@ pub(super) fn check(container: &Container) -> Option<Violation> {
     if container.kind == Role::Command {
         return Some(Violation::new(
             "health",
-            "is for daemons: a command is not started again",
+            "applies only to daemons, because a command is never restarted; remove it",
         ));
     }
     let file = health.file.as_ref()?;
     (!is_own(container, file)).then(|| {
-        let text = format!("{} must be in a volume of !Statedir or !Tmpfs", file.display());
+        let text = format!("{} must be in a !Statedir or !Tmpfs volume", file.display());
         Violation::new("health.file", text)
     })
 }
@@ -58,7 +58,7 @@ pub fn anybody_can_say(sandbox: &Sandbox, container: &Container) -> Option<Viola
         let mode = state_access(sandbox, container, volume, process).mode;
         let text = || {
             format!(
-                "every user of the machine can make this file: volumes.{} has mode {mode:#o}, set `mode: 0o755`",
+                "any user on the host can create this file because volumes.{} has mode {mode:#o}; set `mode: 0o755`",
                 point.display()
             )
         };
@@ -81,9 +81,9 @@ pub fn advise(sandbox: &Sandbox, entry: &ProcessEntry, effective: &Effective) ->
     let surges = entry.max_surge > 0 && sandbox.bridged_network.is_none();
     let text = || {
         format!(
-            "at an upgrade the new instance cannot listen on port {port} while the old one does, and is never ready, unless \
-             the program sets SO_REUSEPORT: \
-             let lithos open the port (`tcp-ports`), or use max-unavailable"
+            "during a rolling update, the new instance cannot listen on port {port} while the old one does, \
+             so it never becomes ready unless the program sets SO_REUSEPORT; let lithos open the port \
+             (`tcp-ports`), or use max-unavailable"
         )
     };
     surges.then(|| Violation::new("max-surge", text()))
@@ -111,11 +111,12 @@ fn declared(container: &Container, key: &str, port: &str) -> Option<Violation> {
 /// A port that is looked at, and answers without the program.
 fn answers_itself(key: &str, port: &str) -> Violation {
     let (other, so) = match key.starts_with("ready") {
-        true => ("notify", ", which counts as no `ready` at all"),
+        true => ("notify", ", which is the same as having no readiness check"),
         false => ("watchdog", ""),
     };
     let text = format!(
-        "lithos itself listens on port {port}, even if the program does not work{so}: use file or {other}"
+        "lithos itself listens on port {port}, so this check passes even if the program is broken{so}; use \
+         `file` or `{other}` instead"
     );
     Violation::new(key, text)
 }
@@ -136,7 +137,8 @@ pub(super) fn check_shared(
 ) -> Option<Violation> {
     container.health.as_ref()?.tcp.as_ref()?;
     (entry.instances > 1 && sandbox.bridged_network.is_none()).then(|| {
-        let text = "several instances in the network of the host share the port: use file or watchdog";
+        let text = "several instances share this port on the host network, so the check may reach the wrong one; use \
+         `file` or `watchdog` instead";
         Violation::new("health.tcp", text)
     })
 }

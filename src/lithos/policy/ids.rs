@@ -43,19 +43,20 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
     let in_sandbox = !sandbox.uid_map.is_empty() || !sandbox.gid_map.is_empty();
     let in_container = !container.uid_map.is_empty() || !container.gid_map.is_empty();
     if in_sandbox && in_container {
-        let text = "are set in the sandbox file and in the container file: only one of them may have maps";
+        let text =
+            "are set in both the sandbox file and the container file; remove them from one of the files";
         found.push(Violation::new("uid-map, gid-map", text));
     }
     let (uids, gids) = maps(sandbox, container);
     if uids.is_empty() != gids.is_empty() {
-        let text = "both are needed for a user namespace, or none";
+        let text = "a user namespace needs both; set both or neither";
         found.push(Violation::new("uid-map, gid-map", text));
     }
     for (key, map) in [("uid-map", uids), ("gid-map", gids)] {
         found.extend(check_map(key, map));
     }
     let Some(ids) = effective_ids(sandbox, container) else {
-        let text = "is missing: set it, or `default-user` of the sandbox";
+        let text = "is not set; set it in the container file, or set `default-user` in the sandbox";
         found.push(Violation::new("user-id", text));
         return found;
     };
@@ -89,8 +90,8 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
     }
     if outside(uids, ids.uid) == Some(0) && !sandbox.allow_root {
         let text = format!(
-            "{} would be the root of the host: set uid-map and gid-map, another user-id, or `allow-root: true` in the \
-             sandbox",
+            "{} would be root on the host; set uid-map and gid-map, choose another user-id, or set \
+             `allow-root: true` in the sandbox",
             ids.uid
         );
         found.push(Violation::new("user-id", text));
@@ -110,7 +111,7 @@ pub fn kernel_map(map: &[IdMap]) -> namespace::IdMap {
 
 fn check_map(key: &str, map: &[IdMap]) -> Option<Violation> {
     if !kernel_map(map).fits() {
-        let text = "is too long: the kernel takes 340 ranges, and less than a page of text";
+        let text = "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text";
         return Some(Violation::new(key, text));
     }
     let broken = map
@@ -121,7 +122,12 @@ fn check_map(key: &str, map: &[IdMap]) -> Option<Violation> {
             .skip(i + 1)
             .any(|b| overlaps(a.inside, b.inside, a, b) || overlaps(a.outside, b.outside, a, b))
     });
-    (broken || overlap).then(|| Violation::new(key, "has empty, overlapping or too large ranges"))
+    (broken || overlap).then(|| {
+        Violation::new(
+            key,
+            "contains a range that is empty, overlaps another, or is too large",
+        )
+    })
 }
 
 fn overlaps(a_start: u32, b_start: u32, a: &IdMap, b: &IdMap) -> bool {
@@ -135,7 +141,7 @@ fn check_id(key: &str, rule: &str, id: u32, map: &[IdMap], own: bool, allowed: &
     if outside(map, id).is_none() {
         found.push(Violation::new(
             key,
-            format!("{id} is not in the user namespace's map"),
+            format!("{id} is not mapped in the user namespace; add it to uid-map or gid-map"),
         ));
     }
     if !own && !is_within(allowed, id) {
@@ -148,7 +154,7 @@ fn check_id(key: &str, rule: &str, id: u32, map: &[IdMap], own: bool, allowed: &
         let outside = map.iter().filter(|m| !is_allowed(m, allowed));
         found.extend(outside.map(|m| {
             let text = format!(
-                "the map uses ids from {} on, which are not in `{rule}` of the sandbox",
+                "the range that starts at host ID {} is not within `{rule}` of the sandbox",
                 m.outside
             );
             Violation::new(key, text)

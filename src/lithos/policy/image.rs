@@ -16,7 +16,7 @@ pub fn check_image(sandbox: &Sandbox, instance: &Instance) -> Vec<Violation> {
     // `a//b` and `a/.` would be other names for the same directory.
     if !plain || image.components().count() != levels || instance.image.split('/').count() != levels {
         let text = format!(
-            "{:?} must consist of exactly {levels} name(s) below {}",
+            "{:?} must have exactly {levels} path component(s) below {} (image-dir-levels)",
             instance.image,
             sandbox.image_dir.display()
         );

@@ -70,12 +70,7 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
     ];
     let over = asked.into_iter().filter_map(|(key, own, rule, most)| {
         let (own, most) = (own?, most?);
-        (own > most).then(|| {
-            Violation::new(
-                key,
-                format!("{own} is more than `{rule}` of the sandbox ({most})"),
-            )
-        })
+        (own > most).then(|| Violation::new(key, format!("{own} exceeds `{rule}` of the sandbox ({most})")))
     });
     let mut found: Vec<Violation> = over.collect();
     found.extend(
@@ -91,7 +86,7 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
 fn check_io(container: &Container, point: &Path) -> Option<Violation> {
     let what = match container.volumes.get(point) {
         _ if point == Path::new("/") => return None,
-        Some(Volume::Tmpfs(_)) => "is in memory, not on a disk",
+        Some(Volume::Tmpfs(_)) => "is a !Tmpfs volume; I/O limits apply only to disks",
         Some(_) => return None,
         None => "is neither / nor the mount point of a volume",
     };

@@ -34,7 +34,7 @@ impl OutputLogs {
                 Some(other) if other.sandbox == name => {}
                 Some(other) => {
                     let text = format!(
-                        "output-log: {} and {} write the same file, {log}: rename one of them",
+                        "output-log: {} and {} write to the same file, {log}; rename one of them",
                         other.shown, writer.shown
                     );
                     if !shared.contains(&text) {
@@ -67,7 +67,7 @@ mod tests {
         assert_eq!(take("shop", "process", &["eu", "eu.web", "us"]), [""; 0]);
         assert_eq!(
             take("shop.eu", "sandbox", &["web", "job"]),
-            ["output-log: process eu of sandbox shop and sandbox shop.eu write the same file, shop.eu.log: rename one of them"]
+            ["output-log: process eu of sandbox shop and sandbox shop.eu write to the same file, shop.eu.log; rename one of them"]
         );
         assert_eq!(take("shop.us", "sandbox", &[]), [""; 0], "nothing writes there");
         assert_eq!(take("shop.eu", "process", &["web"]).len(), 1);

@@ -106,7 +106,7 @@ pub const MOST_INSTANCES: u32 = 10_000;
 
 /// No service needs so many.
 pub fn check_count(entry: &ProcessEntry) -> Option<Violation> {
-    let text = || format!("{} are more than {MOST_INSTANCES}", entry.instances);
+    let text = || format!("{} exceeds the maximum of {MOST_INSTANCES}", entry.instances);
     (entry.instances > MOST_INSTANCES).then(|| Violation::new("instances", text()))
 }
 

@@ -15,16 +15,22 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container, effective: &Effect
         match socket.fd {
             1 | 2 => found.push(Violation::new(
                 &object,
-                format!("descriptor {} is for output", socket.fd),
+                format!(
+                    "file descriptor {} is reserved for stdout or stderr; use 0, or 3 and above",
+                    socket.fd
+                ),
             )),
             fd if u64::from(fd) >= container.fileno_limit.unwrap_or(FILENO) => {
                 found.push(Violation::new(
                     &object,
-                    format!("descriptor {fd} is beyond fileno-limit"),
+                    format!("file descriptor {fd} must be less than fileno-limit"),
                 ));
             }
             fd if !taken.insert(fd) => {
-                found.push(Violation::new(&object, format!("descriptor {fd} is used twice")));
+                found.push(Violation::new(
+                    &object,
+                    format!("file descriptor {fd} is used twice"),
+                ));
             }
             _ => {}
         }
@@ -43,16 +49,18 @@ pub(super) fn check_address(sandbox: &Sandbox, instance: &Instance, name: &Insta
         return Vec::new();
     };
     let text = match instance.ip_address {
-        None if instance.kind == ProcessKind::Daemon => format!("there is none for {name}"),
+        None if instance.kind == ProcessKind::Daemon => {
+            format!("no address for {name}; list one address per instance in the processes file")
+        }
         Some(ip) if !bridged.network.contains(ip) => {
-            format!("{ip} of {name} is not in the network {}", bridged.network)
+            format!("{ip} (for {name}) is not in the network {}", bridged.network)
         }
         Some(ip) if bridged.default_gateway == Some(ip) => {
-            format!("{ip} of {name} is that of the default-gateway")
+            format!("{ip} (for {name}) is the address of the default-gateway; choose another address")
         }
         Some(ip) if bridged.network.reserves(ip) => {
             format!(
-                "{ip} of {name} is the first or the last of the network {}, which no machine can have",
+                "{ip} (for {name}) is reserved as the first or last address of the network {}; choose another address",
                 bridged.network
             )
         }

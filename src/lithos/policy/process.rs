@@ -15,13 +15,13 @@ pub(super) fn check(container: &Container, instance: &Instance) -> Vec<Violation
         (Role::Daemon, ProcessKind::Command) => {
             add(
                 "kind",
-                "the container file has `kind: Daemon`, the processes file `kind: Command`".into(),
+                "the container file has `kind: Daemon`, but the processes file has `kind: Command`".into(),
             );
         }
         (Role::Command, ProcessKind::Daemon) => {
             add(
                 "kind",
-                "the container file has `kind: Command`, the processes file `kind: Daemon`".into(),
+                "the container file has `kind: Command`, but the processes file has `kind: Daemon`".into(),
             );
         }
         _ => {}
@@ -41,13 +41,13 @@ pub(super) fn check(container: &Container, instance: &Instance) -> Vec<Violation
     if signal_by_name(&container.stop_signal).is_none() {
         add(
             "stop-signal",
-            format!("{:?} is not a signal", container.stop_signal),
+            format!("{:?} is not a signal name or number", container.stop_signal),
         );
     }
     if container.timezone.is_some() && container.environ.contains_key("TZ") {
         add(
             "timezone",
-            "has no effect beside `TZ` in environ: keep one of them".into(),
+            "has no effect when `TZ` is set in environ; remove one of them".into(),
         );
     }
     found.extend(check_ready(container));
@@ -64,7 +64,7 @@ pub(super) fn check_host_name(name: &str) -> Option<Violation> {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    let text = "must be names of letters, digits and dashes with dots between them, at most 64 bytes";
+    let text = "must be a valid hostname: dot-separated labels of letters, digits and dashes, at most 64 bytes in total";
     (name.len() > 64 || !name.split('.').all(is_label))
         .then(|| Violation::new("host-name", format!("{name:?} {text}")))
 }
@@ -76,10 +76,10 @@ pub(super) fn check_name(name: &InstanceName) -> Option<Violation> {
     let fits = process.len() <= LONGEST_NAME && !process.contains(char::is_control);
     (!read_back || !fits).then(|| {
         let text = format!(
-            "{process:?} cannot be one: at most {LONGEST_NAME} bytes, without `/` and control characters, not beginning \
-             with `cmd.`"
+            "{process:?} is invalid: use at most {LONGEST_NAME} bytes, no `/` or control characters, and do \
+             not start with `cmd.`"
         );
-        Violation::new("name of the process", text)
+        Violation::new("process name", text)
     })
 }
 
@@ -102,13 +102,16 @@ pub(super) fn check_activation(container: &Container) -> Vec<Violation> {
     let set = |name: &&&str| {
         container.environ.contains_key(**name) || container.secret_environ.contains_key(**name)
     };
-    let names = LISTEN
-        .iter()
-        .filter(set)
-        .map(|name| Violation::new(format!("environ.{name}"), "is set by socket activation"));
+    let names = LISTEN.iter().filter(set).map(|name| {
+        Violation::new(
+            format!("environ.{name}"),
+            "is set by socket activation; remove it from environ",
+        )
+    });
     let ports = container.tcp_ports.iter().filter_map(|(port, socket)| {
         let (name, fd) = activated.iter().find(|(_, fd)| *fd == socket.fd)?;
-        let text = format!("descriptor {fd} is used by the variable {name}");
+        let text =
+            format!("file descriptor {fd} is already used for socket activation by the variable {name}");
         Some(Violation::new(format!("tcp-ports.{port}"), text))
     });
     names.chain(ports).collect()

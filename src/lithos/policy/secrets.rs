@@ -38,7 +38,8 @@ fn check_name(name: &str) -> Option<Violation> {
     let fits = !matches!(name, "" | "." | "..")
         && name.len() <= LONGEST
         && !name.contains(|c: char| c == '/' || c.is_control());
-    let text = format!("is not a file name: at most {LONGEST} bytes, without `/` and control characters");
+    let text =
+        format!("is not a valid file name: use at most {LONGEST} bytes, and no `/` or control characters");
     (!fits).then(|| Violation::new(format!("secret-files.{}", name.escape_debug()), text))
 }
 
@@ -53,7 +54,7 @@ fn check_place(container: &Container) -> Vec<Violation> {
     volumes
         .map(|target| {
             let text =
-                format!("there can be no volume here beside `secret-files`, which are in {SECRETS_DIR}");
+                format!("conflicts with `secret-files`, which are mounted in {SECRETS_DIR}; choose another mount point");
             Violation::new(format!("volumes.{}", target.display()), text)
         })
         .collect()

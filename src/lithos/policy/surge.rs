@@ -14,7 +14,8 @@ pub fn two_on_one_directory(entry: &ProcessEntry, container: &Container) -> Opti
         .next()
         .filter(|_| entry.instances == 1 && entry.max_surge > 0)?;
     Some(format!(
-        "max-surge: each upgrade starts a second container on {}, while the first one still writes there; a database needs max-surge: 0",
+        "max-surge: each rolling update starts a second container on {} while the first one is still writing \
+         there; for a database, set max-surge: 0",
         place.display()
     ))
 }

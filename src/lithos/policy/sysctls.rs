@@ -22,14 +22,16 @@ fn fault(name: &str, own_network: bool) -> Option<String> {
                 .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
     };
     if !name.split('.').all(is_part) {
-        return Some("is not the name of a setting, such as net.core.somaxconn".into());
+        return Some("is not a valid sysctl name, such as net.core.somaxconn".into());
     }
     match (name.starts_with("net."), own_network) {
         (true, true) => None,
-        (true, false) => Some("needs `bridged-network`: here the network is that of the host".into()),
+        (true, false) => {
+            Some("needs `bridged-network`, because this sandbox shares the host's network".into())
+        }
         _ if IPC.iter().any(|start| name.starts_with(start)) => None,
         _ => Some(format!(
-            "belongs to the whole machine: allowed is what begins with net., {}",
+            "would affect the whole host; the allowed prefixes are net., {}",
             IPC.join(", ")
         )),
     }

@@ -15,7 +15,8 @@ pub(super) fn check_values(sandbox: &Sandbox, container: &Container, instance: &
     let size = instance.to_json().len();
     if size > LONGEST {
         let text = format!(
-            "have {size} bytes, the kernel passes {LONGEST} to a program: put large texts into files of the image or of a volume"
+            "total {size} bytes, but the kernel can pass at most {LONGEST} to a program; move large values \
+             into files in the image or a volume"
         );
         found.push(Violation::new("variables", text));
     }
@@ -90,10 +91,10 @@ fn fault(sandbox: &Sandbox, kind: &VariableType, value: &str) -> Option<String> 
         VariableType::Choice(choices) if choices.iter().any(|c| c == value) => None,
         VariableType::Choice(choices) => Some(format!("is not one of {}", choices.join(", "))),
         VariableType::Name if value.chars().all(is_of_name) => None,
-        VariableType::Name => Some("may have only letters, digits, - and _".into()),
+        VariableType::Name => Some("may contain only letters, digits, - and _".into()),
         VariableType::DottedName if is_dotted(value) => None,
         VariableType::DottedName => {
-            Some("must be names of letters, digits, - and _ with dots between them".into())
+            Some("must be dot-separated names made of letters, digits, - and _".into())
         }
     }
 }

@@ -35,7 +35,11 @@ pub fn host_path(virtual_path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> R
         base: base.clone(),
         rest: rest.to_path_buf(),
     });
-    found.ok_or_else(|| format!("{virtual_path:?} is not in the paths that the sandbox maps"))
+    found.ok_or_else(|| {
+        format!(
+            "{virtual_path:?} is not mapped by the sandbox; add it to `readonly-paths` or `writable-paths`"
+        )
+    })
 }
 
 /// The sandbox maps what the volumes refer to.
@@ -47,17 +51,17 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
             Volume::Readonly(path) => host_path(path, &[readonly, writable]).err(),
             Volume::Persistent(volume) => host_path(&volume.path, &[writable]).err(),
             Volume::Statedir(volume) => {
-                climbs(&volume.path).then(|| format!("{:?} must not have `..`", volume.path))
+                climbs(&volume.path).then(|| format!("{:?} must not contain `..`", volume.path))
             }
             Volume::Tmpfs(_) => None,
         };
         let object = format!("volumes.{}", target.display());
         if climbs(target) {
-            found.push(Violation::new(&object, "a mount point must not have `..`"));
+            found.push(Violation::new(&object, "a mount point must not contain `..`"));
         } else if is_reserved(target) {
             found.push(Violation::new(
                 &object,
-                "nothing can be mounted here: lithos itself mounts the kernel's file systems there",
+                "this mount point is reserved for the kernel file systems that lithos mounts; choose another one",
             ));
         }
         found.extend(check_owner(sandbox, container, volume).map(|why| Violation::new(&object, why)));

@@ -19,30 +19,34 @@ pub enum Opt {
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(Opt::Json, &["--json"], "Print one line of JSON, with memory in bytes and times in clock ticks"),
-        Flag::new(Opt::Monitor, &["--monitor"], "Show a table of all instances every second, until interrupted"),
+        Flag::new(Opt::Monitor, &["--monitor"], "Show a table of all instances, refreshed every second until interrupted"),
         Flag::new(Opt::Color, &["--force-color"], "Use colour even if the output is not a terminal"),
-        Flag::new(Opt::NoColor, &["--no-color"], "Use no colour; NO_COLOR in the environment says the same"),
+        Flag::new(Opt::NoColor, &["--no-color"], "Disable colour, like the NO_COLOR environment variable"),
     ],
     manual: Manual {
         section: 8,
         description: &[
-            "For each running lithos_tree: its sandboxes, processes and instances with PID, time since the start, \
-             [processes/threads], and memory (resident and on swap) of everything below the knot.",
-            "An instance without a process is <failing> and shown with the PID of its knot in parentheses; more than one \
-             direct child of a knot is shown by their number. Knots whose tree does not run stand below PID 0.",
-            "Beside trees of root or of the own user: how often a process was restarted (restarts:N), and what differs from \
-             the configuration: <outdated> runs with an older one, <not configured> would be stopped by a reload, and <not running> is \
-             configured but not there; and why a container ends again and again (<crashes: exit code 1, 27 restarts>).",
+            "Lists the sandboxes, processes and instances of each running supervisor (lithos_tree). Each \
+             instance is shown with its PID, uptime, [processes/threads], and the memory (resident plus swap) \
+             of all its processes except the container's init, lithos_knot.",
+            "An instance without a running process is marked <failing> and shown with the PID of its \
+             lithos_knot in parentheses. If a lithos_knot has several direct children, their count is shown. \
+             Containers whose supervisor is not running are listed under PID 0.",
+            "For supervisors run by root or the current user, the list also shows the restart count \
+             (restarts:N) and differences from the configuration. An <outdated> instance runs with an older \
+             configuration, a <not configured> instance would be stopped by a reload, and a <not running> \
+             instance is configured but absent. A crash loop is shown with its cause, as in <crashes: exit \
+             code 1, 27 restarts>.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "Done, also if nothing runs."),
+                ("0", "Success, even if no containers are running."),
                 ("1", "/proc cannot be read."),
-                ("2", "Wrong usage."),
+                ("2", "Invalid command line."),
             ],
         )],
         see_also: &["lithos_tree(8)", "ps(1)"],
     },
-    ..Tool::new("lithos_ps", "shows the containers that lithos runs")
+    ..Tool::new("lithos_ps", "lists the running containers")
 };

@@ -28,12 +28,12 @@ fn work(parsed: Parsed<Opt>) -> Result<i32, String> {
         (
             Opt::Json,
             Opt::Monitor,
-            "Options --json and --monitor exclude each other",
+            "--json and --monitor cannot be used together",
         ),
         (
             Opt::Color,
             Opt::NoColor,
-            "Options --force-color and --no-color exclude each other",
+            "--force-color and --no-color cannot be used together",
         ),
     ] {
         if parsed.has(a) && parsed.has(b) {
@@ -57,7 +57,7 @@ fn work(parsed: Parsed<Opt>) -> Result<i32, String> {
     };
     print_in_colour(&text)
         .map(|()| 0)
-        .map_err(|e| format!("Can't write to stdout: {e}"))
+        .map_err(|e| format!("cannot write to stdout: {e}"))
 }
 
 /// The variable is the convention of no-color.org.
@@ -67,5 +67,5 @@ fn colored(parsed: &Parsed<Opt>, terminal: bool) -> bool {
 }
 
 fn look() -> Result<Snapshot, String> {
-    running::scan(Path::new("/proc")).map_err(|e| format!("Can't read /proc: {e}"))
+    running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))
 }

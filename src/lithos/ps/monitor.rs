@@ -23,7 +23,7 @@ pub fn run(look: impl Fn() -> Result<Snapshot, String>) -> Result<i32, String> {
         let known: Vec<Known> = trees.iter().map(Known::of).collect();
         let interval = now.uptime.saturating_sub(before.uptime).max(1);
         let table = table(&spent(&before), interval, &rows(&trees, &known));
-        redraw(&table).map_err(|e| format!("Can't write to stdout: {e}"))?;
+        redraw(&table).map_err(|e| format!("cannot write to stdout: {e}"))?;
         before = now;
     }
 }

@@ -141,7 +141,7 @@ fn line(text: &mut String, view: View<'_>, knot: &Knot, end: &str) {
     let end = &crash.map_or_else(|| end.to_string(), |crash| format!(" {crash}{end}"));
     if knot.pid == 0 {
         let why = match known.waits().get(&name) {
-            Some(other) => format!("<waits for the end of {other}>"),
+            Some(other) => format!("<waiting for {other} to exit>"),
             None => "<not running>".to_string(),
         };
         let _ = writeln!(text, "{} {name} {}{end}", paint.red("(-)"), paint.red(&why));
@@ -215,7 +215,7 @@ mod tests {
              \x20 └─shop [3/6] 3.0kiB\n\
              \x20     └─web [3/6] 3.0kiB restarts:3\n\
              \x20         ├─21 shop/web.0 1m5s [2/4] 2.0kiB\n\
-             \x20         ├─(-) shop/web.1 <waits for the end of blog/php.0>\n\
+             \x20         ├─(-) shop/web.1 <waiting for blog/php.0 to exit>\n\
              \x20         ├─(40) shop/web.2 <failing> <outdated> <crashes: exit code 1, 3 restarts>\n\
              \x20         └─31 shop/web.10 1m5s [1/2] 1.0kiB <not configured>\n"
         );

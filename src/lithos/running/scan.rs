@@ -63,7 +63,7 @@ pub fn scan(path: &Path) -> io::Result<Snapshot> {
         }
     }
     if !snapshot.processes.contains_key(&1) {
-        let text = "it hides the processes of others (hidepid, see proc(5)): only root sees them";
+        let text = "/proc hides other users' processes (hidepid, see proc(5)); run this command as root";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     details(&mut proc, &mut snapshot.processes);

@@ -83,8 +83,12 @@ impl Arrival {
             let findings = self.find();
             let known = match last_good::read(&self.runtime) {
                 Ok(known) if self.is_in_force(&known) => known,
-                Ok(_) => return not_there("the tree goes by another one now"),
-                Err(e) => return not_there(&format!("it is unknown what the tree goes by: {e}")),
+                Ok(_) => return not_there("the supervisor has since loaded a different configuration"),
+                Err(e) => {
+                    return not_there(&format!(
+                        "the supervisor's active configuration cannot be read: {e}"
+                    ))
+                }
             };
             let missing = match self.progress(&findings, &known, since) {
                 Progress::Done => return 0,
@@ -93,7 +97,7 @@ impl Arrival {
             };
             if end.is_some_and(|end| Instant::now() >= end) {
                 let (patience, missing) = (self.patience, missing.join(", "));
-                return not_there(&format!("after {patience:?} {missing}"));
+                return not_there(&format!("the wait timed out after {patience:?}: {missing}"));
             }
             let leaving = findings.adopted.iter().filter(|one| self.leaves(&one.found));
             let ends: Vec<_> = std::iter::once(tree.as_fd())
@@ -102,10 +106,12 @@ impl Arrival {
             let soon = Instant::now() + PAUSE;
             match wait(&ends, Some(end.map_or(soon, |end| soon.min(end)))) {
                 Ok(ended) if ended.first() == Some(&true) => {
-                    return not_there(&format!("the tree ended while {}", missing.join(", ")))
+                    return not_there(&format!("the supervisor exited while {}", missing.join(", ")))
                 }
                 Ok(_) => {}
-                Err(e) => return not_there(&format!("it is unknown what runs: {e}")),
+                Err(e) => {
+                    return not_there(&format!("the state of the containers cannot be determined: {e}"))
+                }
             }
         }
     }
@@ -114,8 +120,11 @@ impl Arrival {
     pub fn without_tree(&self) -> i32 {
         match self.progress(&self.find(), &BTreeMap::new(), 0) {
             Progress::Done if self.wanted.is_empty() => 0,
-            Progress::Missing(missing) => not_there(&format!("no tree runs, and {}", missing.join(", "))),
-            _ => not_there("no tree runs"),
+            Progress::Missing(missing) => not_there(&format!(
+                "the supervisor is not running, and {}",
+                missing.join(", ")
+            )),
+            _ => not_there("the supervisor is not running"),
         }
     }
 
@@ -137,7 +146,7 @@ impl Arrival {
 
     fn progress(&self, findings: &Findings, known: &BTreeMap<String, Entry>, since: u64) -> Progress {
         if let Some(why) = &findings.hidden {
-            return Progress::Over(format!("the running containers cannot be seen: {why}"));
+            return Progress::Over(format!("the running containers cannot be listed: {why}"));
         }
         let found: Vec<&Found> = findings.adopted.iter().map(|one| &one.found).collect();
         let mut missing = match self.judge(
@@ -155,9 +164,10 @@ impl Arrival {
             // For a moment its name is unknown.
             name.is_empty() || self.is_own(name) && self.wanted.get(name) != Some(json)
         });
-        missing.extend(made.map(|(name, _)| format!("{name} is still being made")));
+        missing.extend(made.map(|(name, _)| format!("{name} is still being set up")));
         let strays = findings.strays.iter().filter(|(_, name)| self.is_own(name));
-        missing.extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) runs, but is not supervised")));
+        missing
+            .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
         match missing.is_empty() {
             true => Progress::Done,
             false => Progress::Missing(missing),
@@ -205,7 +215,7 @@ impl Arrival {
             // A new one is made from what the name of its image leads to now.
             let is_other = !is_new && entry.is_some_and(|entry| !entry.is(&one.json, one.image));
             if self.leaves(one) || is_other {
-                missing.push(format!("{name} has not ended"));
+                missing.push(format!("{name} has not exited"));
                 continue;
             }
             if !is_new || completed.contains(name) {
@@ -213,7 +223,11 @@ impl Arrival {
             }
             let lived = now.saturating_sub(one.started.unwrap_or(now));
             match one.ready {
-                Some(false) => return Progress::Over(format!("{name} was not ready in its time")),
+                Some(false) => {
+                    return Progress::Over(format!(
+                        "{name} did not become ready within its readiness timeout"
+                    ))
+                }
                 Some(true) if lived >= entry.map_or(0, |entry| entry.probation(one.ends)) => {}
                 _ => missing.push(format!("{name} is not ready")),
             }
@@ -223,7 +237,7 @@ impl Arrival {
             .wanted
             .keys()
             .filter(|name| !runs(name) && !completed.contains(*name));
-        missing.extend(absent.map(|name| format!("{name} does not run")));
+        missing.extend(absent.map(|name| format!("{name} is not running")));
         match missing.is_empty() {
             true => Progress::Done,
             false => Progress::Missing(missing),
@@ -232,7 +246,9 @@ impl Arrival {
 }
 
 fn not_there(why: &str) -> i32 {
-    complain(&format!("lithos_switch: the file is in place, but {why}\n"));
+    complain(&format!(
+        "lithos_switch: the processes file was replaced, but {why}\n"
+    ));
     NOT_THERE
 }
 
@@ -271,21 +287,21 @@ mod tests {
         };
         let missing = |what: &[&str]| Progress::Missing(what.iter().map(ToString::to_string).collect());
         let ready = found("app/web.0", "new", SINCE, Some(true));
-        assert_eq!(judge(&[]), missing(&["app/web.0 does not run"]));
+        assert_eq!(judge(&[]), missing(&["app/web.0 is not running"]));
         let old = found("app/web.0", "old", 1, Some(true));
-        assert_eq!(judge(&[old]), missing(&["app/web.0 has not ended"]));
+        assert_eq!(judge(&[old]), missing(&["app/web.0 has not exited"]));
         let starting = found("app/web.0", "new", SINCE, None);
         assert_eq!(judge(&[starting]), missing(&["app/web.0 is not ready"]));
         assert_eq!(judge(std::slice::from_ref(&ready)), Progress::Done);
         let gone = found("app/gone.0", "new", 1, Some(true));
         assert_eq!(
             judge(&[ready.clone(), gone]),
-            missing(&["app/gone.0 has not ended"])
+            missing(&["app/gone.0 has not exited"])
         );
         let spare = found("app/web.1", "new", SINCE, Some(true));
         assert_eq!(
             judge(&[ready.clone(), spare]),
-            missing(&["app/web.1 has not ended"])
+            missing(&["app/web.1 has not exited"])
         );
         let other = found("app.eu/gone.0", "new", 1, None);
         assert_eq!(judge(&[ready, other]), Progress::Done);

@@ -24,22 +24,22 @@ pub const TOOL: Tool<Opt> = Tool {
         Flag::new(
             Opt::Wait,
             &["--wait"],
-            "Return when all that was replaced or removed has ended, and the new containers are ready",
+            "Wait until the replaced and removed containers have exited and the new ones are ready",
         ),
         Flag::new(
             Opt::Timeout,
             &["--timeout"],
-            "Longest time to --wait, in seconds (default: 600)",
+            "Timeout for --wait, in seconds (default: 600)",
         )
         .takes("SECONDS"),
-        options::verbose(Opt::Verbose, "Say what is done"),
+        options::verbose(Opt::Verbose, "Print each step"),
     ],
     positionals: &[
         options::sandbox("Sandbox whose processes file is replaced"),
         Positional {
             name: "new_config",
             arity: Arity::Required,
-            help: "The new processes file; it stays where it is",
+            help: "The new processes file; it is copied, not moved",
             offer: Offer::Files,
         },
     ],
@@ -47,10 +47,12 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 8,
         description: &[
-            "Checks the new processes file with lithos_check, replaces the old one atomically, and has the tree reload. \
-             When anything is wrong with the new file nothing changes. Waits until the tree has read the new file.",
-            "With --wait it returns with 0 when no process of replaced or removed entries is alive, and each new container is ready; \
-             one without `ready` has then lived for its restart-timeout. Ctrl-C ends the waiting, not the switch.",
+            "Validates the new processes file with lithos check, replaces the old one atomically, and reloads \
+             the supervisor (lithos_tree). If the new file is invalid, nothing changes. The command returns \
+             once the supervisor has read the new file.",
+            "With --wait, the command exits with 0 once all processes of replaced or removed entries have \
+             exited and every new container is ready. A container without a readiness check counts as ready \
+             after running for its restart-timeout. Ctrl-C stops the wait but does not undo the switch.",
             "If the sandbox file has been removed, a processes file without entries is still accepted: it stops the sandbox's containers. \
              Persistent volumes are not touched.",
         ],
@@ -67,11 +69,12 @@ pub const TOOL: Tool<Opt> = Tool {
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "Switched, and taken by the tree; or no tree runs that could reload."),
-                    ("1", "The check or the replacing failed; nothing has changed."),
-                    ("2", "Wrong usage."),
-                    ("3", "Replaced, but the tree refused the file or did not confirm the reload in 10 seconds."),
-                    ("4", "With --wait: replaced, but in the given time not everything has ended or become ready, or no tree runs."),
+                    ("0", "The file was replaced and the supervisor accepted it, or no supervisor is running."),
+                    ("1", "The file is invalid or could not be replaced. Nothing was changed."),
+                    ("2", "Invalid command line."),
+                    ("3", "The file was replaced, but the supervisor rejected it or did not confirm the reload within 10 seconds."),
+                    ("4", "With --wait: the file was replaced, but the containers did not all exit or become ready \
+                     in time, or no supervisor is running."),
                 ],
             ),
         ],

@@ -50,11 +50,11 @@ pub fn main() -> i32 {
 
 fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let [name, new] = parsed.positionals.as_slice() else {
-        return Err("a sandbox and a file are required".into());
+        return Err("a sandbox name and a processes file are required".into());
     };
     let patience = match parsed.last(Opt::Timeout).map(str::parse) {
-        Some(Err(_)) => return Ok(TOOL.wrong("--timeout is a number of seconds")),
-        Some(Ok(_)) if !parsed.has(Opt::Wait) => return Ok(TOOL.wrong("--timeout is for --wait")),
+        Some(Err(_)) => return Ok(TOOL.wrong("--timeout must be a number of seconds")),
+        Some(Ok(_)) if !parsed.has(Opt::Wait) => return Ok(TOOL.wrong("--timeout requires --wait")),
         Some(Ok(seconds)) => Duration::from_secs(seconds),
         None => Duration::from_secs(ARRIVAL),
     };
@@ -76,12 +76,12 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let once = std::env::var(ONCE_VARIABLE).ok();
     let once_files = OnceFiles::new(name, &target, &master.runtime_dir);
     if let Err(error) = once_files.record_switch(once.as_deref(), &processes) {
-        return Ok(not_taken(&format!("the tree was not reloaded: {error}")));
+        return Ok(not_taken(&format!("the supervisor was not reloaded: {error}")));
     }
     let arrival = Arrival::of(name, &processes, &master.runtime_dir, &master_path, patience);
     let arrival = Some(arrival).filter(|_| parsed.has(Opt::Wait));
     if parsed.has(Opt::Verbose) {
-        complain(&format!("lithos_switch: {} is replaced\n", target.display()));
+        complain(&format!("lithos_switch: replaced {}\n", target.display()));
     }
     let verbose = parsed.has(Opt::Verbose);
     // Readings that began in the millisecond of the replacement may be older than it.
@@ -116,8 +116,9 @@ fn warn_of_edits(sandbox: &str, master: &Path) {
     let own = entries.filter(|entry| entry.split_once('/').is_some_and(|(first, _)| first == sandbox));
     for entry in own.collect::<BTreeSet<_>>() {
         complain(&format!(
-            "lithos_switch: warning: {entry} goes on as it was: its container file was edited in place, which counts \
-             from the next start on. Give the changed image a new name, or restart the containers\n"
+            "lithos_switch: warning: {entry} was not restarted: its container file was edited in place, which \
+             takes effect only at the next start; give the changed image a new name, or restart the \
+             containers\n"
         ));
     }
 }
@@ -168,13 +169,14 @@ fn queue(path: &Path, patience: Duration) -> io::Result<Lock> {
         let holder = holder.map_or_else(String::new, |pid| format!(" (process {pid})"));
         if Instant::now() >= end {
             let text = format!(
-                "another lithos_switch{holder} has held this lock for {patience:?}: nothing has been changed"
+                "timed out after {patience:?} waiting for another lithos switch{holder} to release this lock; \
+                 nothing was changed"
             );
             return Err(io::Error::new(io::ErrorKind::TimedOut, text));
         }
         if !std::mem::replace(&mut is_said, true) {
             complain(&format!(
-                "lithos_switch: waiting for another lithos_switch{holder}\n"
+                "lithos_switch: waiting for another lithos switch{holder} to finish\n"
             ));
         }
         thread::sleep(Duration::from_millis(20));
@@ -185,7 +187,10 @@ fn content(path: &Path) -> Result<(Vec<u8>, u32), String> {
     let fail = |e: std::io::Error| format!("{}: {e}", path.display());
     let about = fs::metadata(path).map_err(fail)?;
     if !about.is_file() || about.len() > LARGEST {
-        return Err(format!("{}: not a regular file of at most 1 MiB", path.display()));
+        return Err(format!(
+            "{}: must be a regular file of at most 1 MiB",
+            path.display()
+        ));
     }
     let bytes = fs::read(path).map_err(fail)?;
     Ok((bytes, about.permissions().mode() & 0o777))
@@ -193,7 +198,7 @@ fn content(path: &Path) -> Result<(Vec<u8>, u32), String> {
 
 fn sandbox(name: &str, master: &Master, master_path: &Path) -> Result<Sandbox, String> {
     if !super::instance::is_component(name) {
-        return Err(format!("{name:?} cannot be the name of a sandbox"));
+        return Err(format!("invalid sandbox name {name:?}"));
     }
     let file = master.sandboxes_dir(master_path).join(format!("{name}.yaml"));
     config::read(&file).map_err(|problems| format!("sandbox {name}: {problems}"))
@@ -212,12 +217,16 @@ fn check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
         .map_err(|e| format!("{}: {e}", program.display()))?;
     match status.success() {
         true => Ok(()),
-        false => Err(format!("the check failed ({status}): nothing has been changed")),
+        false => Err(format!(
+            "the configuration check failed ({status}); nothing was changed"
+        )),
     }
 }
 
 fn not_taken(why: &str) -> i32 {
-    complain(&format!("lithos_switch: the file is in place, but {why}\n"));
+    complain(&format!(
+        "lithos_switch: the processes file was replaced, but {why}\n"
+    ));
     NOT_TAKEN
 }
 
@@ -234,7 +243,7 @@ fn confirmation(
     let problems = report.of(name);
     match problems.is_empty() {
         true => Ok(report.begun),
-        false => Err(format!("the tree refused it: {}", problems.join("; "))),
+        false => Err(format!("the supervisor rejected it: {}", problems.join("; "))),
     }
 }
 
@@ -243,37 +252,41 @@ fn confirmation(
 /// Errors: there may be one, and it has not been told.
 fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
     let none = |why: &str| {
-        let text = "the file is in place and will be used when the tree starts";
-        complain(&format!("lithos_switch: warning: no tree runs ({why}); {text}\n"));
+        let text = "the processes file was replaced and will be used when lithos_tree starts";
+        complain(&format!(
+            "lithos_switch: warning: the supervisor is not running ({why}); {text}\n"
+        ));
         Ok(None)
     };
     let file = master.runtime_dir.join("master.pid");
     let text = match fs::read_to_string(&file) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => {
             return Err(format!(
-                "it is unknown whether a tree runs: {}: {e}",
+                "the supervisor's PID file cannot be read: {}: {e}",
                 file.display()
             ))
         }
         text => text.unwrap_or_default(),
     };
     let Some(pid) = text.trim().parse::<i32>().ok().filter(|pid| *pid > 0) else {
-        return none(&format!("{} has no process id", file.display()));
+        return none(&format!("{} contains no PID", file.display()));
     };
     // The descriptor is opened before we look who it is, so that the signal cannot reach a successor of that
     // number.
     let process = match pidfd::open(pid) {
-        Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return none(&format!("process {pid} is gone")),
-        opened => opened.map_err(|e| format!("process {pid} cannot be looked at: {e}"))?,
+        Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return none(&format!("process {pid} has exited")),
+        opened => opened.map_err(|e| format!("process {pid} cannot be inspected: {e}"))?,
     };
     match running_name(pid).as_deref() {
         Some(TREE) => {}
         other => return none(&format!("process {pid} is {:?}", other.unwrap_or("gone"))),
     }
     pidfd::send_signal(process.as_fd(), libc::SIGQUIT)
-        .map_err(|e| format!("no signal can be sent to the tree, process {pid}: {e}"))?;
+        .map_err(|e| format!("the supervisor (process {pid}) cannot be signalled: {e}"))?;
     if verbose {
-        complain(&format!("lithos_switch: process {pid} reloads\n"));
+        complain(&format!(
+            "lithos_switch: reloading the supervisor (process {pid})\n"
+        ));
     }
     Ok(Some(process))
 }
@@ -288,7 +301,10 @@ mod tests {
         let path = t.0.join(".tmp.app");
         let held = queue(&path, Duration::ZERO).unwrap();
         let error = queue(&path, Duration::from_millis(50)).unwrap_err().to_string();
-        assert!(error.ends_with("50ms: nothing has been changed"), "{error}");
+        assert!(
+            error.contains("timed out after 50ms") && error.ends_with("nothing was changed"),
+            "{error}"
+        );
         let me = format!("(process {})", std::process::id());
         assert!(error.contains(&me), "{error}");
         drop(held);

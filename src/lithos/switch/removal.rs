@@ -26,7 +26,7 @@ pub fn is_requested(name: &str, master: &Master, master_path: &Path, content: &[
 /// as a sandbox of the same name is added.
 pub fn clear_processes(name: &str, master: &Master, master_path: &Path) -> Result<PathBuf, String> {
     complain(&format!(
-        "lithos_switch: warning: sandbox {name} does not exist; stopping any containers that are left of it\n"
+        "lithos_switch: warning: sandbox {name} does not exist; stopping its remaining containers\n"
     ));
     let target = master.processes_dir(master_path).join(format!("{name}.yaml"));
     let dir = master.sandboxes_dir(master_path);

@@ -38,7 +38,8 @@ pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{TREE} refused these parts of the configuration and keeps their previous version; fix them and reload again:\n{}",
+        "{TREE} rejected these parts of the configuration and keeps their previous version; fix them and \
+         reload again:\n{}",
         problems.join("\n")
     ))
 }
@@ -55,7 +56,7 @@ fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let mut candidates = pid_file::read(&path).into_iter().chain(main_pid);
     candidates.find_map(open).ok_or_else(|| {
         format!(
-            "cannot reload: {} names no running {TREE}; start it instead",
+            "cannot reload: {} does not contain the PID of a running {TREE}; start it instead",
             path.display()
         )
     })

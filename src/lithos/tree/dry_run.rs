@@ -36,13 +36,13 @@ pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String>
     let mut problems = Vec::new();
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(known) => lifecycle.restore(known),
-        Err(e) => problems.push(format!("last good configuration: {e}")),
+        Err(e) => problems.push(format!("cannot read the last good configuration: {e}")),
     }
     let knot = program::sibling("lithos_knot").unwrap_or_default();
     let records = Records::new(&loaded.master.runtime_dir);
     let findings = adoption::find(&records, &loaded.path, &knot, None);
     if let Some(why) = findings.hidden {
-        return Err(format!("the running containers cannot be seen: {why}"));
+        return Err(format!("cannot list the running containers: {why}"));
     }
     let mut origins = BTreeMap::new();
     for one in findings.adopted {
@@ -79,15 +79,13 @@ pub fn lines(loaded: &Loaded) -> Result<Vec<String>, String> {
     let strays = strays.map(|(pid, name)| format!("stray   {name} (pid {pid})"));
     let verdicts = preview.verdicts.iter();
     let verdicts = verdicts.map(|(name, verdict)| {
-        let edited = preview.edited.get(name).map(|files| {
-            format!(
-                " (edited: {}; takes effect when it starts next)",
-                files.join(", ")
-            )
-        });
+        let edited = preview
+            .edited
+            .get(name)
+            .map(|files| format!(" (edited: {}; takes effect at the next start)", files.join(", ")));
         let waits = preview.waits.get(name);
         let waits =
-            waits.map(|Behind { name, what }| format!(" (after the end of {name}, which has {what})"));
+            waits.map(|Behind { name, what }| format!(" (after {name} exits, because both use {what})"));
         let more = waits.or(edited).unwrap_or_default();
         format!("{} {name}{more}", word(*verdict))
     });

@@ -35,7 +35,9 @@ const HELPER: &CStr = c"lithos_helper";
 /// The program. Returns the exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::start::begin() {
-        complain(&format!("Fatal error: standard descriptors: {e}\n"));
+        complain(&format!(
+            "Fatal error: cannot set up stdin, stdout and stderr: {e}\n"
+        ));
         return 1;
     }
     inherited::replace();

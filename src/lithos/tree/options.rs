@@ -38,7 +38,7 @@ pub const TOOL: Tool<Opt> = Tool {
         Flag::new(
             Opt::DieWithTree,
             &["--die-with-tree"],
-            "End all containers when this process dies, instead of leaving them to the next one",
+            "Stop all containers if the supervisor dies, instead of leaving them for the next supervisor to adopt",
         ),
         Flag::new(
             Opt::DryRun,
@@ -48,7 +48,7 @@ pub const TOOL: Tool<Opt> = Tool {
         Flag::new(
             Opt::Reload,
             &["--reload"],
-            "Reload the running lithos_tree, and exit with 1 if it refuses any part of the configuration",
+            "Reload the running lithos_tree, and exit with 1 if it rejects any part of the configuration",
         ),
         Flag::new(
             Opt::Check,
@@ -60,48 +60,50 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 8,
         description: &[
-            "lithos_tree keeps running what the files of the sandboxes describe. It stays in the foreground and is \
-             meant to be started by an init system, or to be the first process itself.",
-            "A reload replaces the program by a fresh copy of itself with the same process id; containers and \
-             listening sockets are not touched by it. Even if the process is killed the containers go on, and the \
-             next lithos_tree takes them over.",
-            "Whatever cannot be read stays as it was read last without error: only what is removed from the files \
-             is stopped.",
+            "lithos_tree is the supervisor. It starts the containers listed in each sandbox's processes file \
+             and keeps them running. It stays in the foreground, and is meant to be started by an init system \
+             or to run as PID 1.",
+            "On a reload, the supervisor re-executes itself and keeps its PID, without interrupting \
+             containers or listening sockets. If it is killed, the containers keep running and the next \
+             lithos_tree adopts them.",
+            "If a file is invalid or unreadable, its last good version stays active. A container is stopped \
+             only when it is removed from the configuration.",
         ],
         lists: &[
             (
                 "SIGNALS",
                 &[
                     ("HUP, QUIT, USR1, USR2", "Reload."),
-                    ("TERM, INT", "Stop all containers, then exit. Nothing takes this back."),
+                    ("TERM, INT", "Stop all containers, then exit. This cannot be cancelled."),
                     (
-                        "to the first process of a machine",
-                        "TERM and INT start it again, USR1, USR2 and PWR turn it off.",
+                        "as PID 1 of a host",
+                        "TERM and INT reboot the host. USR1, USR2 and PWR power it off.",
                     ),
                 ],
             ),
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "Stopped by a signal, after all containers."),
-                    ("1", "It cannot start: no privileges, an unreadable master file, another tree."),
-                    ("2", "Wrong command line."),
-                    ("127", "A program that belongs to it is missing next to it."),
+                    ("0", "A signal stopped the supervisor, and all containers have exited."),
+                    ("1", "The supervisor cannot start: it is not root, the master file is unreadable, or another \
+                     supervisor is running."),
+                    ("2", "Invalid command line."),
+                    ("127", "A required lithos program is missing from the directory of lithos_tree."),
                 ],
             ),
             (
                 "FILES",
                 &[
-                    ("/etc/lithos/master.yaml", "The master file."),
-                    ("/run/lithos/master.pid", "Process id of the tree."),
+                    ("/etc/lithos/master.yaml", "The master configuration file."),
+                    ("/run/lithos/master.pid", "The PID of the supervisor."),
                     ("/run/lithos/knots", "Records of running containers."),
-                    ("/run/lithos/last-good", "Configuration that was read last without error."),
+                    ("/run/lithos/last-good", "The last configuration that was read without errors."),
                 ],
             ),
         ],
         see_also: &["lithos_check(8)", "lithos_switch(8)", "lithos_ps(8)"],
     },
-    ..Tool::new("lithos_tree", "supervises the containers of this machine")
+    ..Tool::new("lithos_tree", "supervises the containers on this host")
 };
 
 /// Path and content of the master file.
@@ -164,7 +166,7 @@ pub fn parse_master(path: &Path, text: &str) -> Result<Master, String> {
 pub fn make_directories(master: &Master) -> Result<Vec<String>, String> {
     let own = ["knots", "last-good"].map(|name| (master.runtime_dir.join(name), 0o700));
     let visible = master.directories().into_iter().map(|dir| (dir, 0o755));
-    let said = |dir: &Path, e: io::Error| format!("directory {}: {e}", dir.display());
+    let said = |dir: &Path, e: io::Error| format!("cannot create directory {}: {e}", dir.display());
     for (dir, mode) in visible.chain(own) {
         make_directory(&dir, mode).map_err(|e| said(&dir, e))?;
     }

@@ -142,7 +142,7 @@ impl OutputLogs {
             journal.replace(file);
         }
         let Ok(said) = said else {
-            self.lost("the process that does it was killed", journal);
+            self.lost("the helper process was killed", journal);
             return true;
         };
         self.limits.learn(&said.limits);
@@ -160,7 +160,7 @@ impl OutputLogs {
 
     /// A look has come to nothing.
     fn lost(&mut self, why: &str, journal: &Journal) {
-        journal.error(&format!("rotation of logs: {why}"));
+        journal.error(&format!("cannot rotate logs: {why}"));
         self.rotation.forget();
         self.growth.look_again(Instant::now());
     }
@@ -190,7 +190,7 @@ fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<
 
 /// Gives a container its logs anew if they are gone; what could not be done.
 fn renew(name: &str, pid: i32, living: Option<Living>, dir: &Path) -> Option<String> {
-    let lost = format!("{name}: its output is lost until it is started again");
+    let lost = format!("{name}: output is lost until the container's next restart");
     match living.and_then(|living| living.logs) {
         Some(logs) => {
             let error = renewal::renew(pid, &logs).err()?;

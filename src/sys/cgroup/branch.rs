@@ -62,13 +62,13 @@ fn judge(
 ) -> io::Result<(Vec<Branch>, Vec<String>)> {
     if branches.is_empty() {
         return Err(invalid(
-            "no control groups are mounted: mount cgroup2 on /sys/fs/cgroup, or set cgroup-name to null"
+            "no cgroup file system is mounted; mount cgroup2 on /sys/fs/cgroup, or set cgroup-name to null"
                 .into(),
         ));
     }
     if let ([_, ..], Some(missing)) = (options.controllers, rest.first()) {
         return Err(invalid(format!(
-            "the control group controller {missing:?} is not available here: take it out of cgroup-controllers"
+            "the cgroup controller {missing:?} is not available on this host; remove it from cgroup-controllers"
         )));
     }
     Ok((branches, rest))
@@ -182,7 +182,7 @@ impl Branch {
         match slice.mkdir(name, MODE) {
             Ok(()) => Ok(true),
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            Err(e) => Err(explain(e, "make the control group", &self.shown(name))),
+            Err(e) => Err(explain(e, "create cgroup", &self.shown(name))),
         }
     }
 
@@ -196,7 +196,7 @@ impl Branch {
             if control::read(group.as_fd(), file)?.trim().is_empty() {
                 let given = control::read(above.as_fd(), file)?;
                 control::write(group.as_fd(), file, given.trim()).map_err(|e| {
-                    explain(e, &format!("write {:?} to {file} of", given.trim()), group.path())
+                    explain(e, &format!("write {:?} to {file} in", given.trim()), group.path())
                 })?;
             }
         }
@@ -267,7 +267,7 @@ impl Branch {
     fn make_slice(&self) -> io::Result<()> {
         match self.top.mkdir(self.slice(), MODE) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(explain(e, "make the control group", &self.shown("")));
+                return Err(explain(e, "create cgroup", &self.shown("")));
             }
             _ => {}
         }
@@ -303,8 +303,8 @@ impl Branch {
         self.leave()?;
         self.write(group, "cgroup.subtree_control", value).map_err(|e| {
             let text = format!(
-                "{e}: other processes are in this group; start the tree as the only process of a group (a systemd unit \
-                 with Delegate=yes), or set cgroup-name to null"
+                "{e}: this cgroup contains other processes; start lithos_tree in its own cgroup (a systemd \
+                 unit with Delegate=yes), or set cgroup-name to null"
             );
             io::Error::new(e.kind(), text)
         })
@@ -313,7 +313,7 @@ impl Branch {
     fn group(&self, path: &Path) -> io::Result<Root> {
         self.top
             .sub(path)
-            .map_err(|e| explain(e, "open the control group", &self.top.path().join(path)))
+            .map_err(|e| explain(e, "open cgroup", &self.top.path().join(path)))
     }
 
     fn write(&self, group: &Path, file: &str, value: &str) -> io::Result<()> {
@@ -344,7 +344,7 @@ fn open(mount: &Mount) -> io::Result<Root> {
 
 fn outside(mount: &Mount, path: &str) -> io::Error {
     invalid(format!(
-        "the control group {path:?} is outside of what is mounted on {:?}: mount the hierarchy again in this namespace",
+        "cgroup {path:?} is outside the hierarchy mounted on {:?}; mount the hierarchy again in this namespace",
         mount.point
     ))
 }

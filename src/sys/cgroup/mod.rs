@@ -85,7 +85,7 @@ impl Cgroups {
     fn from_sources(options: &Options<'_>, sources: &Sources) -> io::Result<Cgroups> {
         if options.name.is_empty() || options.name.starts_with('.') || options.name.contains(['/', '\0']) {
             return Err(invalid(format!(
-                "cgroup-name {:?} is not one name without slashes",
+                "cgroup-name {:?} must be a single directory name without slashes",
                 options.name
             )));
         }

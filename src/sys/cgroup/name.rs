@@ -11,7 +11,7 @@ pub fn scope_name(container: &str) -> io::Result<String> {
     let name = format!("{}.scope", container.replacen('/', ":", 1));
     let refused = container.is_empty() || name.contains(['/', '\0', '\n']) || name.len() > NAME_MAX;
     if refused || name.starts_with('.') {
-        let text = format!("{container:?} cannot name a control group: use letters, digits, - and _");
+        let text = format!("{container:?} is not a valid cgroup name; use letters, digits, - and _");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     Ok(name)

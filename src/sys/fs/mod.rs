@@ -236,7 +236,7 @@ pub fn split(path: &Path) -> io::Result<(super::path::Root, &OsStr)> {
     let invalid = || {
         io::Error::new(
             io::ErrorKind::InvalidInput,
-            "the path does not end in the name of a file",
+            "the path does not end with a file name",
         )
     };
     let name = path.file_name().ok_or_else(invalid)?;

@@ -80,7 +80,7 @@ fn swap_in(
     }
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
-        "every temporary name is taken",
+        "cannot find an unused temporary name",
     ))
 }
 

@@ -42,7 +42,7 @@ impl Scratch {
         }
         Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "every temporary name is taken",
+            "cannot find an unused temporary name",
         ))
     }
 

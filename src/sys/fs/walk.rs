@@ -46,7 +46,9 @@ impl Visit<'_> {
         let fd = at::open(self.dir, self.name, flags, 0)?;
         match at::fstat(fd.as_fd())?.same_file(&self.stat) {
             true => Ok(fd),
-            false => Err(io::Error::other("it was replaced while it was read")),
+            false => Err(io::Error::other(
+                "the directory was replaced while it was being read",
+            )),
         }
     }
 }

@@ -122,7 +122,7 @@ impl Netlink {
     pub fn set_up(&mut self, name: &str, up: bool) -> io::Result<()> {
         let m = named(libc::RTM_NEWLINK, name, if up { libc::IFF_UP as u32 } else { 0 })?;
         self.request(
-            &format!("switch device {name} {}", if up { "on" } else { "off" }),
+            &format!("set device {name} {}", if up { "up" } else { "down" }),
             m,
         )
     }
@@ -133,8 +133,8 @@ impl Netlink {
         let mut m = named(libc::RTM_SETLINK, name, 0)?;
         m.put_u32(IFLA_MASTER, index);
         let what = match master {
-            Some(bridge) => format!("put device {name} into bridge {bridge}"),
-            None => format!("take device {name} out of its bridge"),
+            Some(bridge) => format!("attach device {name} to bridge {bridge}"),
+            None => format!("detach device {name} from its bridge"),
         };
         self.request(&what, m)
     }
@@ -154,7 +154,7 @@ impl Netlink {
         }
         let mut m = named(libc::RTM_SETLINK, name, 0)?;
         m.put(IFLA_IFALIAS, alias.get(..end).unwrap_or_default().as_bytes());
-        self.request(&format!("describe device {name}"), m)
+        self.request(&format!("set the alias of device {name}"), m)
     }
 
     /// Sets an IPv4 option of one device.
@@ -219,7 +219,7 @@ fn check_name(name: &str) -> io::Result<()> {
         return Err(refused(
             &format!("device name {name:?}"),
             error,
-            "1 to 15 bytes".into(),
+            "must be 1 to 15 bytes long".into(),
         ));
     }
     Ok(())

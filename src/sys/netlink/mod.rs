@@ -156,7 +156,7 @@ impl Netlink {
         Err(refused(
             what,
             error,
-            "the list kept changing while it was read".into(),
+            "the list kept changing while it was being read".into(),
         ))
     }
 
@@ -205,7 +205,10 @@ impl Netlink {
             match e.raw_os_error() {
                 Some(libc::EINTR) => {}
                 Some(libc::EAGAIN) => {
-                    return Err((io::ErrorKind::TimedOut.into(), "the kernel did not answer".into()))
+                    return Err((
+                        io::ErrorKind::TimedOut.into(),
+                        "the kernel did not respond".into(),
+                    ))
                 }
                 _ => return Err(plain(e)),
             }

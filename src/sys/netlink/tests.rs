@@ -144,10 +144,7 @@ fn errors_name_the_attempt() {
         let mut here = Netlink::route()?;
         let e = here.set_up("nosuch", true).unwrap_err();
         must(e.kind() == io::ErrorKind::NotFound, "kind")?;
-        must(
-            e.to_string().contains("switch device nosuch on: "),
-            &e.to_string(),
-        )?;
+        must(e.to_string().contains("set device nosuch up: "), &e.to_string())?;
         for bad in ["", "sixteen-letters-", "a/b", "a%d", "a\0b"] {
             let e = here.add_link(bad, LinkKind::Bridge).unwrap_err();
             must(e.kind() == io::ErrorKind::InvalidInput, bad)?;

@@ -157,11 +157,11 @@ fn a_file_counts_once_and_what_is_wrong_is_said_once() {
     assert!(read(&one).unwrap() && !read(&other).unwrap());
     std::fs::write(with(&one, ".meta"), "counter 8: {}\n\n").unwrap();
     let why = read(&one).unwrap_err().to_string();
-    assert_eq!(why, "the description: line 2: bad length of the field");
+    assert_eq!(why, "the description: line 2: invalid field length");
     let mut shop = application(&one);
     let line = shop.remark(&process(), Some(why.clone())).unwrap();
     assert!(
-        line.ends_with("/one\": the description: line 2: bad length of the field"),
+        line.ends_with("/one\": the description: line 2: invalid field length"),
         "{line}"
     );
     assert_eq!(shop.remark(&process(), Some(why.clone())), None);

@@ -127,7 +127,8 @@ fn settings(s: &Sources<'_>, network: &Network) -> Settings {
 
 fn ids(sandbox: &Sandbox, container: &Container) -> Result<Ids, String> {
     let (uid_map, gid_map) = policy::maps(sandbox, container);
-    let ids = policy::effective_ids(sandbox, container).ok_or("user-id: is missing")?;
+    let ids = policy::effective_ids(sandbox, container)
+        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
     Ok(Ids {
         uid: ids.uid,
         gid: ids.gid,
@@ -271,14 +272,19 @@ fn network(s: &Sources<'_>) -> Network {
 fn supervision(s: &Sources<'_>) -> Result<Supervision, String> {
     let container = s.container;
     let port = s.values.health_port.map(|port| own_port(s, port));
-    let ids = policy::effective_ids(s.sandbox, container).ok_or("user-id: is missing")?;
+    let ids = policy::effective_ids(s.sandbox, container)
+        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
     let health = container
         .health
         .as_ref()
         .map(|keys| Health::of(keys, port, (ids.uid, ids.gid)));
     Ok(Supervision {
-        stop_signal: signal_by_name(&container.stop_signal)
-            .ok_or_else(|| format!("stop-signal: {:?} is not a signal", container.stop_signal))?,
+        stop_signal: signal_by_name(&container.stop_signal).ok_or_else(|| {
+            format!(
+                "stop-signal: {:?} is not a signal name or number",
+                container.stop_signal
+            )
+        })?,
         kill_timeout: Duration::from_millis(container.kill_timeout),
         in_place: container.restart_process_only,
         restart_timeout: Duration::from_millis(container.restart_timeout),
@@ -301,7 +307,7 @@ fn ready(s: &Sources<'_>) -> Result<Option<Ready>, String> {
         (Some(port), None, false) => Condition::Tcp(own_port(s, port)),
         (None, Some(file), false) => Condition::File(file.clone()),
         (None, None, true) => Condition::Notify,
-        _ => return Err("ready: exactly one of tcp, file and notify has to be set".into()),
+        _ => return Err("ready: needs exactly one of tcp, file and notify".into()),
     };
     if s.values
         .ready_port
@@ -309,7 +315,8 @@ fn ready(s: &Sources<'_>) -> Result<Option<Ready>, String> {
     {
         return Ok(None);
     }
-    let ids = policy::effective_ids(s.sandbox, s.container).ok_or("user-id: is missing")?;
+    let ids = policy::effective_ids(s.sandbox, s.container)
+        .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
     Ok(Some(Ready {
         condition,
         ids: (ids.uid, ids.gid),

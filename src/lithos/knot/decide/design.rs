@@ -310,7 +310,7 @@ impl fmt::Display for Directory {
 
 impl fmt::Display for DiskCeiling {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "limits of the disk of {}", self.beneath.display())?;
+        write!(f, "I/O limits for the disk that holds {}", self.beneath.display())?;
         if let Some(path) = self.path.as_ref().filter(|path| !path.as_os_str().is_empty()) {
             write!(f, "//{}", path.strip_prefix("/").unwrap_or(path).display())?;
         }
@@ -334,7 +334,7 @@ impl fmt::Display for Generated {
         let bytes = self.content.len();
         match &self.target {
             Some(target) => write!(f, "file {} generated ro bytes={bytes}", target.display()),
-            None => write!(f, "file {} of the state directory, bytes={bytes}", self.name),
+            None => write!(f, "file {} in the state directory, bytes={bytes}", self.name),
         }
     }
 }
@@ -344,7 +344,12 @@ impl fmt::Display for Ids {
         let shown = |id: Option<u32>| id.map_or("not mapped".into(), |id| id.to_string());
         let (uid, gid) = (self.outside_uid(self.uid), self.outside_gid(self.gid));
         writeln!(f, "user {} (outside {})", self.uid, shown(uid))?;
-        writeln!(f, "group {} (outside {}) without others", self.gid, shown(gid))?;
+        writeln!(
+            f,
+            "group {} (outside {}) no supplementary groups",
+            self.gid,
+            shown(gid)
+        )?;
         for (name, map) in [("uid-map", &self.uid_map), ("gid-map", &self.gid_map)] {
             for line in map.to_string().lines() {
                 writeln!(f, "{name} {line}")?;
@@ -381,9 +386,9 @@ impl fmt::Display for Process {
             writeln!(f, "core-dump bytes={bytes}")?;
         }
         match (&self.output, self.interactive) {
-            (_, true) => writeln!(f, "output of the caller"),
+            (_, true) => writeln!(f, "output to the caller"),
             (Some(file), _) => writeln!(f, "output {}", file.display()),
-            (None, _) => writeln!(f, "output of the sandbox"),
+            (None, _) => writeln!(f, "output to the sandbox's log"),
         }
     }
 }

@@ -85,12 +85,13 @@ pub fn files(
             (Some(true), Some(file)) if possible => file.target = Some(format!("/etc/{name}").into()),
             (Some(true), Some(_)) => {
                 return Err(format!(
-                    "{key}: `mount: true` needs an ordinary file /etc/{name} in the image, and there is none"
+                    "{key}: `mount: true` needs a regular file /etc/{name} in the image; add an empty one"
                 ))
             }
             (Some(true), None) => {
                 return Err(format!(
-                    "{key}: `mount: true` has nothing to mount: the other keys leave the file empty"
+                    "{key}: `mount: true` has nothing to mount because the generated file is empty; remove \
+                     `mount`, or set `copy-from-host: true`"
                 ))
             }
         }

@@ -49,8 +49,8 @@ pub struct Loaded {
 
 /// Reads the files of the container `name`. Errors: lines that name the file and what is wrong in it.
 pub fn load(master_path: &Path, name: &str, json: &str) -> Result<Loaded, String> {
-    let name =
-        InstanceName::parse(name).ok_or_else(|| format!("--name: {name:?} is not a name of a container"))?;
+    let name = InstanceName::parse(name)
+        .ok_or_else(|| format!("--name: invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"))?;
     let instance = Instance::parse(json).map_err(|e| format!("--config: {e}"))?;
     let (master, of_master): (Master, _) = config::read_marked(master_path).map_err(|e| e.to_string())?;
     let file = master
@@ -181,14 +181,14 @@ fn read_text(path: &Path) -> io::Result<(Vec<u8>, u32)> {
 
 /// The address of the host's name, and the name.
 pub fn public_name() -> Result<String, String> {
-    let name = nix::unistd::gethostname().map_err(|e| format!("name of the host: {e}"))?;
+    let name = nix::unistd::gethostname().map_err(|e| format!("cannot get the hostname: {e}"))?;
     let name = name.to_string_lossy().into_owned();
     let found = names::addresses(&name, 0)
-        .map_err(|e| format!("public-hostname: the name of the host, {name}, has no address: {e}"))?;
+        .map_err(|e| format!("public-hostname: cannot resolve the hostname {name}: {e}"))?;
     match hosts::public_address(found.iter().map(SocketAddr::ip)) {
         Some(ip) => Ok(format!("{ip} {name}")),
         None => Err(format!(
-            "public-hostname: the name of the host, {name}, has no address that can be written to a hosts file"
+            "public-hostname: the hostname {name} does not resolve to an address that can be used in /etc/hosts"
         )),
     }
 }

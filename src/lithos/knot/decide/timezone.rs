@@ -72,7 +72,10 @@ impl Zone {
         }
         let value = self.known.as_deref().or_else(|| rule(&self.content));
         value.map(|value| Told::Variable(value.into())).ok_or_else(|| {
-            format!("timezone: make an empty file {LOCAL} in the image: this zone has no rule that could be put into TZ")
+            format!(
+                "timezone: this zone cannot be expressed in the TZ environment variable; add an empty file \
+             {LOCAL} to the image so that the zone can be mounted"
+            )
         })
     }
 }
@@ -88,7 +91,10 @@ fn read(timezone: &str) -> io::Result<Vec<u8>> {
     file.take(LARGEST + 1).read_to_end(&mut content)?;
     match content.starts_with(b"TZif") && content.len() as u64 <= LARGEST {
         true => Ok(content),
-        false => Err(io::Error::new(io::ErrorKind::InvalidData, "is not a time zone")),
+        false => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "is not a time zone file",
+        )),
     }
 }
 

@@ -143,7 +143,7 @@ fn plain(path: &Path) -> Result<PathBuf, String> {
         match part {
             Component::Normal(name) => out.push(name),
             Component::RootDir | Component::CurDir => {}
-            _ => return Err(format!("{} has `..` in it", path.display())),
+            _ => return Err(format!("{} must not contain `..`", path.display())),
         }
     }
     Ok(out)
@@ -214,7 +214,7 @@ fn disk_place(s: &Sources<'_>, point: &Path) -> Result<Place, String> {
             beneath: s.master.state_dir(),
             path: s.name.into(),
         }),
-        Some(Volume::Tmpfs(_)) => Err("is in memory, not on a disk".into()),
+        Some(Volume::Tmpfs(_)) => Err("is a !Tmpfs volume; I/O limits apply only to disks".into()),
         None if point == Path::new("/") => Ok(Place {
             beneath: s.sandbox.image_dir.clone(),
             path: s.image.into(),

@@ -18,10 +18,11 @@ pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<C
     let Network::Bridged(attachment, hook) = network else {
         return Ok(None);
     };
-    let netns = File::open(format!("/proc/{init}/ns/net")).map_err(|e| format!("network namespace: {e}"))?;
+    let netns = File::open(format!("/proc/{init}/ns/net"))
+        .map_err(|e| format!("cannot open the container's network namespace: {e}"))?;
     let claim = attachment
         .connect(netns.as_fd())
-        .map_err(|e| format!("network: {e}"))?;
+        .map_err(|e| format!("cannot set up the container's network: {e}"))?;
     let (words, unknown) = network::arguments(hook, attachment.address.ip);
     for name in unknown {
         let text = format!("after-setup-command: unknown variable @{{{name}}}");
@@ -42,14 +43,16 @@ pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, repo
         Ok(None) => {}
         Ok(Some(other)) => {
             let other = other.map(|byte| format!("{byte:02x}")).join(":");
-            let text = format!("{name}: its address {ip} is also in use by another machine, {other}");
+            let text = format!(
+                "{name}: IP address conflict: {ip} is also used by the host with MAC address {other}"
+            );
             report.say(Level::Error, &text);
         }
         // The container has ended.
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NetworkDown) => {}
         Err(e) => report.say(
             Level::Warn,
-            &format!("{name}: its address {ip} could not be announced to the network: {e}"),
+            &format!("{name}: cannot announce its IP address {ip} on the network: {e}"),
         ),
     }
 }

@@ -54,7 +54,7 @@ fn open_each(
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         let secret = secrets::open_any(keys, &values, namespaces).map_err(|reasons| {
             let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
-            format!("secret {name}: {}", reasons.join("; "))
+            format!("cannot decrypt secret {name}: {}", reasons.join("; "))
         })?;
         Ok((name.clone(), secret))
     };

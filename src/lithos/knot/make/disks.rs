@@ -50,9 +50,11 @@ mod tests {
         };
         let (found, unknown) = resolve(&[ceiling("/proc", None), ceiling("/", Some("no/such"))]);
         assert!(found.is_empty());
-        assert!(unknown[0].starts_with("limits of the disk of /proc read-bytes=5: is not on a disk"));
+        assert!(unknown[0].starts_with(
+            "I/O limits for the disk that holds /proc read-bytes=5: is not directly on a block device"
+        ));
         assert!(
-            unknown[1].starts_with("limits of the disk of ///no/such read-bytes=5: "),
+            unknown[1].starts_with("I/O limits for the disk that holds ///no/such read-bytes=5: "),
             "{}",
             unknown[1]
         );

@@ -74,7 +74,7 @@ impl Inner {
         })?;
         for socket in std::mem::take(&mut self.inside) {
             let fd = listen::tcp(socket.address, &socket.options)
-                .map_err(|e| io::Error::new(e.kind(), format!("listen on {}: {e}", socket.address)))?;
+                .map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {}: {e}", socket.address)))?;
             self.init.sockets.push((fd, socket.fd));
         }
         self.close_others()?;
@@ -89,7 +89,7 @@ impl Inner {
             // An earlier death of the parent sends no signal.
             let tree = self.init.channel.as_ref().map(AsFd::as_fd);
             if tree.is_some_and(poll::has_hung_up) {
-                return Err(io::Error::other("the program that started it has ended"));
+                return Err(io::Error::other("the container's parent process has exited"));
             }
         }
         Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
@@ -110,7 +110,8 @@ impl Inner {
     /// have.
     fn give_up(&mut self) -> io::Result<()> {
         let named = |what: &str, e: io::Error| io::Error::new(e.kind(), format!("{what}: {e}"));
-        capability::limit_bounding(self.init.process.capabilities).map_err(|e| named("bounding set", e))?;
+        capability::limit_bounding(self.init.process.capabilities)
+            .map_err(|e| named("cannot limit the capability bounding set", e))?;
         let uid = if self.init.ids.outside_uid(0).is_some() {
             0
         } else {
@@ -122,16 +123,17 @@ impl Inner {
             self.init.ids.gid
         };
         capability::keep_over_user_change()?;
-        process::set_ids(uid, gid, Some(&[])).map_err(|e| named("ids of the init process", e))?;
+        process::set_ids(uid, gid, Some(&[]))
+            .map_err(|e| named("cannot set the user and group of the init process", e))?;
         if self.init.process.output.is_none() && self.init.kept != [true; 2] {
             let relay = Relay::new(self.init.report.has_form());
-            self.init.relay = Some(relay.map_err(|e| named("pipes for the output", e))?);
+            self.init.relay = Some(relay.map_err(|e| named("cannot create the output pipes", e))?);
         }
         let own = Capabilities::KILL
             .and(Capabilities::SETUID)
             .and(Capabilities::SETGID);
         capability::reduce(own.and(self.init.process.capabilities), false)
-            .map_err(|e| named("capabilities of the init process", e))?;
+            .map_err(|e| named("cannot drop the capabilities of the init process", e))?;
         capability::no_new_privileges()
     }
 }

@@ -34,7 +34,7 @@ pub fn make(
     report: &Report,
     has_tree: bool,
 ) -> Result<Option<Scope>, String> {
-    let fail = |e: io::Error| format!("control group: {e}");
+    let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
     let by_tree = has_tree && loaded.instance.kind == ProcessKind::Daemon;
     // A knot of the tree is where the tree is.
     let found = match by_tree {

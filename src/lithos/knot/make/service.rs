@@ -98,7 +98,7 @@ fn executed(child: Child, channel: UnixStream, patience: Duration) -> io::Result
         (b"", Ok(_)) => Ok(child),
         (b"", Err(e)) => {
             let _ = child.signal(libc::SIGKILL);
-            Err(failed_child(&child, format!("execute the program: {e}")))
+            Err(failed_child(&child, format!("cannot execute the program: {e}")))
         }
         (text, _) => Err(failed_child(&child, String::from_utf8_lossy(text).into())),
     }
@@ -124,10 +124,10 @@ fn become_service(
             let program = program.insert(words);
             if process.seccomp {
                 if let Err(e) = profile::install() {
-                    return ("install the filter of system calls".into(), e);
+                    return ("cannot install the seccomp filter".into(), e);
                 }
             }
-            (format!("execute {:?}", process.program), program.exec())
+            (format!("cannot execute {:?}", process.program), program.exec())
         }
     }
 }
@@ -135,13 +135,13 @@ fn become_service(
 fn enter_workdir(process: &Process) -> Result<(), Failed> {
     let workdir = &process.workdir;
     nix::unistd::chdir(workdir)
-        .map_err(|e| step(format!("change to workdir {}", workdir.display()))(e.into()))
+        .map_err(|e| step(format!("cannot change to workdir {}", workdir.display()))(e.into()))
 }
 
 /// The file that takes the place of the output log.
 fn own_output(process: &Process) -> Result<Option<OwnedFd>, Failed> {
     let path = process.output.as_ref().filter(|_| !process.interactive);
-    path.map(|path| open_output(path).map_err(step(format!("open {}", path.display()))))
+    path.map(|path| open_output(path).map_err(step(format!("cannot open {}", path.display()))))
         .transpose()
 }
 
@@ -149,7 +149,7 @@ fn words(process: &Process) -> Result<Program, Failed> {
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
     Program::new(Path::new(&process.program), &argv, &environment(process))
-        .map_err(step(format!("execute {:?}", process.program)))
+        .map_err(step(format!("cannot execute {:?}", process.program)))
 }
 
 fn prepare(
@@ -161,17 +161,18 @@ fn prepare(
     if !given.terminal {
         // kill(2) of one's own process group knows no namespaces: it would reach the tree and all its
         // containers.
-        nix::unistd::setsid().map_err(|e| step("begin a session")(e.into()))?;
+        nix::unistd::setsid().map_err(|e| step("cannot create a session (setsid)")(e.into()))?;
     }
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
-        capability::keep_over_user_change().map_err(step("keep capabilities"))?;
+        capability::keep_over_user_change().map_err(step("cannot keep capabilities"))?;
     }
-    rlimits::set(process).map_err(step("set limits"))?;
-    process::set_ids(uid, gid, Some(&[])).map_err(step(format!("become user {uid} and group {gid}")))?;
-    capability::reduce(process.capabilities, process.ambient).map_err(step("reduce capabilities"))?;
+    rlimits::set(process).map_err(step("cannot set resource limits"))?;
+    process::set_ids(uid, gid, Some(&[]))
+        .map_err(step(format!("cannot switch to user {uid} and group {gid}")))?;
+    capability::reduce(process.capabilities, process.ambient).map_err(step("cannot drop capabilities"))?;
     // The kernel may have made our memory, which is the init's, visible with the change of ids.
-    hide().map_err(step("hide the memory"))?;
+    hide().map_err(step("cannot make the process non-dumpable"))?;
     enter_workdir(process)?;
     let file = own_output(process)?;
     let own = file.as_ref().map(AsFd::as_fd);
@@ -183,10 +184,10 @@ fn prepare(
             .zip([1, 2])
             .filter_map(|(fd, n)| Some((fd?, n))),
     );
-    process::reset_signals().map_err(step("reset signals"))?;
+    process::reset_signals().map_err(step("cannot reset signal handlers"))?;
     wanted.extend(answer.map(|fd| (fd, fd.as_raw_fd())));
     let arranged = arrange(&wanted).and_then(|()| answer.map_or(Ok(()), |fd| keep(fd, false)));
-    let arranged = arranged.map_err(step("arrange descriptors"));
+    let arranged = arranged.map_err(step("cannot set up file descriptors"));
     // Its number may belong to a socket now.
     std::mem::forget(file);
     arranged

@@ -79,7 +79,7 @@ pub fn make_bases(master: &Master) -> Result<(), String> {
     for dir in master.directories() {
         match std::fs::create_dir(&dir) {
             Err(_) if dir.is_dir() => {}
-            made => made.map_err(|e| format!("directory {}: {e}", dir.display()))?,
+            made => made.map_err(|e| format!("cannot create directory {}: {e}", dir.display()))?,
         }
     }
     // A program that cannot open its log reports it; containers run all the same.
@@ -95,7 +95,7 @@ fn split(name: &str) -> io::Result<(&str, &str)> {
         Some((sandbox, instance)) if plain(sandbox) && plain(instance) => Ok((sandbox, instance)),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
-            format!("{name:?} is not a name of a container"),
+            format!("invalid container name {name:?}"),
         )),
     }
 }
@@ -127,7 +127,9 @@ pub fn make_directory(directory: &Directory) -> io::Result<()> {
     // Not by its path again: a container that can write to what is above may have put something else there.
     let fd = at::open_dir(place.dir(), place.name)?;
     if !directory.always && !at::list(fd.as_fd())?.is_empty() {
-        return Err(io::Error::other("was replaced while it was created"));
+        return Err(io::Error::other(
+            "another process replaced the directory while it was being created",
+        ));
     }
     let here = OsStr::new(".");
     at::chown(fd.as_fd(), here, Some(directory.uid), Some(directory.gid))?;

@@ -41,8 +41,9 @@ impl Settings {
     /// Errors name the setting.
     pub fn apply(&self) -> io::Result<()> {
         if let Some(name) = &self.host_name {
-            nix::unistd::sethostname(name)
-                .map_err(|e| io::Error::other(format!("host-name {name}: {}", io::Error::from(e))))?;
+            nix::unistd::sethostname(name).map_err(|e| {
+                io::Error::other(format!("cannot set host-name {name}: {}", io::Error::from(e)))
+            })?;
         }
         if self.sysctls.is_empty() {
             return Ok(());
@@ -51,7 +52,11 @@ impl Settings {
         let (child, done) =
             process::vfork(|| self.sysctls.iter().try_for_each(|(name, value)| set(name, value)))?;
         process::wait(Some(child.pid), WaitOptions::default())?;
-        done.unwrap_or_else(|| Err(io::Error::other("sysctls: the process that sets them was killed")))
+        done.unwrap_or_else(|| {
+            Err(io::Error::other(
+                "sysctls: the helper process that sets them was killed",
+            ))
+        })
     }
 }
 
@@ -86,7 +91,7 @@ fn set(name: &str, value: &str) -> io::Result<()> {
         },
         written => written,
     };
-    written.map_err(|e| io::Error::new(e.kind(), format!("sysctls: {name} cannot be {value:?}: {e}")))
+    written.map_err(|e| io::Error::new(e.kind(), format!("sysctls: cannot set {name} to {value:?}: {e}")))
 }
 
 /// The host name of a container that has an address of its own, and none in its file: `web-0` for

@@ -29,7 +29,7 @@ pub fn output(process: &Process, log: &Path) -> [bool; 2] {
     if tty::is_terminal(out.as_fd()) {
         let log = log.display();
         complain(&format!(
-            "The output goes to {log}; with `interactive: true` in the container file it comes here\n"
+            "output is written to {log}; set `interactive: true` in the container file to see it in the terminal\n"
         ));
     }
     [is_led(out.as_fd()), is_led(err.as_fd())]

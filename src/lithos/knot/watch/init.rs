@@ -217,17 +217,19 @@ impl Init {
         match news {
             News::Ready(is) => {
                 if !is {
-                    self.report
-                        .say(Level::Warn, &format!("{name} is not ready in time"));
+                    self.report.say(
+                        Level::Warn,
+                        &format!("{name} did not become ready within its readiness timeout"),
+                    );
                 }
                 self.ready(is);
             }
             News::Health(Finding::Unseen(why)) => {
-                let text = format!("{name}: its health cannot be checked: {why}");
+                let text = format!("{name}: cannot run the liveness check: {why}");
                 self.report.say(Level::Warn, &text);
             }
             News::Health(Finding::Sick(why)) => {
-                let text = format!("{name} is not healthy and is stopped: {why}");
+                let text = format!("{name} is unhealthy and is being stopped: {why}");
                 self.report.say(Level::Error, &text);
                 return true;
             }
@@ -338,7 +340,8 @@ impl Init {
         let is_daemon = self.daemon && !self.supervision.in_place && !outcome.stop;
         if is_daemon && self.has_others && outcome.code == Some(0) {
             let text = format!(
-                "{}: its program has ended and left others in the background, which end with it: it has to stay in the foreground",
+                "{}: the main process exited, so its background processes are stopped too; configure the \
+                 program to run in the foreground",
                 self.name
             );
             self.report.say(Level::Warn, &text);

@@ -36,7 +36,7 @@ impl Report {
         if let Err(e) = &opened {
             let name = &form.name;
             journal.error(&format!(
-                "{name}: its output is lost until a reload opens the log again: {e}"
+                "{name}: cannot open the output log, so output is lost until the next reload: {e}"
             ));
         }
         Report {

@@ -79,7 +79,7 @@ impl Shortage {
             _ => format!("{new} processes"),
         };
         Some(format!(
-            "out of memory, the kernel has killed {processes} of the container"
+            "out of memory: the OOM killer killed {processes} in the container"
         ))
     }
 

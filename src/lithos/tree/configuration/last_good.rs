@@ -41,7 +41,7 @@ pub fn rotation(runtime: &Path, mut rules: Rules, readings: &Readings) -> (Rules
             true => Ok(()),
             false => replace(&path, &now, 0o600),
         });
-    let failed = |e: io::Error| format!("last good rules of rotation: {e}");
+    let failed = |e: io::Error| format!("cannot save the last good log rotation settings: {e}");
     (rules, written.err().map(failed))
 }
 

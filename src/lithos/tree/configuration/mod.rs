@@ -157,7 +157,7 @@ impl Reader {
         match name.is_some_and(|name| stuck.insert(name)) {
             true => self.read_without(source, stuck),
             false => {
-                let why = format!("the directory of sandboxes {NO_END}");
+                let why = format!("the sandboxes directory {NO_END}");
                 Some((Configuration::broken(why), begun))
             }
         }

@@ -28,7 +28,7 @@ use crate::sys::fs::Identity;
 
 /// What is wrong with files that are never read to their end, behind their name.
 pub const NO_END: &str =
-    "cannot be read to its end: its file system does not answer, or the process that reads it crashes";
+    "cannot be read: its file system is not responding, or the process that reads it crashed";
 
 /// The whole configuration as it is now.
 #[derive(Debug, Serialize, Deserialize)]
@@ -124,7 +124,10 @@ pub fn read_watched(
     let dir = master.sandboxes_dir(master_path);
     let mut count = 0;
     let mut readings = match sandboxes::list(&dir) {
-        Err(e) => Reading::Broken(reader.problem(format!("directory of sandboxes {}: {e}", dir.display()))),
+        Err(e) => Reading::Broken(reader.problem(format!(
+            "cannot list the sandboxes directory {}: {e}",
+            dir.display()
+        ))),
         Ok(files) => {
             count = files.len();
             let read =
@@ -177,7 +180,7 @@ impl Reader<'_> {
 
     fn sandbox(&mut self, name: &str, path: &Path) -> Reading<Entries> {
         if self.stuck.contains(name) {
-            return Reading::Broken(self.problem(format!("sandbox {name}: a file {NO_END}")));
+            return Reading::Broken(self.problem(format!("sandbox {name}: a configuration file {NO_END}")));
         }
         (self.begins)(name);
         let (sandbox, mark): (Sandbox, u64) = match config::read_marked(path) {

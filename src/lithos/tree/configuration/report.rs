@@ -72,14 +72,14 @@ pub fn wait_for_next(
         // A pidfd becomes readable when its process exits (pidfd_open(2)).
         match poll::wait(&[tree.as_fd()], Some(Instant::now() + Duration::from_millis(5))) {
             Ok(exited) if exited.contains(&true) => {
-                return Err("the tree ended before it had read the file".into())
+                return Err("the supervisor exited before reading the configuration".into())
             }
             Ok(_) => {}
-            Err(e) => return Err(format!("the tree cannot be waited for: {e}")),
+            Err(e) => return Err(format!("waiting for the supervisor failed: {e}")),
         }
     }
     Err(format!(
-        "the tree has not confirmed it in {timeout:?} (see its log)"
+        "the supervisor did not confirm the reload within {timeout:?}; check its log"
     ))
 }
 

@@ -73,7 +73,7 @@ impl Launcher {
             ignored: self.ignored,
         });
         let child = child
-            .map_err(|e| io::Error::new(e.kind(), format!("can't execute {}: {e}", self.knot.display())))?;
+            .map_err(|e| io::Error::new(e.kind(), format!("cannot execute {}: {e}", self.knot.display())))?;
         Ok((child, ours.impatient()?))
     }
 }

@@ -41,11 +41,11 @@ impl Leftovers {
     pub fn clean(&mut self, name: &str, for_good: bool) -> Result<(), String> {
         let state = self
             .remove_state(name)
-            .map_err(|e| format!("state directory of {name}: {e}"));
+            .map_err(|e| format!("cannot remove the state directory of {name}: {e}"));
         let group = match for_good {
             true => self
                 .remove_last_group(name)
-                .map_err(|e| format!("control group of {name}: {e}")),
+                .map_err(|e| format!("cannot remove the cgroup of {name}: {e}")),
             false => Ok(()),
         };
         state.and(group)
@@ -161,12 +161,14 @@ impl Leftovers {
                 Ok(()) => remarks.push(format!(
                     "removed the state directory of {name}, which is not running"
                 )),
-                Err(e) => remarks.push(format!("state directory of {name}: {e}")),
+                Err(e) => remarks.push(format!("cannot remove the state directory of {name}: {e}")),
             }
         }
         if let Some(pid) = self.other_tree() {
             remarks.push(format!(
-                "another lithos_tree (pid {pid}) uses the same control group: no group is removed here; give each its own cgroup-name, or containers of the same name share their limits and are killed together"
+                "another lithos_tree (pid {pid}) uses the same cgroup, so unused cgroups are not removed; \
+                 give each supervisor its own cgroup-name, or containers with the same name will share limits \
+                 and be killed together"
             ));
             return remarks;
         }
@@ -174,13 +176,13 @@ impl Leftovers {
         let (scopes, others) = scopes.unwrap_or_default();
         for name in scopes.iter().filter(|name| !is_kept(name)) {
             if let Err(e) = self.remove_group(name) {
-                remarks.push(format!("control group of {name}: {e}"));
+                remarks.push(format!("cannot remove the cgroup of {name}: {e}"));
             }
         }
         remarks.extend(
             others
                 .iter()
-                .map(|name| format!("control group {name} was not made by lithos: left alone")),
+                .map(|name| format!("ignoring cgroup {name}, which was not created by lithos")),
         );
         remarks
     }

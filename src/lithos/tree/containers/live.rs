@@ -129,7 +129,7 @@ impl Live {
             Message::Failed(why) => self.failure = Some(why),
             Message::Ready(is) => return Some(ready(name, is, journal)),
             Message::Exit(outcome) if outcome.restarts => {
-                journal.info(&format!("{name}: process {outcome}, starts again"));
+                journal.info(&format!("{name}: process {outcome}, restarting"));
                 return Some(Event::Restarted(end_of(outcome.normal, Some(&outcome), None)));
             }
             Message::Exit(outcome) => self.outcome = Some(Box::new(outcome)),
@@ -152,7 +152,9 @@ impl Live {
 /// It says whether it is ready.
 pub fn ready(name: &str, is: bool, journal: &Journal) -> Event {
     if !is {
-        journal.warn(&format!("{name} is not ready in its time"));
+        journal.warn(&format!(
+            "{name} did not become ready within its readiness timeout"
+        ));
     }
     Event::Ready(is)
 }

@@ -141,7 +141,7 @@ impl Containers {
     pub fn wait(&mut self, instance: &Instance, behind: &Behind, journal: &Journal) {
         let Behind { name, what } = behind;
         journal.info(&format!(
-            "Container {:?} starts when {name:?} has ended, which has {what}",
+            "Container {:?} will start after {name:?} exits, because both use {what}",
             instance.name
         ));
         let sandbox = |name: &str| name.split_once('/').map(|(sandbox, _)| sandbox.to_string());
@@ -168,7 +168,11 @@ impl Containers {
             events.extend(self.end(name, None, journal));
         } else if live.is_lost() {
             self.lives.remove(name);
-            events.push(self.not_started(name, "the program that started it has ended", journal));
+            events.push(self.not_started(
+                name,
+                "the helper process that starts the container exited unexpectedly",
+                journal,
+            ));
         }
         events
     }
@@ -193,7 +197,8 @@ impl Containers {
             if self.was_oom_killed(name, status) {
                 outcome = Some(Box::new(Outcome::INIT_OOM_KILLED));
                 journal.warn(&format!(
-                    "{name}: the OOM killer ended the whole container; files in !Tmpfs volumes and /dev/shm count against memory-limit"
+                    "{name}: the OOM killer killed the whole container; files in !Tmpfs volumes and /dev/shm \
+                     count against memory-limit"
                 ));
             }
             // Killed as a whole.
@@ -206,7 +211,7 @@ impl Containers {
         let how = match (&outcome, status) {
             (Some(outcome), _) => format!("{outcome}{}", outcome.cause()),
             (None, Some(status)) => message::shown(status),
-            (None, None) => "ended, its exit status is unknown".into(),
+            (None, None) => "exited with an unknown status".into(),
         };
         let line = format!(
             "Container {name:?} (pid: {}) {how}",
@@ -303,7 +308,8 @@ impl Containers {
         }
         let pid = live.inner.unwrap_or_default();
         journal.warn(&format!(
-            "Container {name:?} (pid: {pid}) is still there long after its kill-timeout: its first process hangs, and is killed"
+            "Container {name:?} (pid: {pid}) is still running long after its kill-timeout; killing its \
+             unresponsive init process"
         ));
         self.after_signal(name, live.signal(libc::SIGKILL), journal);
         None
@@ -312,7 +318,7 @@ impl Containers {
     fn after_signal(&self, name: &str, sent: io::Result<()>, journal: &Journal) {
         match sent {
             Err(e) if e.raw_os_error() != Some(libc::ESRCH) => {
-                journal.error(&format!("can't stop {name}: {e}"));
+                journal.error(&format!("cannot stop {name}: {e}"));
             }
             _ => self.leftovers.thaw(name),
         }
@@ -327,14 +333,14 @@ impl Containers {
             ..record
         };
         if let Err(e) = self.records.write(&record) {
-            journal.error(&format!("record of {name}: {e}"));
+            journal.error(&format!("cannot write the container record of {name}: {e}"));
         }
     }
 
     /// Removes what is left of a container.
     pub fn clean(&mut self, name: &str, for_good: bool, journal: &Journal) {
         if let Err(e) = self.records.remove(name) {
-            journal.warn(&format!("record of {name}: {e}"));
+            journal.warn(&format!("cannot remove the container record of {name}: {e}"));
         }
         if let Err(e) = self.leftovers.clean(name, for_good) {
             journal.warn(&e);
@@ -380,7 +386,7 @@ impl Containers {
         let lost: Vec<(String, i32)> = inits.filter(|(name, _)| !self.records.has(name)).collect();
         for (name, _) in &lost {
             if let Err(e) = self.records.prepare(name) {
-                journal.error(&format!("record of {name}: {e}"));
+                journal.error(&format!("cannot create the container record of {name}: {e}"));
             }
         }
         lost

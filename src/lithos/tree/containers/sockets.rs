@@ -142,7 +142,7 @@ fn listen(port: &Port) -> Result<OwnedFd, String> {
         backlog: port.backlog,
     };
     listen::tcp_owned(port.address, &options, port.uid, port.gid)
-        .map_err(|e| format!("can't listen on {}: {e}", port.address))
+        .map_err(|e| format!("cannot listen on {}: {e}", port.address))
 }
 
 /// Copies of the listening sockets of a process.

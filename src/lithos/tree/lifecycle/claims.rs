@@ -133,7 +133,9 @@ pub fn behind(
         let what = match leaves(group, *index, slot)? {
             Ok(has) => wants.shared(&has)?,
             // Started by an older version, and never read about since.
-            Err(()) if sandbox(other) == sandbox(key) => "perhaps the same".into(),
+            Err(()) if sandbox(other) == sandbox(key) => {
+                "the same sandbox and may share a directory or address".into()
+            }
             Err(()) => return None,
         };
         let name = format!("{other}.{index}");

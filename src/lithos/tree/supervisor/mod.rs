@@ -158,7 +158,7 @@ impl Supervisor {
         let ready = match poll::wait(&fds, self.deadline()) {
             Ok(ready) => ready,
             Err(e) => {
-                self.journal.error(&format!("poll: {e}"));
+                self.journal.error(&format!("poll failed: {e}"));
                 // No loop without pause, whatever is wrong.
                 std::thread::sleep(Duration::from_millis(100));
                 return vec![Ready::Signal];
@@ -211,7 +211,9 @@ impl Supervisor {
         let asks = |signal: &i32| reload.contains(signal) && !init::ends(*signal);
         if signals.iter().any(asks) {
             match self.lifecycle.is_stopping() {
-                true => self.journal.info("No reload: everything is being stopped"),
+                true => self
+                    .journal
+                    .info("Ignoring the reload request: the supervisor is shutting down"),
                 false => self.reload(),
             }
         }
@@ -344,7 +346,8 @@ impl Supervisor {
         self.logs.set(rules, &self.loaded.master);
         let actions = self.lifecycle.configure(&read.readings, monotonic::millis());
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
-            self.journal.error(&format!("last good configuration: {e}"));
+            self.journal
+                .error(&format!("cannot save the last good configuration: {e}"));
         }
         // `lithos_switch --wait` reads the instance states as soon as it sees the report.
         self.publish();
@@ -358,7 +361,8 @@ impl Supervisor {
         };
         for (sandbox, line) in &read.history {
             if let Err(e) = history::append(dir, sandbox, line) {
-                self.journal.error(&format!("history of {sandbox}: {e}"));
+                self.journal
+                    .error(&format!("cannot write the deployment history of {sandbox}: {e}"));
             }
         }
     }
@@ -366,8 +370,9 @@ impl Supervisor {
     /// Answers those who wait for a reload.
     fn answer(&self, answer: &Report) {
         if let Err(e) = report::write(&self.loaded.master.runtime_dir, answer) {
-            self.journal
-                .warn(&format!("lithos_switch cannot be told of this reload: {e}"));
+            self.journal.warn(&format!(
+                "cannot report the result of this reload to lithos switch: {e}"
+            ));
         }
     }
 
@@ -380,7 +385,7 @@ impl Supervisor {
         match options::read_master(&self.loaded.path).and_then(usable) {
             Ok(text) => self.loaded.text = text,
             Err(e) => {
-                let why = format!("no reload, everything stays as it is: {e}");
+                let why = format!("cannot reload, nothing was changed: {e}");
                 self.journal.error(&why);
                 return self.answer(&Report {
                     begun: monotonic::millis(),
@@ -392,7 +397,7 @@ impl Supervisor {
         let why = self.replace_program();
         self.pass(false);
         self.journal.error(&format!(
-            "can't execute {}: {why}; the old lithos_tree goes on, with the new configuration",
+            "cannot execute {}: {why}; the old lithos_tree keeps running with the new configuration",
             self.program.display()
         ));
         self.configure();
@@ -401,7 +406,7 @@ impl Supervisor {
     /// Returns the reason why it failed.
     fn replace_program(&self) -> String {
         let Some(state) = self.pass(true) else {
-            return "the lock of its pid file cannot be handed over".into();
+            return "cannot pass the PID file lock to the new program".into();
         };
         let _ = crash::hold(true);
         let name = c"lithos_tree state";
@@ -434,7 +439,7 @@ impl Supervisor {
             if let Err(e) = memory::give_back() {
                 self.journal.say(
                     Level::Debug,
-                    &format!("free memory is not returned to the system: {e}"),
+                    &format!("cannot return free memory to the system: {e}"),
                 );
             }
         }

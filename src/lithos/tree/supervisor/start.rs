@@ -61,9 +61,10 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     };
     if state.is_none() {
         // Whatever the starter left open would be kept open by us for years. Nothing of ours is open yet.
-        close_from(3).map_err(|e| fatal(format!("inherited descriptors: {e}")))?;
+        close_from(3).map_err(|e| fatal(format!("cannot close inherited file descriptors: {e}")))?;
     }
-    let signals = Signals::with_hangup(&SIGNALS).map_err(|e| fatal(format!("signals: {e}")))?;
+    let signals =
+        Signals::with_hangup(&SIGNALS).map_err(|e| fatal(format!("cannot set up signal handling: {e}")))?;
     if !nix::unistd::geteuid().is_root() {
         return Err(fatal("lithos_tree must be run as root".into()));
     }
@@ -74,7 +75,7 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
         Vec::new()
     };
     let program = program::own().map_err(fatal)?;
-    recover_from_faults(&program).map_err(|e| fatal(format!("signals: {e}")))?;
+    recover_from_faults(&program).map_err(|e| fatal(format!("cannot set up signal handling: {e}")))?;
     let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
     let missing = require(&loaded.master, state.is_some())?;
     // The variable tells a reload from a first start, since the state itself may be unreadable.
@@ -85,7 +86,7 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     let pid_file = pid_file(&loaded.master, state.as_ref()).map_err(fatal)?;
     begun.iter().for_each(|remark| journal.warn(remark));
     if let Err(e) = log::umask::publish(&loaded.master.runtime_dir) {
-        journal.error(&format!("umask of logs, for lithos_cmd: {e}"));
+        journal.error(&format!("cannot save the log umask for lithos cmd: {e}"));
     }
     let problems = remark.iter().chain(&missing);
     problems.for_each(|problem| journal.error(problem));
@@ -131,7 +132,7 @@ fn require(master: &Master, reloaded: bool) -> Result<Vec<String>, Fatal> {
         let dir = master.devfs_dir.display();
         return Err((
             1,
-            format!("devfs-dir {dir} does not exist: run lithos_mkdev {dir}"),
+            format!("devfs-dir {dir} does not exist; run lithos mkdev {dir}"),
         ));
     }
     let mut missing = Vec::new();
@@ -169,7 +170,7 @@ fn journal(master: &Master, parsed: &Parsed<Opt>) -> Journal {
     let opened = log::umask::with(|| Journal::open(&path, level, parsed.has(Opt::LogStderr)));
     let journal = opened.unwrap_or_else(|e| {
         let journal = Journal::stderr(level, true);
-        journal.error(&format!("log {}: {e}", path.display()));
+        journal.error(&format!("cannot open log {}: {e}", path.display()));
         journal
     });
     journal.with_syslog(log::syslog(master, &format!("[{}]", std::process::id())))
@@ -214,11 +215,11 @@ fn cgroups(master: &Master, running: bool, journal: &Journal) -> Result<Option<C
     match entered {
         Ok(groups) => Ok(Some(groups)),
         Err(e) if running => {
-            journal.error(&format!("control groups: {e}"));
+            journal.error(&format!("cannot set up cgroups: {e}"));
             Ok(None)
         }
         Err(e) => Err(format!(
-            "control groups: {e} (or do without them: cgroup-name: null in the master file)"
+            "cannot set up cgroups: {e} (to run without cgroups, set cgroup-name: null in the master file)"
         )),
     }
 }
@@ -290,7 +291,9 @@ impl Supervisor {
     /// The last good configuration stays in force until a reload is requested: it may have been the reading
     /// of a file that ended the former program.
     fn go_on_after_fault(&mut self) {
-        let why = "lithos_tree has crashed and was started again with its last configuration: it reads the files at the next reload";
+        let why =
+            "lithos_tree crashed and restarted with its last good configuration; reload it to read the \
+         configuration files again";
         self.apply(Some((Configuration::broken(why.into()), monotonic::millis())));
     }
 }

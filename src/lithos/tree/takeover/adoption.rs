@@ -153,9 +153,10 @@ fn add_unrecorded(findings: &mut Findings, seen: Vec<KnotLike>) {
             continue;
         };
         names.insert(like.name.clone());
-        findings
-            .remarks
-            .push(format!("{} (pid {}) has no record", like.name, like.pid));
+        findings.remarks.push(format!(
+            "found running container {} (pid {}) without a container record",
+            like.name, like.pid
+        ));
         let found = Found {
             name: like.name,
             pid: like.pid,
@@ -181,7 +182,7 @@ fn settled(master: &Path, knot: &Path, patience: Duration, remarks: &mut Vec<Str
         return seen;
     }
     remarks.extend(ended.iter().map(|KnotLike { name, pid, .. }| {
-        format!("{name} (pid {pid}) was being set up for more than {patience:?} and has been ended")
+        format!("{name} (pid {pid}) was killed because its setup took more than {patience:?}")
     }));
     // A container that one of them has let go is there now.
     look()

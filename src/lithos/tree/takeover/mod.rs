@@ -20,7 +20,7 @@ use crate::sys::monotonic;
 pub fn restore(lifecycle: &mut Lifecycle, runtime: &Path, journal: &Journal) {
     match last_good::read(runtime) {
         Ok(known) => lifecycle.restore(known),
-        Err(e) => journal.error(&format!("last good configuration: {e}")),
+        Err(e) => journal.error(&format!("cannot read the last good configuration: {e}")),
     }
 }
 
@@ -39,13 +39,13 @@ pub fn adopt(
     remarks.for_each(|remark| journal.warn(remark));
     for (pid, name) in &findings.strays {
         journal.error(&format!(
-            "Stray container {name:?} (pid: {pid}): no lithos_tree supervises it; end it by hand"
+            "Stray container {name:?} (pid: {pid}): no lithos_tree supervises it; stop it with kill"
         ));
     }
     lifecycle.figures.unknown = findings.strays.len() as u64;
     for name in &findings.stale {
         if let Err(e) = containers.records().remove(name) {
-            journal.warn(&format!("record of {name}: {e}"));
+            journal.warn(&format!("cannot remove the container record of {name}: {e}"));
         }
     }
     let adopted = findings.adopted.into_iter();
@@ -65,7 +65,8 @@ fn adopt_one(
     let (name, pid, ready) = (one.found.name.clone(), one.found.pid, one.found.ready);
     if !lifecycle.adopt(one.found, monotonic::millis()) {
         journal.error(&format!(
-            "Stray container {name:?} (pid: {pid}): another one of this name is supervised; end it by hand"
+            "Stray container {name:?} (pid: {pid}): another container with this name is already supervised; \
+             stop this one with kill"
         ));
         lifecycle.figures.unknown += 1;
         return None;
@@ -76,7 +77,9 @@ fn adopt_one(
         return None;
     }
     if let Err(e) = former::rename_files(containers.states(), containers.records().dir(), &name) {
-        journal.warn(&format!("files of {name}: {e}"));
+        journal.warn(&format!(
+            "cannot rename the state files of adopted container {name}: {e}"
+        ));
     }
     Some((name, pid))
 }

@@ -63,7 +63,7 @@ impl Limits {
             ("memory", Version::Two) => (self.memory_v2(), None),
             ("memory", Version::One) => (
                 self.memory_v1(),
-                self.memory_high.map(|_| "memory-high (version 2 only)"),
+                self.memory_high.map(|_| "memory-high (cgroup v2 only)"),
             ),
             ("cpu", Version::Two) => (self.cpu_v2(), None),
             ("cpu", Version::One) => (self.cpu_v1(), None),

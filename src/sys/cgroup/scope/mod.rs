@@ -98,12 +98,12 @@ impl Scope {
                         .iter()
                         .any(|name| name == controller || name == "blkio" && controller == "io");
                     let why = if known {
-                        "this machine does not offer it"
+                        "the controller is not available on this host"
                     } else {
-                        "it is not in cgroup-controllers"
+                        "the controller is not listed in cgroup-controllers"
                     };
                     self.unset
-                        .push(format!("limits of the controller {controller}: {why}"));
+                        .push(format!("{controller} limits are not enforced: {why}"));
                 }
                 None => {}
             }
@@ -113,7 +113,7 @@ impl Scope {
     /// The weight of disk access was set, and the kernel does not apply it.
     pub(super) fn weighs_nothing(&mut self) {
         if self.parts.iter().any(|part| part.has("io")) {
-            let why = "no disk here has the scheduler bfq (/sys/block/*/queue/scheduler) or a cost model (io.cost.qos)";
+            let why = "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost model (io.cost.qos)";
             self.unset.push(format!("io-weight has no effect: {why}"));
         }
     }
@@ -172,7 +172,7 @@ impl Scope {
         control::write(part.dir.as_fd(), file, value).map_err(|e| {
             io::Error::new(
                 e.kind(),
-                format!("write {value} to {file} of the control group {}: {e}", self.name),
+                format!("cannot write {value} to {file} in cgroup {}: {e}", self.name),
             )
         })
     }
@@ -239,7 +239,7 @@ impl Part {
         let failure = |setting: &Setting| {
             let error = self.set(setting).err()?;
             let file = setting.files.first().copied().unwrap_or_default();
-            Some(format!("{file} could not be set to {}: {error}", setting.value))
+            Some(format!("cannot set {file} to {}: {error}", setting.value))
         };
         refused.iter().filter_map(failure).collect()
     }

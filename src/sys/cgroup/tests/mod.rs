@@ -122,7 +122,10 @@ fn limits_are_written_to_the_files_of_the_group() {
     let [line] = scope_of.unset() else {
         panic!("{:?}", scope_of.unset())
     };
-    assert!(line.contains("pids") && line.contains("does not offer"), "{line}");
+    assert!(
+        line.contains("pids") && line.contains("not available on this host"),
+        "{line}"
+    );
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl<'a> Writer<'a> {
             Kind::Symlink => self.symlink(from, to, stat),
             _ if self.options.refuse_special => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "neither a file nor a directory nor a symbolic link",
+                "not a regular file, directory or symbolic link",
             )),
             _ => self.special(from, to, stat),
         }
@@ -66,7 +66,9 @@ impl<'a> Writer<'a> {
         let mut source = File::from(at::open(from.0, from.1, flags, 0)?);
         let stat = at::fstat(source.as_fd())?;
         if stat.kind() != Kind::File {
-            return Err(io::Error::other("it was replaced while it was copied"));
+            return Err(io::Error::other(
+                "the file was replaced while it was being copied",
+            ));
         }
         let mut copy = File::from(displace(to, || {
             let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;

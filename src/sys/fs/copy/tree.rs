@@ -184,7 +184,7 @@ impl<'a> Copier<'a> {
         let below = self.path.components().take(depth);
         let path = self.target.join(below.collect::<PathBuf>());
         let fd = self.to.open_dir(&path);
-        fd.map_err(|e| explain(e, "use the link as a directory:", &path))
+        fd.map_err(|e| explain(e, "follow the symbolic link to directory", &path))
     }
 
     fn leave(&mut self, target: &Place<'_>) -> io::Result<()> {
@@ -241,5 +241,5 @@ fn make_directory(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<Made> {
 
 fn contains_itself() -> io::Error {
     let inner = io::Error::from(Errno::ELOOP);
-    io::Error::new(inner.kind(), "the copy would lie inside of what is copied")
+    io::Error::new(inner.kind(), "cannot copy a directory into itself")
 }

@@ -61,7 +61,7 @@ impl Health {
                 max_age: seconds(keys.max_age),
             },
             (None, None, true) => Vital::Watchdog,
-            _ => return Err("health: exactly one of tcp, file and watchdog has to be set".into()),
+            _ => return Err("health: needs exactly one of tcp, file and watchdog".into()),
         };
         Ok(Health {
             vital,
@@ -73,9 +73,9 @@ impl Health {
     /// What is wrong with a process without the sign.
     pub fn complaint(&self) -> String {
         match &self.vital {
-            Vital::Tcp { address, .. } => format!("{address} accepted no connection"),
+            Vital::Tcp { address, .. } => format!("cannot connect to {address}"),
             Vital::File { path, max_age } => format!("{} was not modified for {max_age:?}", path.display()),
-            Vital::Watchdog => format!("no WATCHDOG=1 for {:?}", self.interval),
+            Vital::Watchdog => format!("no WATCHDOG=1 received for {:?}", self.interval),
         }
     }
 }

@@ -150,7 +150,13 @@ impl Watch {
         match seen {
             Ok(false) => {
                 self.failed += 1;
-                let why = || format!("{}, failures in a row: {}", self.rules.complaint(), self.failed);
+                let why = || {
+                    format!(
+                        "{}, consecutive failures: {}",
+                        self.rules.complaint(),
+                        self.failed
+                    )
+                };
                 (self.failed >= self.rules.failures).then(|| Finding::Sick(why()))
             }
             Ok(true) => {
@@ -224,7 +230,7 @@ mod tests {
         for bad in [39, 49] {
             assert_eq!(watch.look(start + seconds(bad)), None);
         }
-        let why = "no WATCHDOG=1 for 10s, failures in a row: 3";
+        let why = "no WATCHDOG=1 received for 10s, consecutive failures: 3";
         assert_eq!(watch.look(start + seconds(59)), Some(Finding::Sick(why.into())));
     }
 

@@ -161,7 +161,7 @@ impl Signs {
         }
         if self.rules.watchdog().is_some() && !self.ends {
             if said.sick {
-                return Some(Finding::Sick("it said WATCHDOG=trigger".into()));
+                return Some(Finding::Sick("the process sent WATCHDOG=trigger".into()));
             }
             if let (true, Some(watch)) = (said.alive, &mut self.watch) {
                 watch.told(now);
