@@ -52,9 +52,9 @@ PY
 
 @test "wrong usage is one line that says what is right" {
     run -2 --separate-stderr cantal-agent --host alpha
-    [[ $stderr == *'--host alpha: an IP address is expected'* ]]
+    [[ $stderr == *'--host alpha: expected an IP address'* ]]
     run -2 --separate-stderr cantal-agent --port 99999
-    [[ $stderr == *'--port 99999: a number from 1 to 65535 is expected'* ]]
+    [[ $stderr == *'--port 99999: expected a number from 1 to 65535'* ]]
     run -2 cantal-agent --nonsense
     run -0 --separate-stderr cantal-agent --version
     [[ $output == *[0-9].[0-9]* && -z $stderr ]]
@@ -164,7 +164,7 @@ PY
         2> 1.log 3>&- &
     AGENTS+=($!)
     eventually get 1 /status.json
-    grep -q 'machine-id.*a new one at each start' 1.log
+    grep -q 'machine-id.*a new random machine ID at each start' 1.log
     eventually holds 1 /all_processes.json "[(p['uid'], p['rss'] > 0, p['read_bytes']) for p in a['all'] if p['pid'] == $BASHPID] == [(0, True, None)]"
 }
 

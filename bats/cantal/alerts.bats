@@ -42,7 +42,7 @@ Y
     alerts 0
     diff told - <<< $'long-queue warning 15\nlong-queue ok 15'
     holds 1 /v2/events '[e["is_wrong"] for e in a["events"]] == [False, True]'
-    grep -q 'WARN.*Alert long-queue: group=web metric=queue' 1.log
+    grep -q 'WARN.*alert long-queue is firing: group=web metric=queue' 1.log
 }
 
 @test "an alert outlives a crash of the agent: it is not told again, and its end is" {
@@ -78,14 +78,14 @@ Y
 
 @test "without an agent checkers learn that nothing is known" {
     run -3 --separate-stderr cantal alerts --agent "$NET.1:1"
-    [[ $stderr == "cantal: no answer from cantal-agent at $NET.1:1: Connection refused"* ]]
+    [[ $stderr == "cantal: cannot reach the cantal agent at $NET.1:1: Connection refused"* ]]
 }
 
 @test "wrong rules are said at the start, and the rest goes on" {
     mkdir config
     printf 'rules:\n  full: {metric: x}\n' > config/alerts.yaml
     agent 1 --config-dir "$PWD/config"
-    grep -q 'alerts.yaml: rule full needs `above` or `below`, or `missing`: 0 rules are in force' 1.log
+    grep -q 'alerts.yaml: rule full needs `above` or `below`, or `missing`; 0 alert rules are active' 1.log
     run cantal alerts --agent "$(at 1)"
     [[ $status != 0 && $output == *'warning: rules-refused: alerts.yaml cannot be used'* ]]
 }
@@ -94,7 +94,7 @@ Y
     mkdir config
     printf 'built-in: false\nrules:\n  low: {metric: memory.MemAvailabel, below: 1}\n' > config/alerts.yaml
     agent 1 --config-dir "$PWD/config"
-    said='there is no metric memory.MemAvailabel; did you mean memory.MemAvailable?'
+    said='unknown metric memory.MemAvailabel; did you mean memory.MemAvailable?'
     eventually grep -qF "alerts.yaml: rule low: $said" 1.log
     alerts 0
     [ "${lines[1]}" = "unmatched: low: $said" ]
@@ -106,18 +106,18 @@ Y
     echo 'run: test $CANTAL_ALERT != machine-silent || echo "$CANTAL_STATE $CANTAL_TEXT" >> told' > config/alerts.yaml
     machine() { agent "$1" --interval 500 --config-dir "$PWD/config" --cluster-name shop --join "$(at 2)"; }
     for n in 1 2 3; do machine "$n"; done
-    for n in 2 3; do within 30 grep -q 'Machine n1 answers' "$n.log"; done
-    within 30 grep -q 'Machine n2 answers' 3.log
+    for n in 2 3; do within 30 grep -q 'node n1 is up' "$n.log"; done
+    within 30 grep -q 'node n2 is up' 3.log
     # It is the one that speaks for all.
     kill -9 "${AGENTS[0]}"
-    for n in 2 3; do within 40 grep -q 'Machine n1 does not answer' "$n.log"; done
+    for n in 2 3; do within 40 grep -q 'node n1 is unreachable' "$n.log"; done
     holds 3 /v2/events '[e["is_wrong"] for e in a["events"] if e["subject"] == "n1"] == [True, False]'
     run -2 cantal alerts --agent "$(at 3)"
-    [[ $output == *'critical: machine-silent: Machine n1 does not answer'* ]]
+    [[ $output == *'critical: machine-silent: node n1 is unreachable'* ]]
     machine 1
     for n in 2 3; do within 30 holds "$n" /v2/alerts 'all(one["rule"] != "machine-silent" for one in a["alerts"])'; done
     eventually grep -q ^ok told
-    diff told - <<< $'critical Machine n1 does not answer\nok Machine n1 answers'
+    diff told - <<< $'critical node n1 is unreachable\nok node n1 is up'
 }
 
 # bats test_tags=root
@@ -151,7 +151,7 @@ S
     CANTAL_PATH=$PWD/metrics verwalter --config-dir conf --storage-dir lib --log-dir log --host "$NET.1" --cantal "$(at 1)" --hostname n1 \
         --override-machine-id "$(printf '%032x' 1)" 2> verwalter.log 3>&- &
     PROGRAM=$!
-    within 40 holds 1 /v2/alerts 'any("not applied the schedule, the scheduler fails" in one["text"] for one in a["waiting"] + a["alerts"])'
+    within 40 holds 1 /v2/alerts 'any("not applied the schedule (the scheduler fails)" in one["text"] for one in a["waiting"] + a["alerts"])'
 }
 
 # bats test_tags=root

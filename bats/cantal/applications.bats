@@ -180,7 +180,7 @@ PY
     run ! mine "${PROGRAMS[8]}" " and 'appname' in m['key']"
     # A line about what is wrong, not one for each look.
     sleep 0.6
-    [ "$(grep -c 'CANTAL_APPNAME is not ASCII' 1.log)" = 1 ]
+    [ "$(grep -c 'CANTAL_APPNAME must contain only ASCII' 1.log)" = 1 ]
     [ "$(log_lines 1)" = 1 ]
 }
 
@@ -254,7 +254,7 @@ touch silent
 CANTAL_PATH=$PWD/near sleep 1000 & near=$!
 within 15 shown $near
 for _ in 1 2 3 4 5; do timeout 2 cantal query uptime; sleep 0.5; done
-within 15 grep -q "CANTAL_PATH .*far.*: their file system does not answer" log
+within 15 grep -q "CANTAL_PATH .*far.*: the file system is not responding" log
 rm silent
 kill $disk
 B

@@ -33,7 +33,7 @@ agent() {
 }
 
 # How many lines an agent has logged. Alerts do not count: they are about this machine, on which other tests run out of memory on purpose.
-log_lines() { grep -cv '\] Alert ' "$1.log" || true; }
+log_lines() { grep -cv '\] alert ' "$1.log" || true; }
 
 get() { curl -fsS --max-time 5 "http://$(at "$1")$2" "${@:3}"; }
 

@@ -83,8 +83,8 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     echo 'hosst: x' > config/graphite.carbon.yaml
     echo 'rules: {full: {metric: x}}' > config/alerts.yaml
     kill -HUP "${AGENTS[0]}"
-    eventually grep -q 'graphite.carbon.yaml:1:.*this carbon server stays as it was' 1.log
-    grep -q 'alerts.yaml: rule full .*: 0 rules are in force' 1.log
+    eventually grep -q 'graphite.carbon.yaml:1:.*keeping the previous settings for this carbon server' 1.log
+    grep -q 'alerts.yaml: rule full .*; 0 alert rules are active' 1.log
     eventually stored machine.memory.MemTotal 6
 }
 

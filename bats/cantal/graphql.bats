@@ -17,7 +17,7 @@ graphql() { curl -s --max-time 5 "http://$(at 1)/graphql" -d "$1" "${@:2}"; }
 assert a['status']['name'] == 'n1' and {'pid': ${AGENTS[0]}} in a['local']['processes'], a
 assert a['status']['selfReport']['memory_rss'] > 1e6 and 'main' in a['status']['threadsReport'], a"
     [ "$(graphql '{"query": "{ bad }"}' -o error -w '%{http_code}')" = 400 ]
-    grep -q 'Unknown field \\"bad\\" on type \\"Query\\"' error
+    grep -q 'unknown field \\"bad\\" on type \\"Query\\"' error
     # Clients that ask for this type read the mistakes in an answer of 400.
     own=application/graphql-response+json
     [ "$(graphql '{"query": "{ bad }"}' -H 'Accept: application/json' -H "Accept: $own" -o again -w '%{http_code} %{content_type}')" = "400 $own" ]

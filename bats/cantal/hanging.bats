@@ -47,7 +47,7 @@ cantal-agent -c none -i 200 2> log &
 eventually has /metrics 'node_hwmon_temp_celsius{chip="chip0",sensor="temp1"} 41'
 touch silent
 goes_on
-within 20 grep -q 'hwmon0: the kernel does not answer' log
+within 20 grep -q 'hwmon0: the kernel is not responding' log
 echo 60000 > /sys/class/hwmon/hwmon1/temp1_input
 within 20 has /metrics 'node_hwmon_temp_celsius{chip="chip1",sensor="temp1"} 60'
 eventually lacks /metrics 'node_hwmon_temp_celsius{chip="chip0"'
@@ -74,7 +74,7 @@ eventually get /status.json
 goes_on
 sleep 1001 &
 within 30 has /all_processes.json '"cmdline":"sleep\u00001001\u0000"'
-grep -q "Process ${stuck[0]} (\"sleep\"), its command line: the kernel does not answer" log
+grep -q "cannot read the command line of process ${stuck[0]} (\"sleep\"): the kernel is not responding" log
 # All else of them is measured.
 for pid in "${stuck[@]}"; do eventually eval "cantal query rss pid=$pid | grep -q pid=$pid"; done
 goes_on
@@ -94,7 +94,7 @@ touch silent
 goes_on
 within 20 has /metrics "node_filesystem_device_error$labels 1"
 lacks /metrics "node_filesystem_size_bytes$labels"
-grep -q 'disk/below": it does not answer' log
+grep -q 'disk/below": the device is not responding' log
 rm silent
 within 40 has /metrics "node_filesystem_size_bytes$labels 1048576"
 B
@@ -112,7 +112,7 @@ mount --bind disk/cpu /sys/devices/system/cpu
 touch silent
 cantal-agent -c none -i 200 2> log &
 eventually get /status.json
-within 20 grep -q '/proc/uptime, stat, meminfo: they do not answer' log
+within 20 grep -q '/proc/uptime, stat, meminfo: the read timed out' log
 goes_on
 rm silent
 within 20 has /metrics 'node_memory_MemTotal_bytes 2097152'
@@ -143,6 +143,6 @@ for ticks in 9100 9099; do
 done
 kill $disk
 disk=$!
-within 20 grep -q '/proc/stat: .*not connected.*see to lxcfs' log
+within 20 grep -q '/proc/stat: .*not connected.*check lxcfs' log
 B
 }

@@ -29,11 +29,11 @@ program() {
 page = browser.open(home)
 page.wait("h1", "n1")
 page.wait(".tile", "Memory")
-page.until("[...document.querySelectorAll('figcaption')].map(e => e.textContent).join().startsWith('Processors,Memory,Disks')")
+page.until("[...document.querySelectorAll('figcaption')].map(e => e.textContent).join().startsWith('CPU usage,Memory,Disk I/O')")
 # Something is drawn: not all points of the canvas are empty.
 page.until("(c => c.getContext('2d').getImageData(0, 0, c.width, c.height).data.some(byte => byte > 0))(document.querySelector('canvas'))")
 page.wait(".legend li", "user")
-for name in "Processes", "Groups", "Applications", "Network", "Cluster", "Alerts", "Graph", "API":
+for name in "Processes", "Cgroups", "Applications", "Network", "Cluster", "Alerts", "Graph", "API":
     page.click("nav a", name)
     page.wait("h1", name)
     page.wait("header [aria-current]", name)
@@ -93,7 +93,7 @@ page.until("new URLSearchParams(location.search).has('from')")
 page.wait("button", "Earlier")
 page.wait(".legend li", "rx.bytes")
 wrong = browser.open(home + "/graph?q=cpu.user+nonsense")
-wrong.wait("#state", "NAME=VALUE is expected")
+wrong.wait("#state", "expected LABEL=VALUE")
 PY
 }
 
@@ -102,9 +102,9 @@ PY
     agent 2 --interval 300 --cluster-name shop --join "$(at 1)"
     see <<'PY'
 page = browser.open(home + "/cluster", width=360)
-page.wait("p", "2 of 2 machines are alive")
+page.wait("p", "2 of 2 nodes are alive")
 for name in "n1", "n2":
-    assert "Processors" in page.wait(".tile", name)
+    assert "CPU" in page.wait(".tile", name)
 assert page.run("document.documentElement.scrollWidth") == 360, "nothing is wider than a phone"
 page.click(".tile a", "n2")
 page.wait("h1", "n2")
@@ -119,10 +119,10 @@ PY
     eventually holds 1 /all_peers.json 'a["peers"][0]["has_left"]'
     see <<'PY'
 page = browser.open(home + "/cluster")
-page.wait("p", "1 of 1 machines are alive")
-page.wait("td", "left, silent for")
+page.wait("p", "1 of 1 nodes are alive")
+page.wait("td", "left, unreachable for")
 page.click("td button", "Remove")
-page.wait("form", "n2 is forgotten.")
+page.wait("form", "n2 was removed.")
 PY
     holds 1 /all_peers.json 'a["peers"] == []'
 }
@@ -134,7 +134,7 @@ PY
 page = browser.open(home + "/alerts")
 page.wait("h1", "Alerts")
 open("gone", "w").close()
-page.wait(".stale #state", "no answer since")
+page.wait(".stale #state", "no response since")
 open("back", "w").close()
 page.until("!document.body.classList.contains('stale')")
 page.errors.clear()  # of requests that nobody answered
@@ -185,7 +185,7 @@ PY
     see <<'PY'
 import os, signal
 page = browser.open(home, width=360)
-page.wait(".verdict.good", "All is well on this machine and the other one.")
+page.wait(".verdict.good", "No alerts on this node or the other node.")
 assert page.run("[...document.querySelectorAll('header nav a')].every(a => a.getBoundingClientRect().right <= 360)"), "all of the menu is seen"
 with open("wrong/alerts.yaml", "a") as file:
     file.write("rules: {old: {metric: uptime, above: 0}}\n")
@@ -220,7 +220,7 @@ browser.ask("Security.setIgnoreCertificateErrors", ignore=True)
 page = browser.open("https://PROXY/cantal/")
 page.wait(".legend li", "user")
 page.click("nav a", "Cluster")
-page.wait(".tile", "Processors")
+page.wait(".tile", "CPU")
 said = page.run("""new Promise((done, fail) => {
     const socket = new WebSocket("wss://PROXY/cantal/graphql", "graphql-transport-ws"), send = one => socket.send(JSON.stringify(one));
     socket.onerror = () => fail(new Error("refused"));
@@ -259,14 +259,14 @@ def spoil(n, pid, rule):
     os.kill(int(os.environ[pid]), signal.SIGHUP)
 asked = "performance.getEntriesByType('resource').filter(one => one.name.endsWith('%s'))"
 page = browser.open(home, width=360)
-page.wait(".verdict.good", "All is well on this machine and the 299 others.")
+page.wait(".verdict.good", "No alerts on this node or the 299 other nodes.")
 assert page.run(asked % "/v2/peers" + ".length") == 0, "the long list is not needed while all is well"
 spoil(2, "SECOND", "old")
 page.wait(".verdict.bad a", "n2: old: metric=uptime is")
 spoil(3, "THIRD", "ancient")
-page.wait(".verdict b", "299 things are wrong")
+page.wait(".verdict b", "299 problems")
 assert page.run("[...document.querySelectorAll('.verdict a')].map(a => a.textContent.split(': metric')[0])") == [
-    "m1: ancient", "likewise 297 other machines", "n2: old"]
+    "m1: ancient", "also on 297 other nodes", "n2: old"]
 assert page.run("document.documentElement.scrollWidth") == 360
 page.until(asked % "/v2/cluster/query?wait=400" + ".length > 1")
 rounds = page.run(asked % "/v2/cluster/query?wait=400" + ".map(one => [one.startTime, one.responseEnd])")
@@ -284,10 +284,10 @@ PY
     see <<'PY'
 import os, signal
 page = browser.open(home)
-page.wait(".verdict.good", "All is well on this machine and the 19 others.")
+page.wait(".verdict.good", "No alerts on this node or the 19 other nodes.")
 with open("hung", "w") as file:
     file.write("m10")
-page.wait(".verdict.warn a", "m10: nothing is known of it")
+page.wait(".verdict.warn a", "m10: status unknown")
 page.run("performance.clearResourceTimings()")
 with open("2/alerts.yaml", "a") as file:
     file.write("rules: {old: {metric: uptime, above: 0}}\n")
@@ -298,7 +298,7 @@ page.until(ends + ".length > 2")
 ends = page.run(ends)
 assert min(after - before for before, after in zip(ends, ends[1:])) < 3000, ends
 os.remove("hung")
-page.wait(".verdict b", "One thing is wrong")
+page.wait(".verdict b", "1 problem")
 PY
     run -22 get 1 '/v2/cluster/query?wait=soon' -d '{"rules": {}}'
 }
@@ -310,7 +310,7 @@ PY
 from browser import Browser
 with Browser() as browser:
     page = browser.open("http://127.0.0.1:22682")
-    page.until("/^(cc1|as|gcc)\\b.* ended/.test(document.querySelector('.columns td')?.textContent)")
+    page.until("/^(cc1|as|gcc)\\b.* exited/.test(document.querySelector('.columns td')?.textContent)")
 PY
     # The agent sees nothing but the compilers: the browser is outside of its namespace of processes.
     cat > inside <<'B'
@@ -321,7 +321,7 @@ B
 ip link set lo up
 unshare -mpf --mount-proc --kill-child sh inside &
 trap "kill -KILL $!" EXIT
-is_first() { cantal top | grep -A 1 COMMAND | grep -E ' (cc1|as|gcc)\b.* \(ended\)$'; }
+is_first() { cantal top | grep -A 1 COMMAND | grep -E ' (cc1|as|gcc)\b.* \(exited\)$'; }
 within 20 is_first
 python3 see.py
 B
@@ -337,13 +337,13 @@ import time
 seen = set()
 for _ in range(300):
     seen.add(page.wait(".verdict"))
-    if any("wrong" in text for text in seen):
+    if any("problem" in text for text in seen):
         break
     time.sleep(0.1)
-assert not any("All is well" in text for text in seen), seen
-page.wait(".verdict.warn a", "m10: nothing is known of it")
+assert not any("No alerts" in text for text in seen), seen
+page.wait(".verdict.warn a", "m10: status unknown")
 page.click("nav a", "Cluster")
-page.wait("p", "20 of 20 machines are alive")
+page.wait("p", "20 of 20 nodes are alive")
 assert page.wait(".tile").startswith("m10"), "what needs a look comes first"
 PY
 }
@@ -352,7 +352,7 @@ PY
     agent 1 --interval 300
     see <<'PY'
 page = browser.open(home + "/graph")
-for title in "Processors", "Memory", "Network":
+for title in "CPU usage", "Memory", "Network":
     page.wait("figcaption", title)
 page.wait(".legend li", "GiB")
 page.until("(c => c.getContext('2d').getImageData(0, 0, c.width, c.height).data.some(byte => byte > 0))(document.querySelector('canvas'))")
@@ -367,7 +367,7 @@ bare = [name for name, one in about.items() if not one.get("about")]
 assert len(about) > 100
 for name in bare:
     page.type("input[type=search]", f"{name} group=cantal")
-    page.wait("tbody tr", f"{name}Of the agent")
+    page.wait("tbody tr", f"{name}Agent metric")
 page.type("input[type=search]", "memory.MemTotal")
 page.wait("tbody td", about["memory.MemTotal"]["about"])
 PY

@@ -42,8 +42,8 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
         head -c 9000 /dev/zero > "/dev/udp/$NET.1/$PORT"
     done
     eventually grep -q 'of another cluster, "bank"' 1.log
-    eventually grep -q 'has the same machine id as this machine' 1.log
-    eventually grep -q 'is not understood' 1.log
+    eventually grep -q 'has the same machine ID as this node' 1.log
+    eventually grep -q 'malformed gossip packet' 1.log
     holds 1 /all_peers.json 'a["peers"] == []'
     [ "$(log_lines 1)" = 3 ]
 }
@@ -56,7 +56,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     agent 4 --cluster-name shop --join "$(at 1)"
     eventually sees 1 n2
     eventually sees 2 n1
-    eventually grep -q 'is not signed with the cluster key' 1.log
+    eventually grep -q 'is not signed with this node.s cluster key' 1.log
     holds 1 /status.json 'a["num_peers"] == 1'
     holds 3 /status.json 'a["num_peers"] == 0'
     holds 4 /status.json 'a["num_peers"] == 0'
@@ -140,12 +140,12 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     done
     for n in 1 2; do rm key$n.old; renewed $n; done
     talks
-    run -1 grep 'not sealed' 1.log 2.log
+    run -1 grep 'not signed' 1.log 2.log
     # A file that is wrong changes nothing.
     cp -p key1 right
     echo short > key1
     renewed 1
-    eventually grep -q 'key1: a key needs 16 bytes.* the keys before are in force' 1.log
+    eventually grep -q 'key1: a cluster key must be at least 16 bytes.* the previous cluster keys remain active' 1.log
     cp -p right key1
     talks
 }
@@ -154,7 +154,7 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     (umask 077; echo 'correct horse battery' > key)
     agent 1 --cluster-name shop --cluster-key key
     run -1 --separate-stderr cantal add-host --agent "$(at 1)" "$(at 2)"
-    [[ $stderr == 'cantal: this cluster has a key: '* ]]
+    [[ $stderr == 'cantal: this request requires the cluster key; '* ]]
     run -22 join 1 2
     cantal add-host --agent "$(at 1)" --cluster-key key "$(at 2)"
     # A browser that was logged in.
@@ -179,14 +179,14 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     for n in 1 2 3; do agent "$n" --cluster-name shop --join "$(at 1)"; done
     eventually sees 1 'n2 n3'
     eventually sees 3 'n1 n2'
-    eventually grep -q 'Machine n2 answers' 1.log
+    eventually grep -q 'node n2 is up' 1.log
     kill "${AGENTS[1]}"
-    eventually grep -q 'Machine n2 has left' 1.log
+    eventually grep -q 'node n2 has left' 1.log
     holds 1 /v2/events 'not any(e["is_wrong"] for e in a["events"])'
     [[ $(cantal peers --agent "$(at 1)") == *"left "*n2* ]]
     holds 3 /all_peers.json "[(p['is_alive'], p['has_left']) for p in a['peers'] if p['name'] == 'n2'] == [(False, True)]"
     run -1 --separate-stderr cantal remove-host --agent "$(at 1)" n3
-    [[ $stderr == 'cantal: "n3" is alive: '* ]]
+    [[ $stderr == 'cantal: cannot remove "n3": the node is alive '* ]]
     cantal remove-host --agent "$(at 1)" n2
     holds 1 /all_peers.json "[p['name'] for p in a['peers']] == ['n3']"
     eventually holds 3 /all_peers.json "[p['name'] for p in a['peers']] == ['n1']"
@@ -205,9 +205,9 @@ ip address add 10.9.0.1/32 dev lo
 ip address add 10.9.0.2/32 dev lo
 agent 1 --cluster-name shop
 get 1 /add_host.json -d '{"addr": "10.9.0.7:22682"}'
-! grep 'Another machine' 1.log || exit 1
+! grep 'a remote client added' 1.log || exit 1
 get 1 /add_host.json -d '{"addr": "10.9.0.8:22682"}' --interface 10.9.0.2
-eventually grep -q 'Another machine has added 10.9.0.8:22682' 1.log
+eventually grep -q 'a remote client added the node 10.9.0.8:22682' 1.log
 remove() { curl -s "http://$(at 1)/v2/peers/remove" -d '{"host": "10.9.0.7:22682"}' "$@"; }
 [[ $(remove --interface 10.9.0.2) == *'cantal remove-host NAME'* ]]
 [[ $(remove) == '{"removed":"10.9.0.7:22682"}' ]]

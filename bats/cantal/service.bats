@@ -38,7 +38,7 @@ sh cantal status
 echo 'rules: {full: {metric: x, above: 1}}' > config/alerts.yaml
 sh cantal reload
 eventually rules 1
-eventually grep -q "rule full: nothing on this machine has the metric x" /var/log/cantal.log
+eventually grep -q "rule full: the metric x has not been reported on this node yet" /var/log/cantal.log
 before=$(cat /run/cantal-agent.pid)
 sh cantal restart
 eventually rules 1

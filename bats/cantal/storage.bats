@@ -39,7 +39,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     mkdir kept
     head -c 100000 /dev/urandom > kept/history
     agent 1 --storage-dir "$PWD/kept"
-    grep -q "kept/history: it is of another version, or no history: the history starts empty" 1.log
+    grep -q "kept/history: not a cantal history file, or written by an incompatible version; starting with an empty history" 1.log
     : > file
     agent 2 --storage-dir "$PWD/file/kept"
     grep -q 'Not a directory' 2.log
@@ -50,7 +50,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     truncate -s 3G kept/history
     echo half > kept/history.tmp
     agent 1 --interval 100 --storage-dir kept --keep-history 3h
-    grep -q 'kept/history: it is of another version, or no history' 1.log
+    grep -q 'kept/history: not a cantal history file, or written by an incompatible version' 1.log
     eventually more 5
     kill -TERM "${AGENTS[0]}"
     wait "${AGENTS[0]}"
@@ -84,5 +84,5 @@ more() { [ "$(passes)" -gt "$1" ]; }
         cmp kept/history small/history
         ls -A small > left' _ "$NET.2" "$PORT"
     [ "$(cat left)" = history ]
-    grep -q 'small/history: No space left on device.*: the history is not saved' 2.log
+    grep -q 'cannot save the metric history to .*small/history: No space left on device' 2.log
 }

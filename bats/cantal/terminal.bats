@@ -24,10 +24,10 @@ ask() { cantal "$1" --agent "$(at 1)" "${@:2}"; }
     ask watch uptime | grep -q '█'
     ask peers | grep -qE "^alive .* $(at 2) +n2$"
     run -1 ask query 'cpu('
-    [ "$output" = 'cantal: "^(?:cpu()$" is not a regular expression: unclosed group' ]
-    [ "$(ask query nosuch 2>&1)" = 'There is no such series.' ]
+    [ "$output" = 'cantal: "^(?:cpu()$" is not a valid regular expression: unclosed group' ]
+    [ "$(ask query nosuch 2>&1)" = 'no matching series; check the metric name and labels' ]
     run -1 cantal qeury cpu
-    [ "${lines[0]}" = "No file \"qeury\" exists, and it's not a pid (did you mean cantal query?)" ]
+    [ "${lines[0]}" = "\"qeury\" is not a command, an existing file or a process ID (did you mean cantal query?)" ]
 }
 
 @test "metric files are shown without an agent, in the form of cantal 0.6" {
@@ -46,7 +46,7 @@ T
     [ "$(cantal "$PROGRAM" | head -n 1)" = "$PROGRAM: {\"group\": \"web\"} Counter(97)" ]
     run -1 --separate-stderr cantal app.values nosuch
     [ "${#lines[@]}" = 4 ]
-    [ "$stderr" = "No file \"nosuch\" exists, and it's not a pid" ]
+    [ "$stderr" = "\"nosuch\" is not a command, an existing file or a process ID" ]
     cantal show --json app.values | python3 -c 'import json, sys; assert json.load(sys.stdin)[0] == {"of": "app.values", "key": {"group": "web"}, "value": 97}'
 }
 
@@ -75,5 +75,5 @@ time.sleep(1000)' 3>&- &
     eventually cantal "$PROGRAM"
     run -1 --separate-stderr cantal one.values "$PROGRAM" nosuch
     [ "$output" = $'one.values: {"metric": "a"} Counter(5)\n'"$PROGRAM: {\"metric\": \"b\"} Counter(7)" ]
-    [ "$stderr" = "No file \"nosuch\" exists, and it's not a pid" ]
+    [ "$stderr" = "\"nosuch\" is not a command, an existing file or a process ID" ]
 }

@@ -256,7 +256,7 @@ alike() {
     [[ $output == *'/etc/orchestration.key is missing: copy it from alpha'* ]]
     (umask 077; echo 'the key of another cluster' > "$CLUSTER/beta/etc/orchestration.key")
     run -1 on beta verwalter_ctl join alpha
-    [[ $output == *'another key'* && ! -e $CLUSTER/beta/etc/default/cantal ]]
+    [[ $output == *'different cluster key'* && ! -e $CLUSTER/beta/etc/default/cantal ]]
     echo "$key" > "$CLUSTER/beta/etc/orchestration.key"
     run -0 on beta verwalter_ctl join alpha --zone west
     [ "${lines[-1]}" = '2 machines: alpha, beta' ]

@@ -21,7 +21,7 @@ site() { on "$1" lithos_ps | grep -oE '[0-9]+ site/web\.[0-9]+'; }
 # refused COMMAND…: on gamma, for want of the key.
 refused() {
     run ! on gamma "$@"
-    [[ $output == *'another key'* ]]
+    [[ $output == *'different cluster key'* ]]
 }
 is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" | grep -q gamma; }
 
@@ -39,7 +39,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
         [ "$(status "$name" has_key)" = true ]
         [ "$(status "$name" warnings)" = '{}' ]
     done
-    [[ $(outside curl -s "http://$(machine_address alpha):22682/add_host.json" -d '{"addr": "10.77.0.9:22682"}') == *'has a key'* ]]
+    [[ $(outside curl -s "http://$(machine_address alpha):22682/add_host.json" -d '{"addr": "10.77.0.9:22682"}') == *'requires the cluster key'* ]]
     login=$(on gamma verwalter_ctl login --node "$(machine_address alpha)")
     press() { outside curl -s "http://$(machine_address alpha):8379/v1/render/site" -d null -H "Cluster-Login: ${login#*=}"; }
     [ "$(press)" = '"ok"' ]
@@ -49,7 +49,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
     on alpha verwalter_ctl rotate-key gamma > rotate
     [ "$(stat -c %a "$CLUSTER/alpha$KEY.new")" = 600 ]
     run -1 on alpha verwalter_ctl rotate-key gamma
-    [[ $output == *'has begun'* ]]
+    [[ $output == *'already in progress'* ]]
     mkdir bin && ln -s "$MACHINES/ssh" bin/ssh
     # None of the two is deaf to the other at any moment: of that they would tell.
     CLUSTER=$CLUSTER PATH=$PWD/bin:$PATH sh -ex rotate
@@ -74,7 +74,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
     refused verwalter_ctl render site --node "$(machine_address alpha)"
     refused verwalter_ctl logs --node "$(machine_address beta)"
     refused cantal add-host --agent "$(machine_address alpha):22682" "$(machine_address gamma):22682"
-    [[ $(press) == *'another key'* ]]
+    [[ $(press) == *'different cluster key'* ]]
     [[ $(on gamma curl -s "http://$(machine_address alpha):8379/v1/schedule") == *'"hidden"'* ]]
     [ "$(on alpha curl -s http://127.0.0.1:22682/status.json | grep -o '"num_peers":[0-9]*')" = '"num_peers":1' ]
     [ "$(status gamma leader)" = null ]
@@ -88,7 +88,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
     for program in 'verwalter --host 127.0.0.1' 'cantal-agent --cluster-name a' 'cantal peers' 'verwalter_ctl status'; do
         # shellcheck disable=SC2086 # A program and its options.
         run ! on alpha $program
-        [[ $output == *"$KEY: every user can open this key: chmod o= $KEY"* ]]
+        [[ $output == *"$KEY: the cluster key is accessible to all users; run chmod o= $KEY"* ]]
         [ "${#lines[@]}" = 1 ]
     done
 }

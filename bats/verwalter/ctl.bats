@@ -128,9 +128,9 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     (umask 077; echo 'the first secret of all' > key; echo 'another secret than that' > other)
     daemon --cluster-key key
     run -1 ctl action a write text=two
-    [[ "$output" == *'this cluster has a key'* ]]
+    [[ "$output" == *'this request requires the cluster key'* ]]
     run -1 ctl action a write text=two --cluster-key other
-    [[ "$output" == *'another key'* ]]
+    [[ "$output" == *'different cluster key'* ]]
     ctl action a write text=two --cluster-key key
     eventually grep -qx two note
     # The page keeps what is in this address. As a cookie it would go to all ports of the machine, and is worth nothing.
@@ -177,7 +177,7 @@ again() { "$VAGGA_BATS/fixtures/recorder.py" --again "$1" "$2"; }
     # The first one has got a challenge.
     [[ "$(again seen/1 "$NET.1:8379")" == *401*'WWW-Authenticate: Cluster '* ]]
     grep -aq '^Authorization: Cluster ' seen/2
-    [[ "$(again seen/2 "$NET.1:8379")" == *401*'was received before'* ]]
+    [[ "$(again seen/2 "$NET.1:8379")" == *401*'was already used'* ]]
     # A program of 0.9 signs without a challenge, and twice in one second the same.
     cat > older.py <<'PY'
 import hashlib, sys, time
@@ -194,7 +194,7 @@ PY
     kill "${DAEMONS[-1]}" && wait "${DAEMONS[-1]}" || true
     record "$(at 2)"
     cantal add-host --agent "$NET.1:9999" --cluster-key key "$(at 3)"
-    [[ "$(again seen/2 "$(at 2)")" == *401*'was received before'* ]]
+    [[ "$(again seen/2 "$(at 2)")" == *401*'was already used'* ]]
     pass=$(python3 older.py /add_host.json "{\"addr\": \"$(at 3)\"}")
     [[ "$(older "$(at 2)" /add_host.json "{\"addr\": \"$(at 3)\"}")" == *ok* ]]
 }
@@ -214,7 +214,7 @@ PY
         path=${path//'{name}'/$(ctl diff list | head -n 1)}
         answer=$(other "$path")
         [[ "$answer" != *sesame* ]] || { echo "$path: $answer"; return 1; }
-        [[ "$answer" != *'this cluster has a key'* ]] || closed=$((closed + 1))
+        [[ "$answer" != *'this request requires the cluster key'* ]] || closed=$((closed + 1))
     done < <(ask api | python3 -c 'import json, sys
 for route in json.load(sys.stdin):
     path = route["path"].removesuffix(".*")
@@ -249,8 +249,8 @@ for route in json.load(sys.stdin):
     [ "$(page /some/role)" = '<p>mine</p>' ]
     [ "$(page /~mine/js/a.js)" = 'let x' ]
     page /logs | grep -q logs.js
-    page /v1/nope | grep -q 'no such page'
-    page /v1/status -H 'Host: evil.example:8379' -H 'Accept-Language: en' | grep -q 'not known as a name of this machine'
+    page /v1/nope | grep -q '/v1/nope: not found'
+    page /v1/status -H 'Host: evil.example:8379' -H 'Accept-Language: en' | grep -q 'not an allowed host name for this server'
     page /v1/status -H 'Host: alias.example:8379' | grep -q '"hostname"'
 }
 

@@ -70,7 +70,7 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
     [[ "$output" == *500* ]]
     [ "$(post 1 wait_action '{"number": 7}')" = 8 ]
     run curl -s "http://$NET.1:8379/v1/action" -H 'Origin: http://evil.example' -d '{}'
-    [[ "$output" == *'another site'* ]]
+    [[ "$output" == *'cross-site requests'* ]]
 }
 
 @test "a scheduler without end or measure is an error, and the machine goes on to lead" {

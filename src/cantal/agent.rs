@@ -76,11 +76,11 @@ impl Agent {
     /// Listens and is ready. Errors are for the user.
     pub fn start(options: Options) -> Result<Agent, String> {
         monotonic::count_sleep();
-        let poller = Poller::new().map_err(|e| format!("epoll: {e}"))?;
+        let poller = Poller::new().map_err(|e| format!("cannot create an epoll instance: {e}"))?;
         let mut server = Server::new(&poller, 1, Limits::default()).below(&options.proxy_path);
         let taken = |address: SocketAddr| {
             move |e: io::Error| {
-                format!("can't listen on {address}: {e}; --host and --port choose another address")
+                format!("cannot listen on {address}: {e}; choose another address with --host and --port")
             }
         };
         server.listen(options.address).map_err(taken(options.address))?;
@@ -104,8 +104,10 @@ impl Agent {
                 started: now.steady,
                 gossip: None,
                 keys: Keys::find(options.secret.as_deref())?,
-                challenges: Challenges::new().map_err(|e| format!("random numbers: {e}"))?,
-                scan: Scan::new(Path::new("/"), descriptors() / 3).map_err(|e| format!("/proc: {e}"))?,
+                challenges: Challenges::new()
+                    .map_err(|e| format!("cannot get random numbers from the kernel: {e}"))?,
+                scan: Scan::new(Path::new("/"), descriptors() / 3)
+                    .map_err(|e| format!("cannot read /proc: {e}"))?,
                 history: History::new(history::Limits {
                     age: options.history,
                     series: SERIES,
@@ -167,10 +169,8 @@ impl Agent {
                 Ok(id) => id,
                 Err(e) => {
                     self.say(
-                        "the machine id",
-                        &format!(
-                            "{e}; until then the agent uses a random machine id, a new one at each start"
-                        ),
+                        "the machine ID",
+                        &format!("{e}; until then, the agent uses a new random machine ID at each start"),
                     );
                     MachineId::from_bytes(&random::bytes::<16>()?).ok_or(io::ErrorKind::Other)?
                 }
@@ -203,9 +203,9 @@ impl Agent {
     pub fn run(&mut self) -> Result<(), String> {
         let mut events = Events::new();
         let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP])
-            .map_err(|e| format!("signals: {e}"))?;
+            .map_err(|e| format!("cannot set up signal handling: {e}"))?;
         let added = self.poller.add(signals.fd(), SIGNALS, Interest::Read);
-        added.map_err(|e| format!("epoll: {e}"))?;
+        added.map_err(|e| format!("cannot add the signal descriptor to epoll: {e}"))?;
         loop {
             let deadlines = [
                 Some(self.next_scan),
@@ -220,7 +220,7 @@ impl Agent {
             let deadline = deadlines.into_iter().flatten().min();
             self.poller
                 .wait(&mut events, deadline)
-                .map_err(|e| format!("epoll: {e}"))?;
+                .map_err(|e| format!("cannot wait for events (epoll): {e}"))?;
             if events.iter().any(|event| event.token == SIGNALS) {
                 match signals.drain()[..] {
                     [] => {}
@@ -258,7 +258,7 @@ impl Agent {
             if let Some(line) =
                 storage.and_then(|storage| storage.turn(&self.poller, &events, history, peers, now))
             {
-                self.say("the storage", &line);
+                self.say("the storage directory", &line);
             }
         }
     }
@@ -269,7 +269,10 @@ impl Agent {
             gossip.set_addresses(announced(self.options.address));
         }
         if let Err(why) = self.known.keys.renew() {
-            self.say("the cluster key", &format!("{why}: the keys before are in force"));
+            self.say(
+                "the cluster key",
+                &format!("{why}; the previous cluster keys remain active"),
+            );
         }
     }
 
@@ -392,19 +395,19 @@ impl Agent {
                 now.wall.abs_diff(expected) / 1000,
             );
             let text =
-                format!("The clock was set {way} by {seconds} s, and the times of all measurements with it");
+                format!("the system clock jumped {way} by {seconds} s; the timestamps of all stored samples were shifted to match");
             self.say("the clock", &text);
         }
         self.last_scan = now;
         self.known.history.begin(now.steady);
         if let Err(e) = self.known.scan.pass(&mut self.known.history) {
-            self.say("/proc", &format!("/proc: {e}"));
+            self.say("/proc", &format!("cannot read /proc: {e}"));
         }
         if let unseen @ 1.. = self.known.scan.unseen() {
             let text = format!(
-                "{unseen} processes are not measured: allow more descriptors (ulimit -n, LimitNOFILE=)"
+                "{unseen} processes are not monitored because the agent has too few file descriptors; raise the limit (ulimit -n, LimitNOFILE=)"
             );
-            self.say("processes that are not measured", &text);
+            self.say("unmonitored processes", &text);
         }
         for (subject, line) in self.known.scan.remarks() {
             self.say(subject, &line);
@@ -452,7 +455,7 @@ impl Agent {
         }
         if let Some(from) = strangers {
             let text = format!(
-                "A packet from {from} is ignored: it is not signed with the cluster key of this machine"
+                "ignoring a packet from {from}: it is not signed with this node's cluster key; use the same key on all nodes"
             );
             self.say("packets without the cluster key", &text);
         }
@@ -476,7 +479,10 @@ impl Agent {
                 .as_ref()
                 .map(|socket| socket.send_to(&packet.bytes, packet.to));
             if let Some(Err(e)) = sent {
-                self.say("packets that cannot be sent", &format!("{}: {e}", packet.to));
+                self.say(
+                    "send errors",
+                    &format!("cannot send a gossip packet to {}: {e}", packet.to),
+                );
             }
         }
         for (subject, text) in remarks {

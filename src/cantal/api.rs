@@ -115,7 +115,7 @@ impl Known {
             Call::Prometheus => self.prometheus(Format::of(request.headers.get("accept")), now),
             // They were answered before.
             Call::Everywhere(_) | Call::AddHost | Call::RemoveHost => {
-                Response::error(500, "this is answered elsewhere")
+                Response::error(500, "internal error: the request reached the wrong handler")
             }
             Call::Start => Response::json(&json!({ "ok": true })),
             Call::Remote => self.remote(ending, now),
@@ -280,7 +280,7 @@ impl Known {
     fn query(&self, body: &[u8], ending: &str, now: Now) -> Response {
         let json: Json = match serde_json::from_slice(body) {
             Ok(json) => json,
-            Err(e) => return Response::error(400, &format!("the body is not JSON: {e}")),
+            Err(e) => return Response::error(400, &format!("the request body is not valid JSON: {e}")),
         };
         let Some(rules) = json
             .get("rules")
@@ -289,7 +289,9 @@ impl Known {
         else {
             return Response::error(
                 400,
-                &format!("{{\"rules\": {{NAME: RULE}}}} is expected, with up to {MAX_RULES} rules"),
+                &format!(
+                    "the request body must be {{\"rules\": {{NAME: RULE}}}}, with at most {MAX_RULES} rules"
+                ),
             );
         };
         let (mut values, mut budget) = (BTreeMap::new(), Budget::new());
@@ -424,9 +426,9 @@ mod tests {
         let mut known = known();
         let deep = format!("{{\"rules\": {}{}}}", "[".repeat(10_000), "]".repeat(10_000));
         for (body, part) in [
-            ("", "not JSON: EOF"),
-            ("nonsense", "not JSON: expected"),
-            (&deep, "not JSON: recursion limit"),
+            ("", "not valid JSON: EOF"),
+            ("nonsense", "not valid JSON: expected"),
+            (&deep, "not valid JSON: recursion limit"),
             ("{}", "{NAME: RULE}"),
             ("{\"rules\": {\"a\": {}}}", "a: \\\"series\\\" is missing"),
         ] {

@@ -26,17 +26,17 @@ impl Event {
     /// A machine of the cluster.
     pub fn machine(time: u64, name: &str, change: Change) -> Event {
         let text = match change {
-            Change::Answers => "answers",
-            Change::Silent => "does not answer",
-            Change::Cut => "does not answer here, but others hear it",
-            Change::Left => "has left",
+            Change::Answers => "is up",
+            Change::Silent => "is unreachable",
+            Change::Cut => "is unreachable from this node, but other nodes can reach it",
+            Change::Left => "has left the cluster",
             Change::Removed => "was removed",
         };
         Event {
             time,
             subject: name.into(),
             is_wrong: matches!(change, Change::Silent | Change::Cut),
-            text: format!("Machine {name} {text}"),
+            text: format!("node {name} {text}"),
         }
     }
 }

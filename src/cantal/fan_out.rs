@@ -27,7 +27,7 @@ fn patience(query: &str) -> Result<u64, Response> {
     let wrong = || {
         Response::error(
             400,
-            &format!("wait: milliseconds from 1 to {PATIENCE} are expected"),
+            &format!("the `wait` parameter must be a number of milliseconds from 1 to {PATIENCE}"),
         )
     };
     let wait = wait.parse().ok().filter(|wait| (1..=PATIENCE).contains(wait));
@@ -100,7 +100,7 @@ impl FanOut {
         if self.questions.len() >= MOST {
             return Some(Response::error(
                 503,
-                "too many requests to all machines are being answered; try again",
+                "too many cluster-wide queries are in progress; try again",
             ));
         }
         let path = if form == Form::Cbor {
@@ -154,10 +154,10 @@ impl FanOut {
                 .sum();
             let said = match result {
                 Ok(answer) if answer.status != 200 => {
-                    Err(format!("it answered with status {}", answer.status))
+                    Err(format!("the node responded with HTTP status {}", answer.status))
                 }
                 Ok(answer) if size + answer.body.len() > ALL => {
-                    Err("the answers of all machines are too large together: ask for less".into())
+                    Err("the combined response of all nodes is too large; query fewer series or a shorter time range".into())
                 }
                 Ok(answer) => Ok(answer.body),
                 Err(e) => Err(e.to_string()),

@@ -46,62 +46,62 @@ pub enum Opt {
 /// The tool.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
-        Flag::new(Opt::Host, &["--host"], "Address to listen at (default 127.0.0.1)").takes("ip"),
-        Flag::new(Opt::Port, &["-p", "--port"], "Port of HTTP (TCP) and of the packets between agents (UDP) (default 22682)")
+        Flag::new(Opt::Host, &["--host"], "IP address to listen on (default 127.0.0.1)").takes("ip"),
+        Flag::new(Opt::Port, &["-p", "--port"], "Port for HTTP (TCP) and for gossip between agents (UDP) (default 22682)")
             .takes("port"),
-        Flag::new(Opt::BindLocalhost, &["--bind-localhost"], "Serve HTTP at 127.0.0.1, too"),
-        Flag::new(Opt::ClusterName, &["-n", "--cluster-name"], "Name of the cluster: agents with the same name find each other").takes("name"),
-        Flag::new(Opt::Secret, &["--cluster-key"], "File with the secret of the cluster: packets, and requests that change something, are ignored without it (default /etc/orchestration.key, if it is there)").takes("file"),
+        Flag::new(Opt::BindLocalhost, &["--bind-localhost"], "Also serve HTTP on 127.0.0.1"),
+        Flag::new(Opt::ClusterName, &["-n", "--cluster-name"], "Name of the cluster to join; agents with the same name discover each other").takes("name"),
+        Flag::new(Opt::Secret, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and requests that make changes (default /etc/orchestration.key, if it exists)").takes("file"),
         Flag::new(
             Opt::Join,
             &["--join"],
-            "Address of another agent of the cluster, IP:PORT; may be given several times",
+            "Address of another agent in the cluster, as IP:PORT; may be repeated",
         )
         .takes("addr"),
         Flag::new(Opt::Network, &["--network"], "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated").takes("cidr"),
-        Flag::new(Opt::NodeName, &["--node-name"], "Name by which browsers reach this machine (default its host name); may be given several times, the last one is shown")
+        Flag::new(Opt::NodeName, &["--node-name"], "Host name under which browsers reach this node (default: the system's host name); may be repeated, and the last one is displayed")
             .takes("name"),
-        Flag::new(Opt::ProxyPath, &["--proxy-path"], "Path below which a proxy shows the pages, if its requests still have it")
+        Flag::new(Opt::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, for a reverse proxy that does not strip the prefix")
             .takes("path"),
-        Flag::new(Opt::Interval, &["-i", "--interval"], "Milliseconds between two measurements (default 2000)").takes("ms"),
-        Flag::new(Opt::KeepHistory, &["--keep-history"], "How long numbers are kept in memory (default 1h)").takes("duration"),
-        Flag::new(Opt::Storage, &["-d", "--storage-dir"], "Directory that keeps the history over a restart").takes("dir"),
-        Flag::new(Opt::Config, &["-c", "--config-dir"], "Directory with rules of alerts and files for carbon servers (default /etc/cantal)")
+        Flag::new(Opt::Interval, &["-i", "--interval"], "Interval between metric collections, in milliseconds (default 2000)").takes("ms"),
+        Flag::new(Opt::KeepHistory, &["--keep-history"], "How long to keep metrics in memory (default 1h)").takes("duration"),
+        Flag::new(Opt::Storage, &["-d", "--storage-dir"], "Directory in which to save the metric history across restarts").takes("dir"),
+        Flag::new(Opt::Config, &["-c", "--config-dir"], "Directory with alert rules and carbon export settings (default /etc/cantal)")
             .takes("dir"),
-        Flag::new(Opt::MachineId, &["--override-machine-id"], "Identity instead of that in /etc/machine-id, for tests")
+        Flag::new(Opt::MachineId, &["--override-machine-id"], "Use this machine ID instead of the one in /etc/machine-id, for testing")
             .takes("hex"),
     ],
     manual: Manual {
         section: 8,
         description: &[
-            "Reads the numbers of the kernel, of every process and control group, and those that programs publish in files named by \
-             CANTAL_PATH. Keeps an hour of them in memory, and shows them on a page and as JSON.",
-            "With --cluster-name it finds the other agents of that name and sees which are alive. One address of any of them is \
-             enough: --join, or POST {\"addr\": \"IP:PORT\"} to /add_host.json.",
-            "It needs root, or CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH, to see all of every process; without, it shows what it may.",
+            "Collects metrics from the kernel, from every process and cgroup, and from applications that publish them in the files \
+             named by CANTAL_PATH. Keeps one hour of samples in memory, and serves them in a web UI and as JSON.",
+            "With --cluster-name, the agent discovers the other agents of that cluster and tracks which are reachable. It needs the \
+             address of any one of them: use --join, or POST {\"addr\": \"IP:PORT\"} to /add_host.json.",
+            "To collect all metrics of every process, the agent needs root, or CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH. Otherwise it reports only the metrics that it can read.",
         ],
         lists: &[
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "Ended by SIGTERM or SIGINT."),
-                    ("1", "The system refuses something that the agent needs."),
-                    ("2", "Wrong usage, or the address is taken."),
+                    ("0", "Stopped by SIGTERM or SIGINT."),
+                    ("1", "A system call that the agent needs failed."),
+                    ("2", "Invalid usage, or the listen address is already in use."),
                 ],
             ),
             (
                 "FILES",
                 &[
-                    ("/etc/machine-id", "Identity of this machine in its cluster."),
-                    ("/etc/orchestration.key", "The secret of the cluster, for all its daemons and tools."),
-                    ("/etc/cantal/alerts.yaml", "Rules of alerts; read at the start and after SIGHUP."),
-                    ("/etc/cantal/NAME.carbon.yaml", "A carbon server that gets the numbers; read at the start and after SIGHUP."),
+                    ("/etc/machine-id", "The machine ID, which identifies this node in the cluster."),
+                    ("/etc/orchestration.key", "The cluster key, shared by all daemons and tools of the cluster."),
+                    ("/etc/cantal/alerts.yaml", "Alert rules. Read at startup and on SIGHUP."),
+                    ("/etc/cantal/NAME.carbon.yaml", "Settings for exporting metrics to a carbon (Graphite) server. Read at startup and on SIGHUP."),
                 ],
             ),
         ],
         see_also: &["verwalter(8)", "lithos_tree(8)"],
     },
-    ..Tool::new("cantal-agent", "measures the machine, and finds the others of its cluster")
+    ..Tool::new("cantal-agent", "collects metrics on this node and discovers the other nodes of its cluster")
 };
 
 /// What the command line asks for.
@@ -143,15 +143,14 @@ impl Options {
             None => Ok(default),
             Some(text) => (text.parse().ok())
                 .filter(|n| (least..=most).contains(n))
-                .ok_or_else(|| format!("{name} {text}: a number from {least} to {most} is expected")),
+                .ok_or_else(|| format!("{name} {text}: expected a number from {least} to {most}")),
         };
         let names = |key, name: &str| -> Result<Vec<String>, String> {
             let all = parsed.values(key).into_iter().map(|value| value.to_string());
             let is_wrong =
                 |text: &String| text.is_empty() || text.len() > MAX_NAME || text.contains(char::is_control);
-            let wrong = |text| {
-                format!("{name} {text:?}: 1 to {MAX_NAME} bytes without control characters are expected")
-            };
+            let wrong =
+                |text| format!("{name} {text:?}: expected 1 to {MAX_NAME} bytes without control characters");
             all.map(|text| match is_wrong(&text) {
                 true => Err(wrong(text)),
                 false => Ok(text),
@@ -162,7 +161,7 @@ impl Options {
             None => IpAddr::from([127, 0, 0, 1]),
             Some(text) => {
                 let wrong =
-                    |_| format!("--host {text}: an IP address is expected, such as 127.0.0.1 or 0.0.0.0");
+                    |_| format!("--host {text}: expected an IP address, such as 127.0.0.1 or 0.0.0.0");
                 text.parse().map_err(wrong)?
             }
         };
@@ -171,8 +170,7 @@ impl Options {
             .transpose();
         let history = history.map_err(|e| format!("--keep-history: {e}"))?;
         let address = |text: String| {
-            let wrong =
-                |_| format!("--join {text}: an address with a port is expected, such as 10.1.0.2:22682");
+            let wrong = |_| format!("--join {text}: expected an IP address and port, such as 10.1.0.2:22682");
             text.parse().map_err(wrong)
         };
         let join: Vec<SocketAddr> = parsed
@@ -264,10 +262,10 @@ mod tests {
         for (line, part) in [
             ("--host alpha", "an IP address"),
             ("--port 0", "from 1 to 65535"),
-            ("--proxy-path cantal", "a path such as /cantal"),
+            ("--proxy-path cantal", "a URL path, such as /cantal"),
             ("--join 10.1.0.2:1", "--cluster-name"),
             ("--cluster-key /etc/key", "--cluster-name"),
-            ("-n x --join alpha", "an address with a port"),
+            ("-n x --join alpha", "an IP address and port"),
             ("--network 10.1.0.0/16", "--cluster-name"),
             ("-n x --network 10.1.0.0", "CIDR notation"),
             ("-n x --network 10.1.0.0/16", "--host 127.0.0.1 is outside"),

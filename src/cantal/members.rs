@@ -7,7 +7,7 @@ use super::known::Known;
 use crate::cluster::{pass, Now};
 use crate::http::{Request, Response};
 
-const NO_CLUSTER: &str = "this agent is not in a cluster: start it with --cluster-name";
+const NO_CLUSTER: &str = "this agent is not in a cluster; start it with --cluster-name";
 
 #[derive(Deserialize)]
 struct AddHost {
@@ -28,15 +28,15 @@ impl Known {
         }
         let host = serde_json::from_slice::<AddHost>(&request.body).ok();
         let Some(address) = host.and_then(|host| host.addr.parse().ok()) else {
-            let why = "{\"addr\": \"IP:PORT\"} is expected, with the address of another agent";
+            let why = "the request body must be {\"addr\": \"IP:PORT\"}, with the address of another agent";
             return Response::error(400, why);
         };
         let Some(gossip) = &mut self.gossip else {
             return Response::error(409, NO_CLUSTER);
         };
         if self.keys.all().is_empty() && !is_local {
-            let text = format!("Another machine has added {address}: without a --cluster-key everybody who reaches this port can do that");
-            gossip.remark("machines added from elsewhere", text);
+            let text = format!("a remote client added the node {address}; anyone who can reach this port can add nodes unless you set --cluster-key");
+            gossip.remark("nodes added by remote clients", text);
         }
         match gossip.add_host(address, now) {
             Ok(()) => Response::json(&json!({ "ok": true })),
@@ -50,7 +50,7 @@ impl Known {
             return refusal;
         }
         if self.keys.all().is_empty() && !is_local {
-            let why = "without a --cluster-key only a machine of the cluster can remove others: run cantal remove-host NAME there";
+            let why = "remote clients cannot remove nodes unless the agent has a --cluster-key; run cantal remove-host NAME on a node of the cluster";
             return Response::error(403, why);
         }
         let host = match request.json::<RemoveHost>() {

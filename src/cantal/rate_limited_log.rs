@@ -25,7 +25,7 @@ impl RateLimitedLog {
             .map_or(0, |(_, left_out)| left_out);
         Some(match left_out {
             0 => text.to_string(),
-            count => format!("{text} (and {count} more about {subject})"),
+            count => format!("{text} ({count} more messages about {subject} were suppressed)"),
         })
     }
 }
@@ -41,7 +41,7 @@ mod tests {
         assert_eq!(log.about("a", "two", 6), None);
         assert_eq!(log.about("b", "other", 6).unwrap(), "other");
         let later = log.about("a", "three", 60_005).unwrap();
-        assert_eq!(later, "three (and 1 more about a)");
+        assert_eq!(later, "three (1 more messages about a were suppressed)");
         assert_eq!(log.about("a", "four", 120_005).unwrap(), "four");
     }
 }

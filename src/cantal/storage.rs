@@ -51,14 +51,14 @@ fn save(
         serde_json::to_vec(peers)
             .map_err(io::Error::other)
             .and_then(|text| replace(&file, &text, 0o644))
-            .map_err(|e| format!("{}: {e}: the other machines are not remembered", file.display()))?;
+            .map_err(|e| format!("cannot save the peer list to {}: {e}", file.display()))?;
     }
     let size = history.map(|history| history.save(file, now)).transpose();
     size.map_err(|e| lost(file, &e))
 }
 
 fn lost(file: &Path, why: &dyn std::fmt::Display) -> String {
-    format!("{}: {why}: the history is not saved", file.display())
+    format!("cannot save the metric history to {}: {why}", file.display())
 }
 
 /// See the module.
@@ -93,9 +93,12 @@ impl Storage {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             done => done,
         });
-        let wrong = loaded
-            .err()
-            .map(|e| format!("{}: {e}: the history starts empty", file.display()));
+        let wrong = loaded.err().map(|e| {
+            format!(
+                "cannot load {}: {e}; starting with an empty history",
+                file.display()
+            )
+        });
         let text = std::fs::read(file.with_file_name(PEERS)).unwrap_or_default();
         let before = serde_json::from_slice(&text).unwrap_or_default();
         let mut storage = Storage {
@@ -141,7 +144,7 @@ impl Storage {
         let file = self.file.with_file_name(ALERTS);
         let alerts = self.alerts.as_ref().map(|text| replace(&file, text, 0o644));
         let size = save(&self.file, history, self.addresses(), now)?;
-        let lost = |e| format!("{}: {e}: the alerts are not remembered", file.display());
+        let lost = |e| format!("cannot save the alert state to {}: {e}", file.display());
         alerts.transpose().map(|_| size).map_err(lost)
     }
 
@@ -196,7 +199,7 @@ impl Storage {
                     return None;
                 }
                 Ok(Err(why)) => why,
-                Err(_) => lost(&self.file, &"the process that writes it ended early"),
+                Err(_) => lost(&self.file, &"the writer process exited unexpectedly"),
             };
             // They are tried again at the next look.
             self.peers = SavedPeers::default();

@@ -51,10 +51,10 @@ impl Challenges {
         let number: u64 = number.parse().unwrap_or_default();
         let is_ours = process == self.process && number <= self.last;
         if !is_ours || number <= self.over || number + VALID < now.steady {
-            return Err("this request is too old, or was for another machine: send it again");
+            return Err("the signed request has expired or was meant for another node; send it again");
         }
         if !self.answered.insert(number) {
-            return Err("this request was received before, and counts once");
+            return Err("the signed request was already used and cannot be replayed; sign a new request");
         }
         if self.answered.len() > MOST {
             self.over = self.answered.pop_first().unwrap_or_default();
@@ -79,7 +79,7 @@ mod tests {
         let [one, two] = [here.next(at(1)), here.next(at(1))];
         assert_ne!(one, two);
         assert_eq!(here.answer(&one, at(2)), Ok(()));
-        assert!(here.answer(&one, at(2)).unwrap_err().contains("before"));
+        assert!(here.answer(&one, at(2)).unwrap_err().contains("already used"));
         assert_eq!(here.answer(&two, at(60_001)), Ok(()));
         there.next(at(9));
         let late = here.next(at(10));

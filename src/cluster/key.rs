@@ -38,7 +38,7 @@ impl Key {
         let mode = file.metadata().map_err(|e| wrong(&e.to_string()))?.mode();
         if mode & 0o007 != 0 {
             return Err(wrong(&format!(
-                "every user can open this key: chmod o= {}",
+                "the cluster key is accessible to all users; run chmod o= {}",
                 path.display()
             )));
         }
@@ -47,12 +47,14 @@ impl Key {
             .read_to_end(&mut secret)
             .map_err(|e| wrong(&e.to_string()))?;
         if secret.len() as u64 > LONGEST {
-            return Err(wrong("larger than 4096 bytes, which is probably not a key"));
+            return Err(wrong(
+                "the file is larger than 4096 bytes, so it is probably not a cluster key; check the path",
+            ));
         }
         let secret = secret.trim_ascii();
         if secret.len() < SHORTEST {
             return Err(wrong(
-                "a key needs 16 bytes or more: openssl rand -hex 32 makes one",
+                "a cluster key must be at least 16 bytes long; generate one with openssl rand -hex 32",
             ));
         }
         Ok(Key::new(secret))
@@ -146,8 +148,8 @@ mod tests {
         let code = write(b"0123456789abcdef", 0o640).unwrap();
         assert_eq!(write(b"  0123456789abcdef\n", 0o600).unwrap(), code);
         for (secret, mode, why) in [
-            (&b"0123456789abcdef"[..], 0o644, "every user"),
-            (b"0123456789abcde \n", 0o600, "needs 16 bytes"),
+            (&b"0123456789abcdef"[..], 0o644, "accessible to all users"),
+            (b"0123456789abcde \n", 0o600, "at least 16 bytes"),
             (&[b'x'; 4097], 0o600, "larger than 4096"),
         ] {
             let error = write(secret, mode).unwrap_err();

@@ -125,7 +125,7 @@ pub fn next_key(file: &Path) -> Result<(), String> {
         .find(|path| path.symlink_metadata().is_ok())
     {
         return Err(format!(
-"{}: a change of the key has begun: finish it, or remove this file on all machines if none signs with the new key yet",
+"{}: a key rotation is already in progress; finish it, or remove this file on all nodes if no node signs with the new key yet",
             begun.display()
         ));
     }
@@ -135,7 +135,7 @@ pub fn next_key(file: &Path) -> Result<(), String> {
         replace(&new, secret.as_bytes(), present.mode() & 0o770)?;
         chown(&new, Some(present.uid()), Some(present.gid()))
     };
-    make().map_err(|e: std::io::Error| format!("{}: {e}", new.display()))
+    make().map_err(|e: std::io::Error| format!("cannot create {}: {e}", new.display()))
 }
 
 /// `FILE.new` and `FILE.old`
@@ -212,7 +212,7 @@ mod tests {
         next_key(&file).unwrap();
         assert_eq!(std::fs::metadata(&new).unwrap().mode() & 0o777, 0o640);
         assert_eq!(std::fs::read(&new).unwrap().len(), 65);
-        assert!(next_key(&file).unwrap_err().contains("has begun"));
+        assert!(next_key(&file).unwrap_err().contains("already in progress"));
         assert_eq!(Keys::read(&file).unwrap().all().len(), 2);
     }
 }

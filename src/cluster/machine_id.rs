@@ -43,7 +43,7 @@ impl FromStr for MachineId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<MachineId, String> {
-        let wrong = || format!("{text:?} is not a machine id: 32 hexadecimal digits are expected");
+        let wrong = || format!("{text:?} is not a machine ID: expected 32 hexadecimal digits");
         let digits = text.as_bytes();
         if digits.len() != SIZE * 2 || !digits.iter().all(u8::is_ascii_hexdigit) {
             return Err(wrong());

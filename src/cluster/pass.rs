@@ -120,7 +120,7 @@ fn check<'a>(keys: &[Key], request: &'a Request) -> Result<&'a str, &'static str
     let authorization = request.headers.get("authorization");
     let header = authorization.and_then(|value| value.strip_prefix(SCHEME));
     let pass = header.or(request.headers.get(LOGIN)).ok_or(
-        "this cluster has a key: use cantal or verwalter_ctl with --cluster-key FILE, and for the browser their command login",
+        "this request requires the cluster key; pass --cluster-key FILE to cantal or verwalter, or for a browser run cantal login or verwalter login",
     )?;
     let (terms, code) = pass.split_once('.').unwrap_or_default();
     let asked = Asked {
@@ -136,7 +136,7 @@ fn check<'a>(keys: &[Key], request: &'a Request) -> Result<&'a str, &'static str
     match keys.iter().any(|key| key.open(PURPOSE, &sealed).is_some()) {
         true => Ok(terms),
         false => Err(
-            "this request was signed with another key than that of the cluster, or was changed on its way",
+            "invalid request signature: the request was signed with a different cluster key or modified in transit; check --cluster-key",
         ),
     }
 }
@@ -145,7 +145,7 @@ fn in_time(until: &str, now: Now) -> Result<(), &'static str> {
     match until.parse::<u64>().is_ok_and(|until| until >= now.wall / 1000) {
         true => Ok(()),
         false => Err(
-            "the login or request has expired: log in again, and check that the clocks of the machines agree",
+            "the login or request has expired; log in again, and check that the clocks of the client and the node are synchronized",
         ),
     }
 }

@@ -65,7 +65,7 @@ impl Remote {
                 Err(why) => answers.extend(ids.iter().map(|id| (*id, Err(why.clone())))),
             }
         }
-        let answer = |id| answers.remove(id).unwrap_or_else(|| Err("no answer".into()));
+        let answer = |id| answers.remove(id).unwrap_or_else(|| Err("no response".into()));
         ids.iter().map(answer).collect()
     }
 
@@ -124,7 +124,7 @@ impl Remote {
 
     fn one(&mut self, call: Call) -> Result<Answer, String> {
         let answer = self.ask(vec![call]).pop();
-        answer.unwrap_or_else(|| Err("no answer".into()))
+        answer.unwrap_or_else(|| Err("no response".into()))
     }
 }
 
@@ -148,12 +148,14 @@ pub fn value(mut answer: Answer) -> Result<Value, String> {
         let mut packed = GzDecoder::new(answer.body.as_slice()).take(LARGEST as u64);
         packed
             .read_to_end(&mut text)
-            .map_err(|e| format!("the answer cannot be decompressed: {e}"))?;
+            .map_err(|e| format!("cannot decompress the response: {e}"))?;
         answer.body = text;
     }
     match answer.status {
         204 => Ok(Value::Null),
-        200 => serde_json::from_slice(&answer.body).map_err(|e| format!("the answer is not JSON: {e}")),
+        200 => {
+            serde_json::from_slice(&answer.body).map_err(|e| format!("the response is not valid JSON: {e}"))
+        }
         _ => Err(refusal(&answer)),
     }
 }
@@ -163,7 +165,7 @@ pub fn refusal(answer: &Answer) -> String {
     let value: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match value.get("error").and_then(Value::as_str) {
         Some(sentence) => sentence.to_string(),
-        None => format!("answered with status {}", answer.status),
+        None => format!("the server responded with HTTP status {}", answer.status),
     }
 }
 

@@ -58,7 +58,7 @@ impl Writer<'_> {
     fn value(&mut self, asked: &Asked, value: &Json) -> Result<(), Problem> {
         if self.out.len() > LONGEST {
             let limit = LONGEST >> 20;
-            return Err(format!("the answer is longer than {limit} MiB: ask for less").into());
+            return Err(format!("the response is larger than {limit} MiB; request fewer fields").into());
         }
         match value {
             Json::Array(all) if !asked.parts.is_empty() || !asked.arguments.is_null() => {

@@ -15,7 +15,7 @@ pub fn literal<'a>(value: &Value<'a, &'a str>, variables: &Variables) -> Result<
         Value::Variable(name) => variables
             .get(*name)
             .cloned()
-            .ok_or_else(|| format!("Variable \"${name}\" is not declared"))?,
+            .ok_or_else(|| format!("variable \"${name}\" is not declared"))?,
         Value::Int(number) => json!(number.as_i64()),
         Value::Float(number) => json!(number),
         Value::String(text) => json!(text),
@@ -44,7 +44,7 @@ pub fn coerce<'a>(
     what: &str,
 ) -> Result<Json, String> {
     match (kind, value) {
-        (Type::NonNullType(_), Json::Null) => Err(format!("{what} is missing: {kind} is expected")),
+        (Type::NonNullType(_), Json::Null) => Err(format!("{what} is missing: expected {kind}")),
         (Type::NonNullType(kind), value) => coerce(schema, kind, value, what),
         (_, Json::Null) => Ok(Json::Null),
         (Type::ListType(kind), Json::Array(all)) => {
@@ -55,11 +55,11 @@ pub fn coerce<'a>(
         (Type::NamedType(name), value) => match schema.find(name) {
             Some(TypeDefinition::InputObject(kind)) => match value {
                 Json::Object(given) => inputs(schema, &kind.fields, given, what),
-                value => Err(format!("{what} is {value}: {name} is expected")),
+                value => Err(format!("{what} is {value}: expected {name}")),
             },
             Some(TypeDefinition::Enum(kind)) if kind.values.iter().any(|one| value == one.name) => Ok(value),
             Some(TypeDefinition::Scalar(_)) if is_scalar(name, &value) => Ok(value),
-            _ => Err(format!("{what} is {value}: {name} is expected")),
+            _ => Err(format!("{what} is {value}: expected {name}")),
         },
     }
 }
@@ -94,7 +94,7 @@ pub fn inputs(
         }
     }
     match given.keys().next() {
-        Some(name) => Err(format!("Unknown argument \"{name}\" of {what}")),
+        Some(name) => Err(format!("unknown argument \"{name}\" of {what}")),
         None if taken.is_empty() => Ok(Json::Null),
         None => Ok(Json::Object(taken)),
     }

@@ -66,7 +66,7 @@ type Fields<'a> = SelectionSet<'a, &'a str>;
 pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
     let text = question["query"]
         .as_str()
-        .ok_or("{\"query\": TEXT} is expected")?;
+        .ok_or("the request must have the form {\"query\": TEXT}")?;
     let document = parse(text)?;
     let name = question["operationName"].as_str().filter(|name| !name.is_empty());
     let operations = document
@@ -80,7 +80,7 @@ pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
         .into_iter()
         .find(|(_, own, ..)| name.is_none() || *own == name)
         .ok_or_else(|| match name {
-            Some(name) => format!("Unknown operation \"{name}\""),
+            Some(name) => format!("unknown operation \"{name}\""),
             None => "the query has no operation".into(),
         })?;
     let mut planner = Planner {
@@ -91,7 +91,7 @@ pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
     };
     let fields = planner.select(root, &[fields], 0)?;
     match fields.len() > MOST_AT_TOP {
-        true => Err(format!("the query has more than {MOST_AT_TOP} fields at the top").into()),
+        true => Err(format!("the query has more than {MOST_AT_TOP} top-level fields").into()),
         false => Ok(Plan { root, fields }),
     }
 }
@@ -103,7 +103,7 @@ fn parse(text: &str) -> Result<Query<'_>, Problem> {
     // The parser would cut such a character in two when it removes the indentation, and panic.
     let blank = |c: char| c.is_whitespace() && !c.is_ascii();
     if text.contains("\"\"\"") && text.contains(blank) {
-        return Err("a query with a block string (\"\"\") may have no blanks but ASCII ones".into());
+        return Err("a query with a block string (\"\"\") must not contain non-ASCII whitespace".into());
     }
     graphql_parser::parse_query(text).map_err(|e| {
         let text = e.to_string();
@@ -175,7 +175,7 @@ fn variables<'a>(
             (None, Some(value)) => literal(value, &Map::new()).map_err(at)?,
             (None, None) => Json::Null,
         };
-        let what = format!("Variable \"${}\"", one.name);
+        let what = format!("variable \"${}\"", one.name);
         let value = coerce(schema, &one.var_type, value, &what).map_err(at)?;
         all.insert(one.name.to_string(), value);
     }
@@ -225,7 +225,7 @@ impl<'a> Planner<'a> {
         for item in &set.items {
             self.steps += 1;
             if self.steps > MOST {
-                return Err(format!("the query asks for more than {MOST} fields").into());
+                return Err(format!("the query selects more than {MOST} fields").into());
             }
             match item {
                 Selection::Field(field) if self.includes(&field.directives)? => {
@@ -250,7 +250,7 @@ impl<'a> Planner<'a> {
                         })
                         .find(|part| part.name == spread.fragment_name);
                     let part = part.ok_or_else(|| {
-                        let why = format!("Unknown fragment \"{}\"", spread.fragment_name);
+                        let why = format!("unknown fragment \"{}\"", spread.fragment_name);
                         Problem(why, Some(spread.position))
                     })?;
                     let TypeCondition::On(name) = part.type_condition;
@@ -271,14 +271,14 @@ impl<'a> Planner<'a> {
             let wanted = match one.name {
                 "include" => true,
                 "skip" => false,
-                name => return Err(at(format!("Unknown directive \"@{name}\""))),
+                name => return Err(at(format!("unknown directive \"@{name}\""))),
             };
             let condition = one.arguments.iter().find(|(name, _)| *name == "if");
             let condition = condition
                 .map(|(_, value)| literal(value, &self.variables))
                 .transpose();
             let condition = condition.map_err(at)?.and_then(|value| value.as_bool());
-            let expected = || at(format!("@{}(if: Boolean!) is expected", one.name));
+            let expected = || at(format!("expected @{}(if: Boolean!)", one.name));
             includes &= condition.ok_or_else(expected)? == wanted;
         }
         Ok(includes)
@@ -292,7 +292,7 @@ impl<'a> Planner<'a> {
         depth: usize,
     ) -> Result<Asked, Problem> {
         let Some(field) = fields.first() else {
-            return Err("there are no fields".into());
+            return Err("the selection has no fields".into());
         };
         let at = |why: String| Problem(why, Some(field.position));
         if fields
@@ -300,7 +300,7 @@ impl<'a> Planner<'a> {
             .any(|other| (other.name, &other.arguments) != (field.name, &field.arguments))
         {
             return Err(at(format!(
-                "the fields called \"{key}\" differ: give one of them an alias"
+                "the fields named \"{key}\" conflict; give one of them an alias"
             )));
         }
         let asked = |arguments, kind, parts| Asked {
@@ -322,7 +322,7 @@ impl<'a> Planner<'a> {
             .filter(|_| kind == QUERY)
             .and_then(known);
         let definition = (self.schema.object(kind).and_then(known).or(about))
-            .ok_or_else(|| at(format!("Unknown field \"{}\" on type \"{kind}\"", field.name)))?;
+            .ok_or_else(|| at(format!("unknown field \"{}\" on type \"{kind}\"", field.name)))?;
         let given = field
             .arguments
             .iter()
@@ -336,7 +336,7 @@ impl<'a> Planner<'a> {
         let sets = fields.iter().map(|field| &field.selection_set);
         let sets: Vec<&Fields<'_>> = sets.filter(|set| !set.items.is_empty()).collect();
         if !sets.is_empty() && self.schema.object(kind).is_none() {
-            return Err(at(format!("Field \"{}\" has no subfields", field.name)));
+            return Err(at(format!("field \"{}\" has no subfields", field.name)));
         }
         Ok(asked(arguments, kind, self.select(kind, &sets, depth + 1)?))
     }

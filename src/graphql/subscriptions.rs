@@ -198,7 +198,7 @@ impl Client {
             (Protocol::New, "pong") => Ok(Vec::new()),
             (Protocol::New, _) => Err(code::INVALID),
             (Protocol::Old, _) => {
-                let why = "connection_init, start or stop is expected";
+                let why = "unexpected message type; expected connection_init, start or stop";
                 let said = json!({"type": "connection_error", "payload": {"message": why}});
                 Ok(vec![said.to_string()])
             }
@@ -214,7 +214,7 @@ impl Client {
         let begin = || {
             let plan = plan(schema, &message["payload"])?;
             if plan.is_subscription() && (room == 0 || self.running.len() >= MOST) {
-                return Err("there are too many subscriptions".into());
+                return Err("too many active subscriptions; stop one and try again".into());
             }
             let data = answer(schema, &plan, source)?;
             Ok((plan, data))
@@ -354,7 +354,7 @@ mod tests {
         assert_eq!((&wrong[0]["type"], wrong.len()), (&json!("error"), 1));
         assert_eq!(
             wrong[0]["payload"][0]["message"],
-            "Unknown field \"bad\" on type \"Query\""
+            "unknown field \"bad\" on type \"Query\""
         );
         let news = client.news(schema(), &Machine, News::All);
         assert_eq!(news.len(), 1);
@@ -376,7 +376,7 @@ mod tests {
         let start =
             json!({"type": "start", "id": "1", "payload": {"query": "subscription { status { name } }"}});
         let said = client.hear(&start.to_string(), schema(), &Machine, 0).unwrap();
-        assert!(said[0].contains("too many subscriptions"), "{said:?}");
+        assert!(said[0].contains("too many active subscriptions"), "{said:?}");
         for id in 0..=MOST {
             let start = json!({"type": "start", "id": id, "payload": start["payload"]});
             client.hear(&start.to_string(), schema(), &Machine, 2).unwrap();

@@ -132,15 +132,15 @@ fn variables_are_filled_in_and_looked_at() {
     let beta = with(json!({"no": false, "f": {"prefix": "b"}}));
     assert_eq!(beta["data"], json!({"peers": [{"name": "beta", "errors": 1}]}));
     for (variables, expected) in [
-        (json!({}), "Variable \"$no\" is missing: Boolean! is expected"),
-        (json!({"no": 5}), "Variable \"$no\" is 5: Boolean is expected"),
+        (json!({}), "variable \"$no\" is missing: expected Boolean!"),
+        (json!({"no": 5}), "variable \"$no\" is 5: expected Boolean"),
         (
             json!({"no": true, "f": {}}),
-            "\"prefix\" of Variable \"$f\" is missing: String! is expected",
+            "\"prefix\" of variable \"$f\" is missing: expected String!",
         ),
         (
             json!({"no": true, "f": {"prefix": "", "x": 1}}),
-            "Unknown argument \"x\" of Variable \"$f\"",
+            "unknown argument \"x\" of variable \"$f\"",
         ),
     ] {
         assert_eq!(with(variables)["errors"][0]["message"], expected);
@@ -151,26 +151,26 @@ fn variables_are_filled_in_and_looked_at() {
 fn mistakes_are_told_with_their_place() {
     assert_eq!(
         ask(json!({"query": "{status{bad}}"})),
-        json!({"errors": [{"message": "Unknown field \"bad\" on type \"Status\"", "locations": [{"line": 1, "column": 9}]}]})
+        json!({"errors": [{"message": "unknown field \"bad\" on type \"Status\"", "locations": [{"line": 1, "column": 9}]}]})
     );
     let syntax = ask(json!({"query": "{\n status ( }"}));
     assert_eq!(syntax["errors"][0]["locations"][0]["line"], 2, "{syntax}");
     for (query, expected) in [
         ("{ status { name { x } } }", "has no subfields"),
-        ("{ status { ...b } }", "Unknown fragment \"b\""),
+        ("{ status { ...b } }", "unknown fragment \"b\""),
         (
             "{ status { ... on Peer { name } } }",
             "cannot be used in \"Status\"",
         ),
-        ("{ peers(fitler: 1) { name } }", "Unknown argument \"fitler\""),
+        ("{ peers(fitler: 1) { name } }", "unknown argument \"fitler\""),
         ("{ peers(most: \"1\") { name } }", "Int is expected"),
         ("{ peers(most: $x) { name } }", "\"$x\" is not declared"),
-        ("{ status { name @upper } }", "Unknown directive \"@upper\""),
-        ("{ status { name @skip } }", "@skip(if: Boolean!) is expected"),
+        ("{ status { name @upper } }", "unknown directive \"@upper\""),
+        ("{ status { name @skip } }", "expected @skip(if: Boolean!)"),
         ("{ status { a: name a: state } }", "give one of them an alias"),
         (
             "subscription { noop { ok } }",
-            "Unknown field \"noop\" on type \"Subscription\"",
+            "unknown field \"noop\" on type \"Subscription\"",
         ),
     ] {
         let error = error(query);
@@ -178,11 +178,11 @@ fn mistakes_are_told_with_their_place() {
     }
     assert_eq!(
         ask(json!({"query": "{ status { name } }", "operationName": "x"}))["errors"][0]["message"],
-        "Unknown operation \"x\""
+        "unknown operation \"x\""
     );
     assert_eq!(
         ask(json!(5))["errors"][0]["message"],
-        "{\"query\": TEXT} is expected"
+        "the request must have the form {\"query\": TEXT}"
     );
 }
 
@@ -206,10 +206,10 @@ fn hostile_queries_are_refused_at_once() {
         (round, "deeper than"),
         (&double, "more than 5000 fields"),
         (&deep, "deeper than"),
-        (&many, "more than 100 fields at the top"),
+        (&many, "more than 100 top-level fields"),
         (
             "{ peers(filter: {prefix: \"\"\"x\n a\n\u{3000}b\"\"\"}) { name } }",
-            "no blanks but ASCII",
+            "non-ASCII whitespace",
         ),
         ("{ peers(most: 99999999999999999999) { name } }", ""),
         ("{ peers(filter: {prefix: \"\\", ""),

@@ -146,13 +146,13 @@ impl Body {
                     _ => Place::Trailer,
                 }
             }
-            _ => return Err(Refusal(400, "a chunk of the body is malformed")),
+            _ => return Err(Refusal(400, "the request body has a malformed chunk")),
         })
     }
 }
 
 fn too_long() -> Refusal {
-    Refusal(413, "the body is too long")
+    Refusal(413, "the body is too large")
 }
 
 #[cfg(test)]

@@ -169,7 +169,7 @@ impl Client {
         let late = |link: &mut Link| link.question.as_ref().is_some_and(|q| q.deadline <= now);
         while let Some(index) = self.links.iter_mut().position(late) {
             if let Some(question) = self.links.swap_remove(index).question {
-                let why = format!("no answer within {} ms", question.call.time);
+                let why = format!("no response within {} ms", question.call.time);
                 self.fail(&question, &io::Error::new(io::ErrorKind::TimedOut, why));
             }
         }

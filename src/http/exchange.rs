@@ -65,8 +65,8 @@ impl Exchange {
     /// The server has closed, which may be the end of the answer.
     pub fn end(&mut self) -> Result<Answer, &'static str> {
         match &self.answer {
-            Some((_, body)) if body.ends_here() => self.finish().ok_or("there is no response"),
-            Some(_) => Err("the response is cut off"),
+            Some((_, body)) if body.ends_here() => self.finish().ok_or("no response was received"),
+            Some(_) => Err("the response is truncated"),
             None => Err("the connection was closed without a response"),
         }
     }
@@ -89,8 +89,8 @@ impl Exchange {
         let end = match parsed.parse(self.input.rest()) {
             Ok(httparse::Status::Complete(end)) if end <= HEAD => end,
             Ok(httparse::Status::Partial) if self.input.rest().len() <= HEAD => return Ok(false),
-            Ok(_) => return Err("the headers of the response are too long"),
-            Err(_) => return Err("this is not an HTTP response"),
+            Ok(_) => return Err("the response headers are too large"),
+            Err(_) => return Err("the server did not send a valid HTTP response"),
         };
         let (status, version) = (
             parsed.code.unwrap_or_default(),
@@ -160,9 +160,9 @@ mod tests {
                 Ok((304, String::new(), true))
             );
             let error = |text: &str| read(text).unwrap_err();
-            assert!(error("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab").contains("cut off"));
-            assert!(error("HTTP/1.1 200 OK\r\nContent-Length: 101\r\n\r\n").contains("too long"));
-            assert!(error("SSH-2.0-OpenSSH\r\n").contains("not an HTTP response"));
+            assert!(error("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nab").contains("truncated"));
+            assert!(error("HTTP/1.1 200 OK\r\nContent-Length: 101\r\n\r\n").contains("too large"));
+            assert!(error("SSH-2.0-OpenSSH\r\n").contains("did not send a valid HTTP response"));
             assert!(error("").contains("closed"));
         }
         let (answer, keeps) = read("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n", 5, true).unwrap();

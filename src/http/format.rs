@@ -31,7 +31,7 @@ impl Response {
 
 /// For a map whose keys are no texts.
 pub(super) fn unwritable(e: &serde_json::Error) -> Response {
-    Response::error(500, &format!("the answer cannot be written as JSON: {e}"))
+    Response::error(500, &format!("cannot encode the response as JSON: {e}"))
 }
 
 /// A line for a value and one for each that it contains.

@@ -27,8 +27,8 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
     if !host.is_empty() && !is_here(host, names) {
         let host = host.split_once(':').map_or(host, |(name, _)| name);
         return refuse(&format!(
-            "{host:?} is not known as a name of this machine: use its address, or start the server with this name, too (--node-name of \
-             cantal-agent, --name of verwalter)"
+            "{host:?} is not an allowed host name for this server; use its IP address, or allow the name with --node-name (cantal agent) \
+             or --name (verwalter)"
         ));
     }
     if only_reads {
@@ -38,7 +38,7 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
         // No page can write this line.
         Some("same-origin") => return Ok(()),
         None | Some("none") => {}
-        Some(_) => return refuse("a page of another site may not make this request"),
+        Some(_) => return refuse("cross-site requests are not allowed"),
     }
     let origin = headers
         .get("origin")
@@ -47,7 +47,7 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
     let hosts = [Some(host), headers.get("x-forwarded-host")];
     match origin {
         Some(origin) if origin.is_empty() || !hosts.iter().flatten().any(|host| origin.eq_ignore_ascii_case(host)) => refuse(
-            "a page of another site may not make this request (a proxy has to pass on the Host header, or X-Forwarded-Host)",
+            "cross-site requests are not allowed; a reverse proxy must forward the Host header or set X-Forwarded-Host",
         ),
         _ => Ok(()),
     }

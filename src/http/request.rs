@@ -64,12 +64,8 @@ pub struct Request {
 impl Request {
     /// The body as JSON. Errors: the answer, 400 with what is wrong and where.
     pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, Response> {
-        serde_json::from_slice(&self.body).map_err(|e| {
-            Response::error(
-                400,
-                &format!("the body is not the JSON that is expected here: {e}"),
-            )
-        })
+        serde_json::from_slice(&self.body)
+            .map_err(|e| Response::error(400, &format!("invalid JSON request body: {e}")))
     }
 
     /// True when the client wants to go on with a WebSocket.
@@ -157,19 +153,19 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     let mut parsed = httparse::Request::new(&mut lines);
     match parsed.parse(head) {
         Ok(httparse::Status::Complete(_)) => {}
-        Err(httparse::Error::TooManyHeaders) => return Err(Refusal(431, "there are too many headers")),
+        Err(httparse::Error::TooManyHeaders) => return Err(Refusal(431, "the request has too many headers")),
         Err(httparse::Error::Version) => return Err(Refusal(505, "only HTTP/1.1 and 1.0 are supported")),
         _ => return Err(Refusal(400, "the request line or the headers are malformed")),
     }
     let version = parsed.version.unwrap_or_default();
     let name = parsed.method.unwrap_or_default();
     let Some((_, method)) = Method::ALL.iter().find(|(known, _)| *known == name) else {
-        return Err(Refusal(501, "the method is not supported"));
+        return Err(Refusal(501, "the HTTP method is not supported"));
     };
     let mut headers = Headers::new(parsed.headers);
     // One without any is answered, against RFC 9112 §3.2: checks that are written by hand ask so.
     if headers.all("host").count() > 1 {
-        return Err(Refusal(400, "there is more than one Host header"));
+        return Err(Refusal(400, "the request has more than one Host header"));
     }
     let framing = headers.framing(version)?;
     let target = parsed.path.unwrap_or_default();
@@ -183,7 +179,7 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     };
     let request = Request {
         method: *method,
-        path: decoded_path(path).ok_or(Refusal(400, "the path is malformed"))?,
+        path: decoded_path(path).ok_or(Refusal(400, "the request path is malformed"))?,
         query: query.to_owned(),
         headers,
         body: Vec::new(),

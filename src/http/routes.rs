@@ -112,9 +112,9 @@ impl<H> Routes<H> {
         }
         let (method, path) = (request.method, &request.path);
         if allowed.is_empty() {
-            return Err(Response::error(404, &format!("{path}: there is no such page")));
+            return Err(Response::error(404, &format!("{path}: not found")));
         }
-        let why = format!("{path}: {method} is not allowed, only {allowed}");
+        let why = format!("{path}: method {method} is not allowed; use {allowed}");
         Err(Response::error(405, &why).header("Allow", allowed))
     }
 

@@ -181,7 +181,7 @@ impl Server {
             if waiting > 0 && waiting + size > self.limits.waiting {
                 response = Response::error(
                     503,
-                    "the server still holds large answers for other clients; try again",
+                    "the server is busy sending large responses to other clients; try again",
                 );
             }
         }

@@ -112,7 +112,7 @@ fn answers_of_ten_megabytes_arrive() {
         world.server.answer(id, Response::ready(&ready));
         match world.answer() {
             Ok(answer) => assert!(limit == body.len() && answer.body == body),
-            Err(e) => assert!(limit < body.len() && e.to_string().contains("too long"), "{e}"),
+            Err(e) => assert!(limit < body.len() && e.to_string().contains("too large"), "{e}"),
         }
     }
 }
@@ -323,7 +323,7 @@ fn files_are_sent_from_the_disk_whole_or_in_parts() {
     let response = Response::file("text/plain", std::fs::File::open(&path).unwrap()).unwrap();
     std::fs::write(&path, "short").unwrap();
     world.server.answer(id, response);
-    assert!(world.answer().unwrap_err().to_string().contains("cut off"));
+    assert!(world.answer().unwrap_err().to_string().contains("truncated"));
 }
 
 #[test]

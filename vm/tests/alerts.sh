@@ -22,7 +22,7 @@ runs_out() {
     mkdir /tmp/full
     mount -t tmpfs -o size=2g full /tmp/full
     leave 28000
-    after 200 says '^warning: memory-low: Memory runs out: .* MiB of .* MiB left'
+    after 200 says '^warning: memory-low: memory is low: .* MiB of .* MiB available'
     leave 9000
     after 200 says '^critical: memory-low'
     umount /tmp/full
@@ -47,7 +47,7 @@ ntp_ends() {
     largest_error 15900000
     sleep 3500
     says '^CANTAL OK'
-    after 500 says '^warning: clock-off: Nothing keeps the clock right any more'
+    after 500 says '^warning: clock-off: the clock is no longer synchronized'
     largest_error 1000
     after 200 says '^CANTAL OK'
 }

@@ -9,8 +9,8 @@ agent 1 10.77.0.1 --interval 5000
 agent 2 10.77.0.2 --interval 5000 --join 10.77.0.1:22682
 
 has_none() {
-    after 120 grep 'Machine n3 answers' /tmp/1.log
-    after 280 grep 'Machine n3 .*left' /tmp/1.log
+    after 120 grep 'node n3 is up' /tmp/1.log
+    after 280 grep 'node n3 .*left' /tmp/1.log
     if grep clock-off /tmp/1.log /tmp/2.log; then false; fi
 }
 it "the machines whose clocks are right have no alert" has_none

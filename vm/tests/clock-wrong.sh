@@ -11,10 +11,10 @@ pid=$!
 move() { date -s "@$(($(date +%s) + $1))"; }
 
 is_off() {
-    after 120 grep 'Machine n2 answers' /tmp/3.log
+    after 120 grep 'node n2 is up' /tmp/3.log
     move -600
-    after 100 says '^warning: clock-off: The clock is (59.|60.) s behind those of the other machines' 10.77.0.3
-    if grep 'does not answer' /tmp/3.log; then false; fi
+    after 100 says '^warning: clock-off: the clock is (59.|60.) s behind the other nodes' 10.77.0.3
+    if grep -e 'is unreachable' -e 'no response from' /tmp/3.log; then false; fi
 }
 it "a clock that is set back by ten minutes is an alert, and no machine seems silent" is_off
 

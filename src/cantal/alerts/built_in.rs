@@ -100,7 +100,7 @@ fn alert(
 /// Else all would seem well while nothing is looked at. The reason is left to the log: it may quote a secret of `run`.
 pub(super) fn refused(rules: usize) -> Alert {
     let file = super::config::FILE;
-    let text = format!("{file} cannot be used, the log of the agent says why: {rules} rules are in force");
+    let text = format!("cannot load {file}, so {rules} rules are active; see the agent's log for the error");
     alert(RULES_REFUSED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
@@ -204,7 +204,7 @@ impl BuiltIn {
         // verwalter's alert also names the affected roles, so one incident raises only that one.
         let is_reported = found.wrong.iter().any(|alert| alert.rule == INSTANCES_MISSING);
         if self.has_seen_instances && services.is_empty() && !is_reported && !(facts.is_lithos_running)() {
-            let text = "lithos_tree has exited, so its containers are stopped or unsupervised: see systemctl status lithos";
+            let text = "lithos_tree has exited, so its containers are stopped or unsupervised; see systemctl status lithos";
             found.wrong.push(alert(
                 LITHOS_DOWN,
                 &[("program", "lithos")],
@@ -220,7 +220,8 @@ impl BuiltIn {
     fn killed(&mut self, history: &History) -> Option<Alert> {
         let all = history.latest("vmstat.oom_kill")?;
         let new = all.checked_sub(self.kills.replace(all)?).filter(|new| *new > 0)?;
-        let text = "The kernel has killed a process for want of memory, of the machine or of its group: dmesg tells which";
+        let text =
+            "the kernel killed a process because the host or its cgroup ran out of memory (OOM); see dmesg";
         Some(alert(
             OUT_OF_MEMORY,
             &[("metric", "vmstat.oom_kill")],
@@ -243,7 +244,7 @@ impl BuiltIn {
                 if error > 0 { "ahead of" } else { "behind" },
             );
             let text = format!(
-                "The clock is {:.0} s {way} those of the other machines",
+                "the clock is {:.0} s {way} the other nodes; check the NTP service",
                 seconds.abs()
             );
             return Some(alert(
@@ -255,7 +256,7 @@ impl BuiltIn {
                 text,
             ));
         }
-        let text = || "Nothing keeps the clock right any more: look at the NTP service".into();
+        let text = || "the clock is no longer synchronized; check the NTP service".into();
         (self.was_corrected && is_corrected == Some(false))
             .then(|| alert(CLOCK_OFF, &[("clock", "ntp")], Warning, 1.0, (60, 1), text()))
     }
@@ -273,9 +274,9 @@ fn troubles(service: &str, instances: &[(Instance, u64)]) -> [Option<Alert>; 2] 
     let crash_loop = crashing.iter().min_by_key(|(_, age)| *age).map(|(last, _)| {
         let restarts: u64 = crashing.iter().map(|(one, _)| u64::from(one.restarts)).sum();
         let text = match last.cause {
-            Some(instance::Cause::Setup) => format!("cannot start, {restarts} tries"),
-            Some(cause) => format!("crashes: {cause}, {restarts} restarts"),
-            None => format!("crashes: {restarts} restarts"),
+            Some(instance::Cause::Setup) => format!("cannot start, {restarts} attempts"),
+            Some(cause) => format!("is in a crash loop: {cause}, {restarts} restarts"),
+            None => format!("is in a crash loop: {restarts} restarts"),
         };
         alert(
             CRASH_LOOP,
@@ -290,7 +291,7 @@ fn troubles(service: &str, instances: &[(Instance, u64)]) -> [Option<Alert>; 2] 
         .iter()
         .filter(|(one, _)| one.phase == Phase::Unready)
         .count();
-    let text = || format!("{service} is not ready in its time{}", part(late));
+    let text = || format!("{service} did not pass its readiness check in time{}", part(late));
     [
         crash_loop,
         (late > 0).then(|| alert(NOT_READY, &key, Warning, late as f64, (0, 1), text())),
@@ -306,7 +307,7 @@ fn not_applied(state: &State) -> Option<Alert> {
     };
     let text = || {
         format!(
-            "verwalter has not applied the schedule, {}: see verwalter_ctl status",
+            "verwalter has not applied the schedule ({}); see verwalter status",
             state.text
         )
     };
@@ -316,7 +317,7 @@ fn not_applied(state: &State) -> Option<Alert> {
 fn instances_missing(state: &State) -> Option<Alert> {
     (state.since > 0).then(|| {
         let text = format!(
-            "lithos reports no instances of {}, contrary to the schedule: see systemctl status lithos",
+            "lithos reports no instances of {}, although they are scheduled on this node; see systemctl status lithos",
             state.text
         );
         alert(INSTANCES_MISSING, &VERWALTER, Critical, 1.0, (1, 1), text)
@@ -326,7 +327,7 @@ fn instances_missing(state: &State) -> Option<Alert> {
 fn scheduling_problem(state: &State) -> Option<Alert> {
     (state.since > 0).then(|| {
         let text = format!(
-            "The scheduler reports a problem ({}): see verwalter_ctl status",
+            "the scheduler reports a problem ({}); see verwalter status",
             state.text
         );
         alert(SCHEDULING_PROBLEM, &VERWALTER, Warning, 1.0, (1, 1), text)
@@ -337,7 +338,7 @@ fn disk(disk: &Disk) -> [Option<Alert>; 2] {
     let place = &*disk.place;
     let key = |metric| [("metric", metric), ("mountpoint", place)];
     if disk.is_readonly {
-        let text = || format!("{place} has become read-only: dmesg tells if the disk has errors");
+        let text = || format!("{place} has become read-only; check dmesg for disk errors");
         let failed = || {
             alert(
                 DISK_READ_ONLY,
@@ -368,10 +369,7 @@ fn disk(disk: &Disk) -> [Option<Alert>; 2] {
             )
         });
     let files = shortage(disk.files_free, disk.files, &FILES).map(|(severity, left)| {
-        let text = format!(
-            "{place} has room for only {} more files (inodes)",
-            disk.files_free
-        );
+        let text = format!("{place} has only {} free inodes left", disk.files_free);
         alert(
             DISK_FULL,
             &key("filesystem.files_free"),
@@ -385,7 +383,8 @@ fn disk(disk: &Disk) -> [Option<Alert>; 2] {
 }
 
 fn array((device, missing): &(String, i64)) -> Alert {
-    let text = format!("The array {device} lacks {missing} of its disks: see mdadm --detail /dev/{device}");
+    let text =
+        format!("RAID array {device} is missing {missing} of its disks; see mdadm --detail /dev/{device}");
     alert(
         RAID_DEGRADED,
         &[("device", device)],
@@ -402,7 +401,7 @@ fn memory(history: &History) -> Option<Alert> {
         history.latest("memory.MemTotal")?,
     );
     let (severity, percent) = shortage(left, all, &MEMORY)?;
-    let text = format!("Memory runs out: {} of {} left", size(left), size(all));
+    let text = format!("memory is low: {} of {} available", size(left), size(all));
     Some(alert(
         MEMORY_LOW,
         &[("metric", "memory.available")],

@@ -54,15 +54,16 @@ impl Commands {
     /// Collects those that have ended, and starts others. Returns lines for the log.
     pub fn turn(&mut self, now: u64) -> Vec<String> {
         let mut lines = Vec::new();
-        let mut say =
-            |rule: &str, what: String| lines.push(format!("The command about the alert {rule} {what}"));
+        let mut say = |rule: &str, what: String| {
+            lines.push(format!("the notification command for alert {rule} {what}"))
+        };
         self.running
             .retain_mut(|((rule, _), child, started)| match child.try_wait() {
                 Ok(None) => {
                     if now.saturating_sub(*started) >= PATIENCE {
                         say(
                             rule,
-                            format!("takes more than {} s, and is killed", PATIENCE / 1000),
+                            format!("timed out after {} s and was killed", PATIENCE / 1000),
                         );
                         let _ = killpg(Pid::from_raw(child.id() as i32), Signal::SIGKILL);
                         *started = now;
@@ -70,7 +71,7 @@ impl Commands {
                     true
                 }
                 Ok(Some(status)) if !status.success() => {
-                    say(rule, format!("has failed, {status}: see `run` in alerts.yaml"));
+                    say(rule, format!("failed ({status}); check `run` in alerts.yaml"));
                     false
                 }
                 _ => false,
@@ -88,7 +89,7 @@ impl Commands {
         }
         if let lost @ 1.. = std::mem::take(&mut self.lost) {
             lines.push(format!(
-                "{WAITING} commands about alerts wait already: {lost} more are left out"
+                "skipped {lost} alert notification commands because {WAITING} are already queued"
             ));
         }
         lines
@@ -146,7 +147,7 @@ mod tests {
         let said = finish(&mut commands, PATIENCE);
         assert_eq!(
             said[0],
-            "The command about the alert full takes more than 300 s, and is killed"
+            "the notification command for alert full timed out after 300 s and was killed"
         );
         assert_eq!(
             std::fs::read_to_string(dir.0.join("told"))
@@ -156,7 +157,8 @@ mod tests {
             30
         );
         commands.push("exit 3", &alert(0), String::new());
-        let failed = "The command about the alert full has failed, exit status: 3: see `run` in alerts.yaml";
+        let failed =
+            "the notification command for alert full failed (exit status: 3); check `run` in alerts.yaml";
         assert_eq!(finish(&mut commands, 0), [failed]);
     }
 }

@@ -20,15 +20,15 @@ const DURATION: Kind = Kind::Duration {
 };
 
 keys! {
-    /// What is wrong, and what is done then.
+    /// Alert rules and the notification command.
     pub struct Config {
-        /// Run this command of the shell when an alert begins or ends.
+        /// Shell command to run when an alert fires or is resolved.
         run: Option<String>,
-        /// Rules by their names.
+        /// Alert rules, by name.
         rules: BTreeMap<String, Rule>,
-        /// Also tell what is wrong on every machine: crash loops, full disks and more.
+        /// Enable the built-in alerts, such as crash loops and full disks.
         built_in: bool = true,
-        /// Make no alert of these: each has the name of a `rule`, and may have names and values that the alert must have, too.
+        /// Alerts to suppress. Each entry names a `rule`, and may list labels that the alert must also match.
         ignore: Vec<BTreeMap<String, String>>,
     }
 }
@@ -63,23 +63,23 @@ impl Config {
 }
 
 keys! {
-    /// Numbers that are wrong.
+    /// A condition on a metric that fires an alert.
     pub struct Rule {
-        /// Look at this metric, or for a counter at its change per second.
+        /// Metric to check. For a counter, the rule checks its rate per second.
         metric: String,
-        /// Take it in percent of this one.
+        /// Check `metric` as a percentage of this metric.
         of: Option<String>,
-        /// Look only at series with these names and values, too.
+        /// Check only the series that have these labels.
         with: BTreeMap<String, String>,
-        /// It is wrong above this number.
+        /// Fire when the value is above this threshold.
         above: Option<Limit>,
-        /// It is wrong below this number.
+        /// Fire when the value is below this threshold.
         below: Option<Limit>,
-        /// It is wrong when there is no such series.
+        /// Fire when no series matches.
         missing: bool,
-        /// Wait so long before it is an alert.
+        /// How long the condition must hold before the alert fires.
         after: u64 as DURATION = 0,
-        /// Tell checkers that it is a `warning`, or `critical`.
+        /// Severity of the alert: `warning` or `critical`.
         severity: Severity,
     }
 }
@@ -162,7 +162,7 @@ pub fn check(name: &str, file: Document) -> Result<Config, String> {
         let why = match (rule.above, rule.below) {
             (None, None) if !rule.missing => " needs `above` or `below`, or `missing`",
             (above, below) if above.iter().chain(&below).any(|limit| !limit.0.is_finite()) => {
-                ": above and below are numbers without a unit, such as 0.5 or 2e9; with `of` they are percent"
+                ": `above` and `below` must be numbers without a unit, such as 0.5 or 2e9; with `of`, they are percentages"
             }
             _ => continue,
         };

@@ -120,15 +120,12 @@ mod tests {
         let (first, other) = (&mut Machines::default(), &mut Machines::default());
         assert_eq!(
             told(first, 0, &[("a", Silent)], true),
-            ["true Machine a does not answer"]
+            ["true node a is unreachable"]
         );
         assert!(told(other, 0, &[("a", Silent)], false).is_empty() && other.iter().count() == 1);
         assert!(told(first, 2, &[], true).is_empty());
         // From here on `a` speaks again.
-        assert_eq!(
-            told(first, 90, &[("a", Answers)], false),
-            ["false Machine a answers"]
-        );
+        assert_eq!(told(first, 90, &[("a", Answers)], false), ["false node a is up"]);
         assert!(told(other, 90, &[("a", Answers)], false).is_empty() && other.iter().count() == 0);
     }
 
@@ -137,7 +134,7 @@ mod tests {
         let machines = &mut Machines::default();
         assert!(told(machines, 0, &[("old", Silent)], false).is_empty());
         assert!(told(machines, 100, &[("b", Silent)], false).is_empty());
-        let both = ["true Machine a does not answer", "true Machine b does not answer"];
+        let both = ["true node a is unreachable", "true node b is unreachable"];
         assert_eq!(told(machines, 106, &[("a", Silent)], true), both);
     }
 }

@@ -105,8 +105,8 @@ impl Alert {
     /// For the log, and for the command.
     fn sentence(&self) -> String {
         match self.is_on {
-            true => format!("Alert {}: {}", self.rule, self.text),
-            false => format!("Alert {} has ended: {}", self.rule, rules::names(&self.key)),
+            true => format!("alert {} is firing: {}", self.rule, self.text),
+            false => format!("alert {} is resolved: {}", self.rule, rules::names(&self.key)),
         }
     }
 }
@@ -188,7 +188,7 @@ impl Alerts {
         self.is_refused = loaded.is_err();
         match loaded {
             Ok(config) => self.config = config,
-            Err(why) => return Some(format!("{why}: {} rules are in force", self.rules())),
+            Err(why) => return Some(format!("{why}; {} alert rules are active", self.rules())),
         }
         None
     }

@@ -214,7 +214,8 @@ fn an_ordinary_day_is_quiet() {
 
 #[test]
 fn a_crash_loop_is_over_when_lithos_says_so() {
-    let begin = "12:30 crash-loop critical shop/web crashes: exit code 1, 27 restarts (1 of 2 instances)";
+    let begin =
+        "12:30 crash-loop critical shop/web is in a crash loop: exit code 1, 27 restarts (1 of 2 instances)";
     assert_eq!(told_of(crash), [begin, "12:40 crash-loop ok"]);
     let without_lithos = told_of(|machine, since| {
         if since < MINUTE {
@@ -223,7 +224,7 @@ fn a_crash_loop_is_over_when_lithos_says_so() {
             machine.lithos = None
         }
     });
-    let down = "12:32 lithos-down critical lithos_tree has exited, so its containers are stopped or unsupervised: see systemctl status lithos";
+    let down = "12:32 lithos-down critical lithos_tree has exited, so its containers are stopped or unsupervised; see systemctl status lithos";
     assert_eq!(
         without_lithos,
         [begin, down, "12:40 crash-loop ok", "12:40 lithos-down ok"]
@@ -240,7 +241,7 @@ fn a_crash_loop_is_over_when_lithos_says_so() {
     assert_eq!(
         late,
         [
-            "12:30 not-ready warning shop/worker is not ready in its time",
+            "12:30 not-ready warning shop/worker did not pass its readiness check in time",
             "12:40 not-ready ok"
         ]
     );
@@ -270,7 +271,7 @@ fn disks_fill_up_and_fail() {
     assert_eq!(
         files,
         [
-            "12:30 disk-full critical / has room for only 12 more files (inodes)",
+            "12:30 disk-full critical / has only 12 free inodes left",
             "12:41 disk-full ok"
         ]
     );
@@ -278,7 +279,7 @@ fn disks_fill_up_and_fail() {
     assert_eq!(
         failed,
         [
-            "12:30 disk-read-only critical /archive has become read-only: dmesg tells if the disk has errors",
+            "12:30 disk-read-only critical /archive has become read-only; check dmesg for disk errors",
             "12:40 disk-read-only ok"
         ]
     );
@@ -290,7 +291,7 @@ fn memory_runs_out() {
     assert_eq!(
         low,
         [
-            "12:32 memory-low warning Memory runs out: 600 MiB of 16.0 GiB left",
+            "12:32 memory-low warning memory is low: 600 MiB of 16.0 GiB available",
             "12:41 memory-low ok"
         ]
     );
@@ -298,7 +299,7 @@ fn memory_runs_out() {
         machine.kills = 4 + since.min(5 * MINUTE) / MINUTE
     });
     assert!(
-        killed[0].starts_with("12:30 out-of-memory warning The kernel has killed"),
+        killed[0].starts_with("12:30 out-of-memory warning the kernel killed a process"),
         "{killed:?}"
     );
     assert_eq!(killed[1..], ["12:45 out-of-memory ok"]);
@@ -310,12 +311,12 @@ fn clocks_go_wrong() {
     assert_eq!(
         behind,
         [
-            "12:31 clock-off warning The clock is 42 s behind those of the other machines",
+            "12:31 clock-off warning the clock is 42 s behind the other nodes; check the NTP service",
             "12:40 clock-off ok"
         ]
     );
     let uncorrected = |machine: &mut Machine, _| machine.clock.0 = 16_000_000;
-    let stopped = "13:30 clock-off warning Nothing keeps the clock right any more: look at the NTP service";
+    let stopped = "13:30 clock-off warning the clock is no longer synchronized; check the NTP service";
     assert_eq!(told("{}", (12, 14), uncorrected), [stopped]);
     assert_eq!(
         told("{}", (13, 15), uncorrected),
@@ -327,7 +328,7 @@ fn clocks_go_wrong() {
 #[test]
 fn a_schedule_is_not_applied() {
     let failed = told_of(|machine, _| machine.schedule = Some("failed: shop"));
-    let begin = "12:31 schedule-not-applied critical verwalter has not applied the schedule, failed: shop: see verwalter_ctl status";
+    let begin = "12:31 schedule-not-applied critical verwalter has not applied the schedule (failed: shop); see verwalter status";
     assert_eq!(failed, [begin, "12:40 schedule-not-applied ok"]);
     let stuck = told("{}", (12, 13), |machine, _| {
         machine.schedule = Some(schedule::UNDER_WAY)
@@ -341,11 +342,11 @@ fn a_schedule_is_not_applied() {
 #[test]
 fn missing_and_unplaced_instances_raise_one_alert_each() {
     let stopped = told_of(|machine, _| (machine.lithos, machine.missing_instances) = (None, Some("shop")));
-    let begin = "12:31 instances-missing critical lithos reports no instances of shop, contrary to the schedule: see systemctl status lithos";
+    let begin = "12:31 instances-missing critical lithos reports no instances of shop, although they are scheduled on this node; see systemctl status lithos";
     assert_eq!(stopped, [begin, "12:40 instances-missing ok"]);
     let unplaced =
         told_of(|machine, _| machine.scheduling_problem = Some("shop/web: no place for 2 of 5 instances"));
-    let begin = "12:31 scheduling-problem warning The scheduler reports a problem (shop/web: no place for 2 of 5 instances): see verwalter_ctl status";
+    let begin = "12:31 scheduling-problem warning the scheduler reports a problem (shop/web: no place for 2 of 5 instances); see verwalter status";
     assert_eq!(unplaced, [begin, "12:40 scheduling-problem ok"]);
 }
 

@@ -102,15 +102,19 @@ pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmat
                 .iter()
                 .map(|(name, value)| (&**name, &**value))
                 .collect();
-            let text = format!("no series of {} has {}", rule.metric, names(&Key::new(&with)));
+            let text = format!(
+                "no series of metric {} has the labels {}",
+                rule.metric,
+                names(&Key::new(&with))
+            );
             return (!matched.contains(name)).then_some(text);
         };
         Some(
             match closest(missing, described().chain(metrics.iter().copied())) {
                 Some(near) if near != missing => {
-                    format!("there is no metric {missing}; did you mean {near}?")
+                    format!("unknown metric {missing}; did you mean {near}?")
                 }
-                _ => format!("nothing on this machine has the metric {missing} so far"),
+                _ => format!("the metric {missing} has not been reported on this node yet"),
             },
         )
     };

@@ -133,8 +133,8 @@ fn a_number_that_swings_around_its_limit_is_told_once() {
     assert_eq!(
         said,
         [
-            "6 Alert hot: metric=heat is 95.85",
-            "45 Alert hot has ended: metric=heat"
+            "6 alert hot is firing: metric=heat is 95.85",
+            "45 alert hot is resolved: metric=heat"
         ]
     );
 }
@@ -157,10 +157,10 @@ fn rules_without_a_series_are_told_at_the_first_look() {
     );
     alerts.check(&facts(&history), Now { wall: 9, steady: 1 });
     let expected = [
-        "a: there is no metric filesystem.availabel; did you mean filesystem.available?",
-        "b: there is no metric qeueu; did you mean queue?",
+        "a: unknown metric filesystem.availabel; did you mean filesystem.available?",
+        "b: unknown metric qeueu; did you mean queue?",
         "c: no series of queue has group=mail",
-        "d: nothing on this machine has the metric raid.disks so far",
+        "d: the metric raid.disks has not been reported on this node yet",
     ];
     assert_eq!(
         alerts.remarks(),
@@ -174,7 +174,7 @@ fn wrong_rules_are_told_with_their_place() {
         ("rules:\n  a: {metric: x}\n", "rule a needs `above`"),
         (
             "rules:\n  a: {metric: x, above: many}\n",
-            "above and below are numbers",
+            "`above` and `below` must be numbers",
         ),
         ("ignore: [{rule: disk-ful}]\n", "did you mean disk-full?"),
         ("ignore: [{mountpoint: /srv}]\n", "needs `rule`"),
@@ -208,8 +208,8 @@ fn what_is_missing_is_an_alert_where_a_rule_says_so() {
         said.extend(changes.iter().map(|alert| format!("{pass} {}", alert.sentence())));
     }
     let expected = [
-        "35 Alert radio: cgroup=system.radio metric=cgroup.pids.current is missing",
-        "50 Alert radio has ended: cgroup=system.radio metric=cgroup.pids.current",
+        "35 alert radio is firing: cgroup=system.radio metric=cgroup.pids.current is missing",
+        "50 alert radio is resolved: cgroup=system.radio metric=cgroup.pids.current",
     ];
     assert_eq!(said, expected);
 }
@@ -278,7 +278,7 @@ fn a_machine_stays_silent_over_a_restart_until_it_answers_is_removed_or_forgotte
         .update(&[("a".into(), Change::Answers)], || true, 6000);
     assert_eq!(
         told.iter().map(|one| &*one.text).collect::<Vec<_>>(),
-        ["Machine a answers"]
+        ["node a is up"]
     );
     assert!(alerts.forget_machine("b") && !alerts.forget_machine("a") && !before.forget_machine("c"));
     assert_eq!(alerts.iter().count(), 1);

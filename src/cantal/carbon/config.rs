@@ -9,29 +9,29 @@ const PORT: Kind = Kind::Integer { min: 1, max: 65535 };
 const SECONDS: Kind = Kind::Integer { min: 1, max: 86400 };
 
 keys! {
-    /// A carbon server.
+    /// Settings for exporting metrics to a carbon (Graphite) server.
     pub struct Config {
-        /// Send to this address or name.
+        /// IP address or host name of the carbon server.
         host: String,
-        /// Speak this protocol of carbon.
+        /// Carbon protocol to use.
         protocol: Protocol,
-        /// Send to this port, instead of 2003 for `plaintext` and 2004 for `pickle`.
+        /// Port of the server. The default is 2003 for `plaintext` and 2004 for `pickle`.
         port: Option<u16> as PORT,
-        /// Wait so many seconds between two values.
+        /// Interval between exports, in seconds.
         interval: u64 as SECONDS = 10,
-        /// Send processors, memory, disks and network.
+        /// Export the CPU, memory, disk and network metrics of the host.
         enable_machine_metrics: bool = true,
-        /// Send sums for each control group.
+        /// Export totals for each cgroup.
         enable_cgroup_stats: bool,
-        /// Send what programs outside of groups publish.
+        /// Export the metrics of applications that run outside of cgroups.
         enable_application_metrics: bool,
-        /// Of all that send only these names, in which `*` stands for anything: `machine.cpu.*`.
+        /// Export only the enabled metrics that match one of these patterns, such as `machine.cpu.*`. `*` matches any text.
         only: Vec<String>,
     }
 }
 
 keys! {
-    /// How it is told of numbers.
+    /// Wire protocol of the carbon server.
     pub enum Protocol = plaintext | pickle;
 }
 
@@ -68,7 +68,7 @@ pub fn load(folder: &Path) -> Result<Vec<Entry>, String> {
     let entries = match std::fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(e) => return Err(format!("{}: {e}", folder.display())),
+        Err(e) => return Err(format!("cannot read {}: {e}", folder.display())),
     };
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|path| {

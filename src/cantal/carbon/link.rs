@@ -98,15 +98,17 @@ impl Link {
         let result = match &self.state {
             State::Pausing(until) if now >= *until => self.look_up(now),
             State::Asking(..) | State::Connecting(..) if event.is_some() => self.go_on(now),
-            State::Asking(_, until) | State::Connecting(_, until) if now >= *until => Err("no answer".into()),
+            State::Asking(_, until) | State::Connecting(_, until) if now >= *until => {
+                Err("the connection attempt timed out".into())
+            }
             State::Open(..) if event.is_some_and(|event| event.readable) => self.heard(),
             State::Open(_, moved) if !self.rest.is_empty() && now >= moved + PATIENCE => {
-                Err("it does not take the data that is sent".into())
+                Err("timed out while sending: the server is not reading data".into())
             }
             State::Open(..) => self.flush(now).map_err(|e| e.to_string()),
             _ => Ok(()),
         };
-        let moved = || "its name has another address now".to_string();
+        let moved = || "the host name now resolves to a different address".to_string();
         let mut why = result.err().or_else(|| self.has_moved(now).then(moved))?;
         while let Some(address) = self.untried.pop() {
             why = self.connect(address, now).err()?;
@@ -157,7 +159,7 @@ impl Link {
         }
         let child = names::getent(&self.host).stdout(Stdio::piped()).spawn();
         let child = child.map_err(|e| {
-            format!("getent, which looks up names, cannot be run: {e}; write an IP address instead")
+            format!("cannot run getent to resolve the host name: {e}; use an IP address instead")
         })?;
         let added = child
             .stdout
@@ -184,7 +186,7 @@ impl Link {
                 let output = child.wait_with_output().map_err(|e| e.to_string())?;
                 let text = String::from_utf8_lossy(&output.stdout);
                 self.untried = names::listed(&text).into_iter().rev().collect();
-                let address = self.untried.pop().ok_or("this name cannot be resolved")?;
+                let address = self.untried.pop().ok_or("cannot resolve the host name")?;
                 self.connect(address, now)
             }
             State::Connecting(stream, until) => match connect::is_connected(&stream) {
@@ -215,8 +217,10 @@ impl Link {
             return Ok(());
         };
         match stream.read(&mut [0; 512]) {
-            Ok(0) => Err("it has closed the connection".into()),
-            Ok(_) => Err("it sends data, which a carbon server never does: check host and port".into()),
+            Ok(0) => Err("the server closed the connection".into()),
+            Ok(_) => {
+                Err("the server sent data, so it is not a carbon server; check `host` and `port`".into())
+            }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(e) => Err(e.to_string()),
         }

@@ -64,7 +64,7 @@ impl Carbon {
     pub fn load(&mut self, folder: &Path, now: Now) -> Vec<String> {
         let files = match config::load(folder) {
             Ok(files) => files,
-            Err(why) => return vec![format!("{why}: carbon servers stay as they were")],
+            Err(why) => return vec![format!("{why}; keeping the previous carbon configuration")],
         };
         let (mut former, mut wrong) = (std::mem::take(&mut self.destinations), Vec::new());
         for (file, read) in files {
@@ -74,11 +74,13 @@ impl Carbon {
                 (Ok(config), Some(old)) if old.config == config => old,
                 (Ok(config), old) => self.destination(file, config, old.as_ref(), now),
                 (Err(why), Some(old)) => {
-                    wrong.push(format!("{why}; this carbon server stays as it was"));
+                    wrong.push(format!(
+                        "{why}; keeping the previous settings for this carbon server"
+                    ));
                     old
                 }
                 (Err(why), None) => {
-                    wrong.push(format!("{why}; nothing is sent to this carbon server"));
+                    wrong.push(format!("{why}; no metrics are sent to this carbon server"));
                     continue;
                 }
             };
@@ -165,7 +167,7 @@ impl Destination {
                 self.link.write(bytes, now.steady);
             }
         }
-        broken.map(|why| format!("carbon at {}:{}: {why}", self.config.host, self.config.port()))
+        broken.map(|why| format!("carbon server {}:{}: {why}", self.config.host, self.config.port()))
     }
 
     /// The first interval after the last one written, if it was measured: its number, its passes, the date in
@@ -328,7 +330,10 @@ mod tests {
         // A megabyte and a half an interval; the kernel takes some of them.
         world.others = 10_000;
         let said = world.pass(100);
-        assert!(said.iter().any(|line| line.contains("does not take")), "{said:?}");
+        assert!(
+            said.iter().any(|line| line.contains("is not reading data")),
+            "{said:?}"
+        );
     }
 
     #[test]
@@ -347,11 +352,11 @@ mod tests {
         assert_eq!(wrong.len(), 2, "{wrong:?}");
         assert!(wrong[0].contains("a.carbon.yaml:1"), "{}", wrong[0]);
         assert!(
-            wrong[0].ends_with(" or name; this carbon server stays as it was"),
+            wrong[0].ends_with(" of the carbon server; keeping the previous settings for this carbon server"),
             "{}",
             wrong[0]
         );
-        assert!(wrong[1].contains("c.carbon.yaml:1") && wrong[1].contains("nothing is sent"));
+        assert!(wrong[1].contains("c.carbon.yaml:1") && wrong[1].contains("no metrics are sent"));
         // The second one goes on where it was.
         let all: Vec<_> = carbon
             .destinations

@@ -45,7 +45,7 @@ impl AddressPolicy {
     /// Explains why [`AddressPolicy::allows`] has rejected an address.
     pub fn rejection_reason(&self) -> String {
         match self.networks.is_empty() {
-            true => "this node has reached it at a private address, and does not fall back to a public one unless --network includes it".into(),
+            true => "this node has reached that peer at a private address, and does not fall back to a public one unless --network includes it".into(),
             false => format!("the address is outside the cluster network {}", Subnet::list(&self.networks)),
         }
     }

@@ -18,7 +18,7 @@ impl Packet {
         let packet = decode_packet(&mut d).map_err(|e| e.to_string())?;
         match d.position() == bytes.len() {
             true => Ok(packet),
-            false => Err("there is more after the packet".into()),
+            false => Err("unexpected data after the end of the packet".into()),
         }
     }
 
@@ -57,7 +57,7 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<Packet, Error> {
     match length {
         Some(2) => {}
         None if d.datatype()? == Type::Break => d.skip()?,
-        _ => return Err(Error::message("a packet has two parts")),
+        _ => return Err(Error::message("expected a packet with exactly two elements")),
     }
     let kind = match kind.as_str() {
         "Ping" => Kind::Ping {
@@ -67,7 +67,7 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<Packet, Error> {
             ping_time: required(ping_time, "ping_time")?,
             peer_time: required(peer_time, "peer_time")?,
         },
-        _ => return Err(Error::message("neither Ping nor Pong")),
+        _ => return Err(Error::message("unknown packet type, expected Ping or Pong")),
     };
     Ok(Packet {
         cluster: required(cluster, "cluster")?,
@@ -149,7 +149,8 @@ fn decode_report(d: &mut Decoder<'_>) -> Result<Report, Error> {
 fn decode_id(d: &mut Decoder<'_>) -> Result<MachineId, Error> {
     skip_tags(d)?;
     if d.datatype()? == Type::Bytes {
-        return MachineId::from_bytes(d.bytes()?).ok_or_else(|| Error::message("a machine id has 16 bytes"));
+        return MachineId::from_bytes(d.bytes()?)
+            .ok_or_else(|| Error::message("a machine ID must be 16 bytes long"));
     }
     text(d, 64)?.parse().map_err(Error::message)
 }
@@ -194,7 +195,7 @@ fn text(d: &mut Decoder<'_>, most: usize) -> Result<String, Error> {
     for part in d.str_iter()? {
         whole.push_str(part?);
         if whole.len() > most {
-            return Err(Error::message(format!("a text is longer than {most} bytes")));
+            return Err(Error::message(format!("a string is longer than {most} bytes")));
         }
     }
     Ok(whole)
@@ -211,7 +212,7 @@ fn pair<T>(
     match length {
         Some(2) => Ok(pair),
         None if d.datatype()? == Type::Break => d.skip().map(|()| pair),
-        _ => Err(Error::message("a pair has two parts")),
+        _ => Err(Error::message("expected a pair with exactly two elements")),
     }
 }
 

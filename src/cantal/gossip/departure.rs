@@ -36,9 +36,9 @@ impl Gossip {
         }
         match found[..] {
             [] if address.is_some_and(|address| self.hosts.remove(&address)) => Ok(host.into()),
-            [] => Err(format!("no machine has the name, identity or address {host:?}")),
+            [] => Err(format!("no node has the name, machine ID or address {host:?}; list the nodes with cantal peers")),
             [(_, peer)] if peer.is_alive(now.steady) => Err(format!(
-                "{:?} is alive: it was heard {} s ago, and can be removed when its cantal-agent is stopped, or has been silent for {} s",
+                "cannot remove {:?}: the node is alive (last seen {} s ago); stop its cantal agent, or wait until it has been unreachable for {} s",
                 peer.name,
                 peer.silence(now.steady) / 1000,
                 DOUBT / 1000
@@ -55,7 +55,7 @@ impl Gossip {
             _ => {
                 let ids: Vec<_> = found.iter().map(|(id, _)| id.to_string()).collect();
                 Err(format!(
-                    "{host:?} stands for {} machines: use one of their identities, {}",
+                    "{host:?} matches {} nodes; use one of their machine IDs: {}",
                     ids.len(),
                     ids.join(", ")
                 ))

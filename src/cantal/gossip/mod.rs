@@ -217,13 +217,16 @@ impl Gossip {
         let packet = match Packet::decode(bytes) {
             Ok(packet) => packet,
             Err(why) => {
-                let text = format!("A packet from {from} is not understood: {why}");
-                return self.log.push(("packets that are not understood", text));
+                let text = format!("ignoring a malformed gossip packet from {from}: {why}");
+                return self.log.push(("malformed packets", text));
             }
         };
         if packet.cluster != self.me.cluster {
-            let text = format!("{from} is of another cluster, {:?}: ignored", packet.cluster);
-            return self.log.push(("machines of other clusters", text));
+            let text = format!(
+                "ignoring {from}: it belongs to another cluster, {:?}; check --cluster-name",
+                packet.cluster
+            );
+            return self.log.push(("nodes of other clusters", text));
         }
         if packet.me.id == self.me.id {
             return self.hear_own_id(from, &packet.me);
@@ -231,7 +234,7 @@ impl Gossip {
         let was_requested = self.hosts.remove(&from);
         if !self.policy.allows(&packet.me.id, &from) {
             let reason = self.policy.rejection_reason();
-            let text = format!("Ignoring packets from {:?} at {from}: {reason}", packet.me.name);
+            let text = format!("ignoring packets from {:?} at {from}: {reason}", packet.me.name);
             return self.log.push(("packets from outside the cluster network", text));
         }
         if was_requested && matches!(packet.kind, Kind::Pong { .. }) {
@@ -271,12 +274,12 @@ impl Gossip {
         self.hosts.remove(&from);
         if (&node.host, &node.name) != (&self.me.host, &self.me.name) || node.addresses != self.me.addresses {
             let text = format!(
-                "{:?} at {from} has the same machine id as this machine, {}: make a new {} on one of them",
+                "{:?} at {from} has the same machine ID as this node, {}; regenerate {} on one of them",
                 node.name,
                 self.me.id,
                 crate::cluster::MACHINE_ID
             );
-            self.log.push(("machine ids that are not unique", text));
+            self.log.push(("duplicate machine IDs", text));
         }
     }
 
@@ -285,10 +288,10 @@ impl Gossip {
     fn hear(&mut self, from: SocketAddr, packet: &Packet, now: Now) -> bool {
         let Some(peer) = self.peers.known_or_new(packet.me.id, true, now.steady) else {
             let text = format!(
-                "{from} is ignored: {} machines are known already, and there is no room for more",
+                "ignoring {from}: the limit of {} known nodes has been reached",
                 peers::MAX_PEERS
             );
-            self.log.push(("too many machines", text));
+            self.log.push(("the node limit", text));
             return false;
         };
         match packet.kind {
@@ -315,10 +318,10 @@ impl Gossip {
         }
         if !peer.name.is_empty() && (&peer.name, &peer.host) != (&packet.me.name, &packet.me.host) {
             let text = format!(
-                "The machine {} was {:?} and is {:?} at {from}; if both run, they have the same machine id",
+                "node {} changed its name from {:?} to {:?} at {from}; if these are two running nodes, give one of them a new machine ID",
                 packet.me.id, peer.name, packet.me.name
             );
-            self.log.push(("machines that change their names", text));
+            self.log.push(("renamed nodes", text));
         }
         if peer.is_confirmed && peer.primary != Some(from) {
             // It answers elsewhere: that is where it is, until it falls silent.

@@ -337,7 +337,9 @@ pub(super) mod tests {
             assert!(Packet::decode(&bytes[..end]).is_err(), "{end}");
         }
         let longer = [bytes.as_slice(), &[0]].concat();
-        assert!(Packet::decode(&longer).unwrap_err().contains("more after"));
+        assert!(Packet::decode(&longer)
+            .unwrap_err()
+            .contains("data after the end"));
         let long = Packet {
             cluster: "x".repeat(MAX_NAME + 1),
             ..ping()

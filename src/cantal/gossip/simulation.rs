@@ -250,7 +250,7 @@ fn a_host_that_does_not_answer_is_given_up_and_can_be_added_again() {
     let [(_, text)] = &cluster.log[..] else {
         panic!("{:?}", cluster.log)
     };
-    assert!(text.starts_with("10.1.0.2:22682 does not answer"), "{text}");
+    assert!(text.starts_with("no response from 10.1.0.2:22682"), "{text}");
     cluster.down[1] = false;
     let now = cluster.now(0);
     cluster.nodes[0].add_host(address(1), now).unwrap();
@@ -350,7 +350,7 @@ fn one_machine_id_for_two_machines_is_remarked_and_other_clusters_are_ignored() 
     cluster.join_all();
     cluster.run(3000);
     let text = &cluster.log.first().unwrap().1;
-    assert!(text.contains("has the same machine id as this machine"), "{text}");
+    assert!(text.contains("has the same machine ID as this node"), "{text}");
     assert_eq!(cluster.alive(), [0, 0]);
     let other = Identity {
         cluster: "other\n".into(),
@@ -361,7 +361,10 @@ fn one_machine_id_for_two_machines_is_remarked_and_other_clusters_are_ignored() 
     cluster.join_all();
     cluster.run(3000);
     let text = &cluster.log.first().unwrap().1;
-    assert!(text.contains("of another cluster, \"other\\n\""), "{text}");
+    assert!(
+        text.contains("belongs to another cluster, \"other\\n\""),
+        "{text}"
+    );
     assert_eq!(cluster.alive(), [0, 0]);
 }
 

@@ -24,7 +24,9 @@ impl Gossip {
     /// be told the same list. Errors say why it makes no sense.
     pub fn add_host(&mut self, address: SocketAddr, now: Now) -> Result<(), String> {
         if !is_usable(&address) {
-            return Err(format!("{address} is not the address of a machine"));
+            return Err(format!(
+                "{address} is not a usable node address; specify the IP address and port of another agent"
+            ));
         }
         if !self.policy.is_in_networks(&address) {
             return Err(format!(
@@ -36,7 +38,7 @@ impl Gossip {
             return Ok(());
         }
         if !self.hosts.add(address, false, now.steady) {
-            return Err("too many hosts are being added already".into());
+            return Err("too many added nodes have not responded yet; try again later".into());
         }
         self.ask_hosts(now);
         Ok(())
@@ -99,9 +101,9 @@ impl Gossip {
         }
         for address in given_up {
             let text = format!(
-                "{address} does not answer: is cantal-agent running there with the same --cluster-name?"
+                "no response from {address}; check that cantal agent is running there with the same --cluster-name"
             );
-            self.log.push(("a host that was added", text));
+            self.log.push(("added nodes", text));
         }
     }
 }

@@ -138,19 +138,21 @@ impl History {
         (&mut file).take(HEAD.len() as u64).read_to_end(&mut bytes)?;
         // What is not ours may be of any size.
         if bytes != HEAD || file.metadata()?.len() > LARGEST {
-            return Err(wrong("it is of another version, or no history"));
+            return Err(wrong(
+                "not a cantal history file, or written by an incompatible version",
+            ));
         }
         file.take(LARGEST).read_to_end(&mut bytes)?;
         let (content, digest) = bytes
             .len()
             .checked_sub(DIGEST)
             .and_then(|at| bytes.split_at_checked(at))
-            .ok_or(wrong("it is cut off"))?;
+            .ok_or(wrong("the file is truncated"))?;
         if Blake2b512::digest(content)[..] != *digest {
-            return Err(wrong("its checksum is wrong"));
+            return Err(wrong("the file is corrupt (checksum mismatch)"));
         }
-        let items = content.get(HEAD.len()..).ok_or(wrong("it is cut off"))?;
-        *self = History::decode(items, self.limits, now).ok_or(wrong("it is damaged"))?;
+        let items = content.get(HEAD.len()..).ok_or(wrong("the file is truncated"))?;
+        *self = History::decode(items, self.limits, now).ok_or(wrong("the file is corrupt"))?;
         Ok(())
     }
 

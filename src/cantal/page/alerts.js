@@ -22,12 +22,12 @@ const sheet = (name, empty) =>
         value: row => row.severity,
         show: row => el("span", { class: marked(row.severity) }, row.severity),
       },
-      { name: "What", value: row => row.text, show: row => el("a", { href: more(row.key) }, row.text) },
+      { name: "Alert", value: row => row.text, show: row => el("a", { href: more(row.key) }, row.text) },
       { name: "Rule", value: row => row.rule },
-      { name: "For", value: row => row.age, unit: "s" },
+      { name: "Duration", value: row => row.age, unit: "s" },
     ],
   });
-const now = sheet("alerts", "Nothing is wrong."),
+const now = sheet("alerts", "No alerts are firing on this node."),
   soon = sheet("waiting", "");
 
 function event({ time, text, is_wrong: isWrong }, clock) {
@@ -45,20 +45,21 @@ function draw([{ time }, { rules, alerts, waiting, unmatched }, { events }]) {
   const aged = list => list.map(one => ({ ...one, age: (time - one.since) / 1000 }));
   show(
     document.querySelector("main"),
-    heading("Alerts"),
+    heading("Alerts on this node"),
+    el("p", { class: "quiet" }, "For the alerts of other nodes, see the ", el("a", { href: "/cluster" }, "Cluster"), " page."),
     now(aged(alerts)),
     el(
       "p",
       { class: "quiet" },
-      "Crash loops, silent machines, disks, memory, clocks and schedules are watched without a rule. ",
+      "Built-in alerts cover crash loops, unreachable nodes, disks, memory, clocks and schedules. ",
       el("code", {}, "alerts.yaml"),
-      rules ? ` has ${rules} more.` : " can add rules, and a command that tells you.",
+      rules ? ` adds ${rules} custom rule${rules === 1 ? "" : "s"}.` : " can add custom rules and a notification command.",
     ),
     unmatched.length
-      ? [el("h2", {}, "Rules that have nothing to look at"), unmatched.map(({ rule, text }) => el("p", { class: "warn" }, `${rule}: ${text}`))]
+      ? [el("h2", {}, "Rules that match no series"), unmatched.map(({ rule, text }) => el("p", { class: "warn" }, `${rule}: ${text}`))]
       : null,
-    waiting.length ? [el("h2", {}, "Wrong, but not yet for long enough"), soon(aged(waiting))] : null,
-    el("h2", {}, "What has happened"),
+    waiting.length ? [el("h2", {}, "Pending alerts"), soon(aged(waiting))] : null,
+    el("h2", {}, "Recent events"),
     events.length
       ? el(
           "div",
@@ -69,7 +70,7 @@ function draw([{ time }, { rules, alerts, waiting, unmatched }, { events }]) {
             events.slice(0, 200).map(one => event(one, time)),
           ),
         )
-      : el("p", { class: "quiet" }, "Nothing since the agent began."),
+      : el("p", { class: "quiet" }, "No events since the agent started."),
   );
 }
 

@@ -11,32 +11,32 @@ const id = key => JSON.stringify(Object.entries(key).sort());
 const sheet = table({
   name: "numbers",
   key: row => id(row.key),
-  sort: "Program",
+  sort: "Application",
   find: row => Object.values(row.key).join(" "),
-  empty: "No program publishes numbers. The manual tells how: two files and a variable are all it takes.",
+  empty: "No application publishes metrics. To publish some, see Application metrics in the manual.",
   columns: [
-    { name: "Program", value: row => row.owner },
+    { name: "Application", value: row => row.owner },
     {
-      name: "Number",
+      name: "Metric",
       value: row => `${row.key.group}.${row.key.metric}`,
       show: row => el("a", { href: row.href }, `${row.key.group}.${row.key.metric}`),
     },
     { name: "Value", value: row => row.value, show: row => amount(row.value, row.unit), unit: "" },
     { name: "Last minute", show: row => spark(row.curve, { label: `${row.key.metric} of ${row.owner}` }) },
-    { name: "In all", value: row => row.total, unit: "", narrow: false },
+    { name: "Total", value: row => row.total, unit: "", narrow: false },
     { name: "PID", value: row => row.key.pid, narrow: false },
   ],
 });
 const states = table({
   name: "states",
   key: row => id(row.key),
-  sort: "Program",
+  sort: "Application",
   find: row => row.text,
   columns: [
-    { name: "Program", value: row => row.owner },
-    { name: "Part or instance", value: row => row.key.state ?? row.key.metric },
+    { name: "Application", value: row => row.owner },
+    { name: "Component or instance", value: row => row.key.state ?? row.key.metric },
     { name: "State", value: row => row.text },
-    { name: "For", value: row => row.age, unit: "s" },
+    { name: "Duration", value: row => row.age, unit: "s" },
   ],
 });
 
@@ -66,8 +66,8 @@ function draw([{ all }, { metrics }, { time }, answers]) {
   show(
     document.querySelector("main"),
     heading("Applications"),
-    el("p", { class: "quiet" }, "What programs publish about themselves. For counters it is the change per second."),
-    doing.length ? [el("h2", {}, "States"), states(doing), el("h2", {}, "Numbers")] : null,
+    el("p", { class: "quiet" }, "Metrics published by applications on this node. Counters are shown as rates per second."),
+    doing.length ? [el("h2", {}, "States"), states(doing), el("h2", {}, "Metrics")] : null,
     sheet(rows),
   );
 }

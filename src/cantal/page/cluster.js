@@ -34,43 +34,43 @@ function tile(machine) {
     { class: "tile" },
     head,
     alert ? el("div", { class: alert.mark }, alert.text) : null,
-    el("div", { class: level(recent(used), 80, 95) }, `Processors ${percent(recent(used))}`),
-    spark(used, { max: 100, label: "Processors" }),
+    el("div", { class: level(recent(used), 80, 95) }, `CPU ${percent(recent(used))}`),
+    spark(used, { max: 100, label: "CPU usage" }),
     el("div", { class: level((100 * last(taken)) / size, 85, 95) }, `Memory ${bytes(last(taken))} of ${bytes(size)}`),
     spark(taken, { max: size, label: "Memory" }),
-    el("span", { class: "quiet" }, `load ${amount(last(values(load)))} on ${Math.round(recent(total) / 100)} processors`),
+    el("span", { class: "quiet" }, `load average ${amount(last(values(load)))}, ${Math.round(recent(total) / 100)} CPUs`),
   );
 }
 
 function standing(row) {
   if (row.is_alive) return el("span", { class: "good" }, "● alive");
   const state = row.has_left
-    ? el("span", { class: "quiet" }, `○ left, silent ${row.silent}`)
-    : el("span", { class: "bad" }, `○ silent ${row.silent}`);
+    ? el("span", { class: "quiet" }, `○ left, unreachable ${row.silent}`)
+    : el("span", { class: "bad" }, `○ unreachable ${row.silent}`);
   return el(
     "span",
     {},
     state,
     " ",
-    el("button", { onclick: () => ask("/v2/peers/remove", { host: row.id }, `${row.name} is forgotten.`) }, "Remove"),
+    el("button", { onclick: () => ask("/v2/peers/remove", { host: row.id }, `${row.name} was removed.`) }, "Remove"),
   );
 }
 
 const sheet = table({
   name: "machines",
   key: row => row.id,
-  sort: "Machine",
+  sort: "Node",
   find: row => `${row.id} ${row.hostname} ${row.addresses.join(" ")}`,
-  empty: "No other machine is known yet.",
+  empty: "No other nodes are known yet.",
   columns: [
-    { name: "Machine", value: row => row.name, show: row => link(row.name, row.primary_addr) },
-    { name: "State", value: row => (row.is_alive ? "alive" : row.has_left ? "left" : "silent"), show: standing },
+    { name: "Node", value: row => row.name, show: row => link(row.name, row.primary_addr) },
+    { name: "State", value: row => (row.is_alive ? "alive" : row.has_left ? "left" : "unreachable"), show: standing },
     { name: "Address", value: row => row.primary_addr },
     { name: "Round trip", value: row => row.roundtrip, unit: "ms" },
-    { name: "Knows machines", value: row => row.peers, unit: "", narrow: false },
+    { name: "Peers", value: row => row.peers, unit: "", narrow: false },
     { name: "Known for", value: row => row.age, unit: "s", narrow: false },
-    { name: "Asked", value: row => row.probes_sent, unit: "", narrow: false },
-    { name: "Answered", value: row => row.pongs_received, unit: "", narrow: false },
+    { name: "Pings sent", value: row => row.probes_sent, unit: "", narrow: false },
+    { name: "Replies", value: row => row.pongs_received, unit: "", narrow: false },
   ],
 });
 
@@ -88,7 +88,7 @@ function ask(url, value, done) {
 
 function add(event) {
   event.preventDefault();
-  ask("/v2/peers", { addr: event.target.elements.addr.value }, "The machine is being asked.");
+  ask("/v2/peers", { addr: event.target.elements.addr.value }, "Contacting the node.");
 }
 
 function draw() {
@@ -97,7 +97,7 @@ function draw() {
     return show(
       main,
       heading("Cluster"),
-      el("p", {}, "This agent is in no cluster: it was started without ", el("code", {}, "--cluster-name"), "."),
+      el("p", {}, "This agent is not in a cluster because it was started without ", el("code", {}, "--cluster-name"), "."),
       el("div", { class: "tiles" }, Object.entries(machines).map(([id, machine]) => tile({ ...machine, alert: alerts.get(id) }))),
     );
   }
@@ -109,10 +109,10 @@ function draw() {
   }));
   const silent = peers
     .filter(peer => !machines[peer.id] && !peer.has_left)
-    .map(peer => ({ name: peer.name, address: peer.primary_addr, error: "silent" }));
+    .map(peer => ({ name: peer.name, address: peer.primary_addr, error: "unreachable" }));
   const rows = peers.map(peer => ({
     ...peer,
-    silent: peer.last_report_direct ? `for ${ago(status.time, peer.last_report_direct)}` : "always",
+    silent: peer.last_report_direct ? `for ${ago(status.time, peer.last_report_direct)}` : "(never reached)",
     age: (status.time - peer.known_since) / 1000,
   }));
   const alive = peers.filter(peer => peer.is_alive).length + 1,
@@ -122,10 +122,10 @@ function draw() {
   const order = (a, b) => need(b) - need(a) || byName(a.name, b.name);
   show(
     main,
-    heading(`Cluster ${status.cluster_name}`),
-    el("p", { class: alive === all ? "quiet" : "bad" }, `${alive} of ${all} machines are alive`),
+    heading(`Cluster: ${status.cluster_name}`),
+    el("p", { class: alive === all ? "quiet" : "bad" }, `${alive} of ${all} nodes are alive`),
     el("div", { class: "tiles" }, [...answered, ...silent].sort(order).map(tile)),
-    el("h2", {}, "The others, as this machine reaches them"),
+    el("h2", {}, "Peers, as seen from this node"),
     sheet(rows),
     el(
       "form",
@@ -135,12 +135,12 @@ function draw() {
         {},
         el("input", { name: "addr", placeholder: "10.1.0.2:22682", "aria-label": "Address of another agent" }),
         " ",
-        el("button", {}, "Add machine"),
+        el("button", {}, "Add node"),
         " ",
         el(
           "span",
           { class: "quiet" },
-          pending.map(host => `${host.addr} has not answered yet. `),
+          pending.map(host => `${host.addr} has not responded yet. `),
           said,
         ),
       ),
@@ -150,9 +150,9 @@ function draw() {
       : el(
           "p",
           { class: "quiet" },
-          "Everybody who reaches this page can add machines: ",
+          "Anyone who can reach this page can add nodes. Create the cluster key ",
           el("code", {}, "/etc/orchestration.key"),
-          " prevents that.",
+          " to require a login.",
         ),
   );
 }

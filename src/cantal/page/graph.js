@@ -40,13 +40,13 @@ const main = document.querySelector("main");
 
 /** What the agent tells of itself, with `group=cantal`. It describes none of them, since programs may have the same names. */
 const OWN = new Map([
-  ["alerts", "alerts that this machine has"],
-  ["history_bytes", "memory that its samples take"],
-  ["num_peers", "other machines that it knows"],
-  ["num_stale", "other machines of which nobody has heard for ten minutes"],
-  ["scan_duration", "milliseconds that it took to measure everything once"],
-  ["series", "series that it keeps"],
-].map(([name, text]) => [name, `Of the agent (group=cantal): ${text}`]));
+  ["alerts", "alerts firing on this node"],
+  ["history_bytes", "memory used by stored samples"],
+  ["num_peers", "known peers"],
+  ["num_stale", "peers that no node has reached for ten minutes"],
+  ["scan_duration", "duration of the last metric collection, milliseconds"],
+  ["series", "stored series"],
+].map(([name, text]) => [name, `Agent metric (group=cantal): ${text}`]));
 
 const sheet = table({
   name: "metrics",
@@ -58,20 +58,20 @@ const sheet = table({
       value: row => row.name,
       show: row => el("a", { href: graph(row.name.replace(/[^\w.]/g, "\\$&")) }, row.name),
     },
-    { name: "What it is", value: row => row.about ?? OWN.get(row.name) ?? "" },
+    { name: "Description", value: row => row.about ?? OWN.get(row.name) ?? "" },
     { name: "Series", value: row => row.series, unit: "", narrow: false },
-    { name: "Distinguished by", value: row => row.names.join(", "), narrow: false },
+    { name: "Labels", value: row => row.names.join(", "), narrow: false },
   ],
 });
 
 /** What the page begins with: a title, and a question with what follows from it. */
 const FIRST = [
-  ["Processors, 100 % each", "cpu.(user|system|iowait|steal)"],
+  ["CPU usage (100 % per CPU)", "cpu.(user|system|iowait|steal)"],
   ["Memory", "memory.(MemAvailable|Cached|Buffers|SwapFree)"],
-  ["Disks", "disk.(read|write).bytes", "device"],
+  ["Disk I/O", "disk.(read|write).bytes", "device"],
   ["Network", "net.interface.[rt]x.bytes", "interface"],
-  ["Room on disks", "filesystem.available"],
-  ["Memory of groups", "cgroup.memory.working_set"],
+  ["Free disk space", "filesystem.available"],
+  ["Memory by cgroup", "cgroup.memory.working_set"],
   ["Processes and threads", "proc_total|processes.count"],
   ["Temperatures", "(sensor|zone).temperature"],
 ];
@@ -101,8 +101,8 @@ function form(metrics, names) {
       value: q,
       list: "known",
       size: 50,
-      placeholder: "METRIC NAME=VALUE …",
-      "aria-label": "Question",
+      placeholder: "METRIC LABEL=VALUE …",
+      "aria-label": "Query",
       autocomplete: "off",
       spellcheck: "false",
     }),
@@ -113,15 +113,15 @@ function form(metrics, names) {
     ),
     select("as", as, [
       ["", "automatic"],
-      ["rate", "change per second"],
-      ["value", "the value itself"],
+      ["rate", "rate per second"],
+      ["value", "raw value"],
     ]),
     select("sum", sum, [["", "each series"], ["all", "sum of all"], ...names.map(name => [`by ${name}`, `sum by ${name}`])]),
-    el("label", {}, el("input", { type: "checkbox", name: "all", value: 1, checked: all }), " all machines"),
+    el("label", {}, el("input", { type: "checkbox", name: "all", value: 1, checked: all }), " all nodes"),
     (isFixed ? ["from", "to"] : ["last"]).map(name =>
       el("input", { type: "hidden", name, value: name === "last" ? chosen() : address.get(name) }),
     ),
-    el("button", {}, "Draw"),
+    el("button", {}, "Plot"),
   );
 }
 
@@ -136,7 +136,7 @@ function moves() {
     { class: "filter" },
     button("← Earlier", from - wide / 2, to - wide / 2),
     button("Later →", from + wide / 2, to + wide / 2),
-    button("Wider", from - wide / 2, to + wide / 2),
+    button("Zoom out", from - wide / 2, to + wide / 2),
     el("a", { href: next.search }, "Now"),
   );
 }
@@ -181,7 +181,7 @@ async function withNames({ times, series }) {
   return {
     times,
     series: series.map(({ key, values }) => ({
-      key: key.pid ? { ...key, pid: names.get(key.pid) ?? `${key.pid} ended` } : key,
+      key: key.pid ? { ...key, pid: names.get(key.pid) ?? `${key.pid} exited` } : key,
       values,
     })),
   };
@@ -263,8 +263,8 @@ function draw({ metrics, plots = [], matching = [], answer, measure }) {
       heading("Graph", times()),
       form(metrics, names),
       el("div", { class: "plots" }, plots.map(small)),
-      el("h2", {}, "All that is measured"),
-      el("p", { class: "quiet" }, "A metric may be a regular expression: net.interface.[rt]x.bytes"),
+      el("h2", {}, "All metrics"),
+      el("p", { class: "quiet" }, "The metric name may be a regular expression, such as net.interface.[rt]x.bytes"),
       list(),
     );
   const found = answer.series,
@@ -291,15 +291,15 @@ function draw({ metrics, plots = [], matching = [], answer, measure }) {
             choose: go,
           }),
         )
-      : [el("p", { class: "bad" }, "There are no such series in this time. These are measured:"), list()],
-    found.length > MOST ? el("p", { class: "quiet" }, `The greatest ${MOST} of ${found.length} series.`) : null,
+      : [el("p", { class: "bad" }, "No series match the query in this time range. These metrics are available:"), list()],
+    found.length > MOST ? el("p", { class: "quiet" }, `Showing the top ${MOST} of ${found.length} series.`) : null,
     series.length
       ? el(
           "p",
           { class: "quiet" },
-          "Mark a time in the plot to look at it closely. The address of this page leads anybody here.",
+          "Drag across the chart to zoom in. Share the URL of this page to share the chart.",
           (isFixed ? Date.now() - from : span()) > HOUR
-            ? " Each point is half a minute: single samples are kept for an hour, those of processes no longer."
+            ? " Each point covers 30 seconds. Raw samples and per-process metrics are kept for only one hour."
             : null,
         )
       : null,

@@ -29,19 +29,19 @@ const SHARE = 1 / 10000;
 const sheet = table({
   name: "groups",
   key: row => row.name,
-  sort: "Processor",
-  empty: "No control group has processes.",
+  sort: "CPU",
+  empty: "No cgroups contain processes.",
   columns: [
     {
-      name: "Group",
+      name: "Cgroup",
       value: row => row.name,
       show: row => el("a", { href: `/groups?${new URLSearchParams({ name: row.name })}` }, row.name),
     },
-    { name: "Processor", value: row => row.processor, unit: "%" },
-    { name: "Last minute", show: row => spark(row.curve, { max: 100, label: `Processor use of ${row.name}` }), narrow: false },
+    { name: "CPU", value: row => row.processor, unit: "%" },
+    { name: "Last minute", show: row => spark(row.curve, { max: 100, label: `CPU usage of ${row.name}` }), narrow: false },
     { name: "Memory", value: row => row.memory, unit: "B" },
     { name: "Limit", value: row => row.limit, unit: "B", narrow: false },
-    { name: "Disks", value: row => row.disks, unit: "B/s", narrow: false },
+    { name: "Disk I/O", value: row => row.disks, unit: "B/s", narrow: false },
     { name: "Processes and threads", value: row => row.pids, unit: "", narrow: false },
   ],
 });
@@ -67,7 +67,7 @@ function all({ used, disks, sizes }) {
       pids: level("pids.current"),
     };
   });
-  show(main, heading("Groups"), el("p", { class: "quiet" }, "Each container and each service is a group."), sheet(rows));
+  show(main, heading("Cgroups"), el("p", { class: "quiet" }, "Resource usage by cgroup. Containers and system services usually have one cgroup each."), sheet(rows));
 }
 
 const ONE = () => {
@@ -111,14 +111,14 @@ function one([{ all }, { times: used, sizes, disks, waits, pids }]) {
       "div",
       { class: "plots" },
       draw(
-        "Processor",
+        "CPU usage",
         "%",
         used,
         "cpu.",
         SHARE,
         ["user", "user"],
         ["system", "system"],
-        ["throttled_time", "held back by its limit"],
+        ["throttled_time", "throttled"],
       ),
       draw(
         "Memory",
@@ -126,28 +126,28 @@ function one([{ all }, { times: used, sizes, disks, waits, pids }]) {
         sizes,
         "memory.",
         1,
-        ["current", "all"],
-        ["anonymous", "of programs"],
-        ["file", "cached files"],
-        ["swap", "on swap"],
+        ["current", "total"],
+        ["anonymous", "anonymous"],
+        ["file", "page cache"],
+        ["swap", "swap"],
         ["limit", "limit"],
       ),
-      draw("Disks", "B/s", disks, "io.", 1, ["read_bytes", "read"], ["write_bytes", "written"]),
+      draw("Disk I/O", "B/s", disks, "io.", 1, ["read_bytes", "read"], ["write_bytes", "written"]),
       draw(
-        "Time that something waited for",
+        "Pressure (PSI)",
         "%",
         waits,
         "",
         SHARE,
-        ["cpu.pressure", "processors"],
+        ["cpu.pressure", "CPU"],
         ["memory.pressure", "memory"],
-        ["io.pressure", "disks"],
+        ["io.pressure", "I/O"],
       ),
-      draw("Processes and threads", "", pids, "pids.", 1, ["current", "there are"]),
+      draw("Processes and threads", "", pids, "pids.", 1, ["current", "current"]),
     ),
-    el("h2", {}, `Its processes: ${inside.length}`),
+    el("h2", {}, `Processes: ${inside.length}`),
     el("div", { class: "scroll" }, el("table", {}, inside.slice(0, 100).map(row))),
-    el("p", {}, el("a", { href: "/groups" }, "All groups")),
+    el("p", {}, el("a", { href: "/groups" }, "All cgroups")),
   );
 }
 

@@ -119,14 +119,14 @@ function figures(cpu, { total, used, swapped }, { disk, net, load }) {
   return el(
     "div",
     { class: "tiles figures" },
-    tile("Processors", percent(busy), `of ${cores}; load ${amount(now)}`, level(busy, 80, 95)),
+    tile("CPU usage", percent(busy), `of ${cores} CPUs; load average ${amount(now)}`, level(busy, 80, 95)),
     tile(
       "Memory",
       bytes(last(used)),
-      `of ${bytes(total)}${last(swapped) > 0 ? `; ${bytes(last(swapped))} on swap` : ""}`,
+      `of ${bytes(total)}${last(swapped) > 0 ? `; ${bytes(last(swapped))} swapped` : ""}`,
       level((100 * last(used)) / total, 85, 95),
     ),
-    tile("Disks", speed(read === null ? null : read + written), `${speed(read)} read, ${speed(written)} written`),
+    tile("Disk I/O", speed(read === null ? null : read + written), `${speed(read)} read, ${speed(written)} written`),
     tile("Network", speed(received === null ? null : received + sent), `${speed(received)} in, ${speed(sent)} out`),
   );
 }
@@ -149,37 +149,37 @@ function plots(cpu, memory, { memory: sizes, pressure, disk, net, load }) {
     "div",
     { class: "plots" },
     computed(
-      "Processors",
+      "CPU usage",
       "%",
       cpu.times,
       100,
       [
         { name: "user", values: cpu.user },
         { name: "system", values: cpu.system },
-        { name: "stolen", values: cpu.stolen, least: 0.5 },
-        { name: "waiting for disks", values: cpu.waiting },
+        { name: "steal", values: cpu.stolen, least: 0.5 },
+        { name: "iowait", values: cpu.waiting },
       ],
       true,
     ),
     computed("Memory", "B", [...sizes.times].reverse(), memory.total, [
       { name: "used", values: memory.used },
       { name: "cached", values: memory.cached },
-      { name: "on swap", values: memory.swapped, least: 0 },
+      { name: "swap", values: memory.swapped, least: 0 },
     ]),
-    draw("Disks", "B/s", disk, [line("disk.read.bytes", "read"), line("disk.write.bytes", "written")]),
+    draw("Disk I/O", "B/s", disk, [line("disk.read.bytes", "read"), line("disk.write.bytes", "written")]),
     draw("Network", "B/s", net, [line("net.interface.rx.bytes", "received"), line("net.interface.tx.bytes", "sent")]),
     draw(
-      "Time that something waited for",
+      "Pressure (PSI)",
       "%",
       pressure,
       [
-        line("pressure.cpu.some", "processors", share),
+        line("pressure.cpu.some", "CPU", share),
         line("pressure.memory.some", "memory", share),
-        line("pressure.io.some", "disks", share),
+        line("pressure.io.some", "I/O", share),
       ],
       10,
     ),
-    draw("Load", "", load, [line("load_avg_1min", "of a minute"), line("load_avg_15min", "of 15 minutes")]),
+    draw("Load average", "", load, [line("load_avg_1min", "1 min"), line("load_avg_15min", "15 min")]),
   );
 }
 
@@ -209,10 +209,10 @@ function processes({ processes }) {
     young.set(one.name, known ? { ...known, now: known.now + one.now, rss: known.rss + one.rss, count: known.count + 1 } : { ...one, count: 1 });
   }
   const busy = [...young.values(), ...all.filter(one => !one.young_percent)];
-  if (state.ended) busy.push({ name: state.ended.names.join(", ") || "short processes", now: state.ended.percent, used: [], rss: null });
+  if (state.ended) busy.push({ name: state.ended.names.join(", ") || "short-lived processes", now: state.ended.percent, used: [], rss: null });
   const who = ({ pid, name, count }) => [
     pid ? el("a", { href: `/processes?pid=${pid}` }, name) : name,
-    el("span", { class: "quiet" }, !pid ? " ended" : count > 1 ? ` × ${count}` : ` ${pid}`),
+    el("span", { class: "quiet" }, !pid ? " exited" : count > 1 ? ` × ${count}` : ` ${pid}`),
   ];
   const row = one =>
     el(
@@ -220,19 +220,19 @@ function processes({ processes }) {
       {},
       el("td", {}, who(one)),
       number(percent(one.now)),
-      curve(one.used, `Processor use of ${one.name}`),
+      curve(one.used, `CPU usage of ${one.name}`),
       number(bytes(one.rss)),
     );
   const top = (title, sort, those, order) =>
     list(
       title,
       `/processes?processes.sort=${sort}`,
-      ["Process", ">Processor", "", ">Memory"],
+      ["Process", ">CPU", "", ">Memory"],
       those.sort(order).slice(0, 8).map(row),
       "",
     );
   return [
-    top("Busiest processes", "Processor", busy, (a, b) => (b.now ?? 0) - (a.now ?? 0) || b.rss - a.rss),
+    top("Busiest processes", "CPU", busy, (a, b) => (b.now ?? 0) - (a.now ?? 0) || b.rss - a.rss),
     top("Largest processes", "Memory", all, (a, b) => b.rss - a.rss),
   ];
 }
@@ -251,15 +251,15 @@ function groups({ groups, sizes }) {
       {},
       el("td", {}, el("a", { href: `/groups?${new URLSearchParams({ name: one.name })}` }, one.name)),
       number(percent(one.now)),
-      curve(one.list, `Processor use of ${one.name}`),
+      curve(one.list, `CPU usage of ${one.name}`),
       number(bytes(one.size)),
     );
   return list(
-    "Busiest groups",
+    "Busiest cgroups",
     "/groups",
-    ["Group", ">Processor", "", ">Memory"],
+    ["Cgroup", ">CPU", "", ">Memory"],
     all.slice(0, 8).map(row),
-    "No control group has processes.",
+    "No cgroups contain processes.",
   );
 }
 
@@ -284,7 +284,7 @@ function fileSystems({ systems }) {
       number(bytes(size)),
     );
   });
-  return list("File systems", null, ["Mounted at", "", ">Used", ">Available", ">Size"], rows, "None are measured.");
+  return list("File systems", null, ["Mount point", "", ">Used", ">Available", ">Size"], rows, "No file systems are monitored.");
 }
 
 // The verdict waits for no curve, and none is drawn again for it.

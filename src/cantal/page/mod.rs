@@ -10,9 +10,9 @@ use crate::http::{Method, Ready, Request, Response};
 const FRAME: Frame<'_> = Frame {
     tool: "cantal",
     menu: &[
-        ("/", "Machine"),
+        ("/", "Overview"),
         ("/processes", "Processes"),
-        ("/groups", "Groups"),
+        ("/groups", "Cgroups"),
         ("/applications", "Applications"),
         ("/network", "Network"),
         ("/cluster", "Cluster"),
@@ -40,7 +40,7 @@ const SCRIPTS: [(&str, Option<&str>, &str); 10] = [
     ("/verdict.js", None, include_str!("verdict.js")),
 ];
 
-const WAITING: &str = "<p class=\"quiet\">Asking the agent… If this stays behind a proxy, add a slash to the address.</p><noscript>This page needs JavaScript; /api needs none.</noscript>";
+const WAITING: &str = "<p class=\"quiet\">Loading… If this page does not load behind a reverse proxy, add a trailing slash to the URL.</p><noscript>This page requires JavaScript. /api works without it.</noscript>";
 
 /// The answer to a request for a page or one of its files; `None`: it is for something else.
 pub fn page(request: &Request) -> Option<Response> {

@@ -27,13 +27,13 @@ const PORTS = [
   { name: "User", value: row => row.user, show: row => row.user, unit: "" },
   { name: "Address", value: row => row.addresses },
   { name: "Established", value: row => row.established, unit: "" },
-  { name: "All", value: row => row.all, unit: "", narrow: false },
-  { name: "Waiting to be sent", value: row => row.unsent, unit: "B", narrow: false },
-  { name: "Waiting to be read", value: row => row.unread, unit: "B", narrow: false },
+  { name: "Total", value: row => row.all, unit: "", narrow: false },
+  { name: "Send queue", value: row => row.unsent, unit: "B", narrow: false },
+  { name: "Receive queue", value: row => row.unread, unit: "B", narrow: false },
 ];
 const key = row => `${row.user} ${row.port}`;
-const served = table({ name: "served", key, sort: "Established", columns: PORTS, empty: "No program listens." });
-const used = table({ name: "used", key, sort: "Established", columns: PORTS, empty: "There are none." });
+const served = table({ name: "served", key, sort: "Established", columns: PORTS, empty: "No listening ports." });
+const used = table({ name: "used", key, sort: "Established", columns: PORTS, empty: "No outgoing connections." });
 
 /** One row for each user and port. */
 function ports(users, addresses) {
@@ -84,9 +84,9 @@ function draw([sockets, answers]) {
     heading("Network", times()),
     el("div", { class: "plots" }, curve("Received", "net.interface.rx.bytes"), curve("Sent", "net.interface.tx.bytes")),
     interfaces(rows),
-    el("h2", {}, "Ports that are served"),
+    el("h2", {}, "Listening ports"),
     served(ports(sockets.passive, one => some(one.listeners.map(socket => host(socket.local_address))))),
-    el("h2", {}, "Connections to others"),
+    el("h2", {}, "Outgoing connections"),
     used(ports(sockets.active, one => some((one.connections ?? []).map(socket => host(socket.remote_address))))),
   );
 }

@@ -93,7 +93,7 @@ export function times(most = Infinity) {
   };
   return el(
     "nav",
-    { class: "times", "aria-label": "Time that is shown" },
+    { class: "times", "aria-label": "Time range" },
     Object.keys(SPANS)
       .filter(name => SPANS[name] <= most)
       .map(link),
@@ -130,7 +130,7 @@ export function understood(text) {
     try {
       return [name.trim(), value.startsWith('"') ? JSON.parse(value) : value];
     } catch {
-      throw new Error(`${word}: NAME=VALUE is expected behind the metric`);
+      throw new Error(`invalid label filter ${word}: expected LABEL=VALUE after the metric name`);
     }
   });
   return { metric: words[0] ?? "", pairs };

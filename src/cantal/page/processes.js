@@ -29,18 +29,18 @@ const link = process => el("a", { href: `/processes?pid=${process.pid}` }, proce
 const sheet = table({
   name: "processes",
   key: row => row.pid,
-  sort: "Processor",
+  sort: "CPU",
   find: row => `${row.pid} ${words(row)}`,
   columns: [
     { name: "Name", value: row => row.name, show: link },
     { name: "PID", value: row => row.pid, show: row => row.pid, unit: "", narrow: false },
-    { name: "Processor", value: row => row.processor, unit: "%" },
-    { name: "Last minute", show: row => spark(row.curve, { max: 100, label: `Processor use of ${row.name}` }), narrow: false },
+    { name: "CPU", value: row => row.processor, unit: "%" },
+    { name: "Last minute", show: row => spark(row.curve, { max: 100, label: `CPU usage of ${row.name}` }), narrow: false },
     { name: "Memory", value: row => row.rss, unit: "B" },
-    { name: "Disks", value: row => row.disks, unit: "B/s", narrow: false },
+    { name: "Disk I/O", value: row => row.disks, unit: "B/s", narrow: false },
     { name: "Threads", value: row => row.num_threads, unit: "", narrow: false },
     { name: "Age", value: row => row.age, unit: "s", narrow: false },
-    { name: "Group", value: row => row.cgroup, narrow: false },
+    { name: "Cgroup", value: row => row.cgroup, narrow: false },
     {
       name: "Command",
       value: words,
@@ -79,9 +79,9 @@ const ONE = () => ({
 function about(process, now) {
   const facts = [
     `PID ${pid}`,
-    `of user ${process.uid}`,
+    `UID ${process.uid}`,
     `started ${ago(now, process.start_timestamp)} ago`,
-    `child of ${process.ppid}`,
+    `parent PID ${process.ppid}`,
     `${bytes(process.rss)} of memory`,
   ];
   const group = process.cgroup && [
@@ -107,13 +107,13 @@ function one([status, { all }, answers]) {
   show(
     main,
     heading(process ? process.name : `Process ${pid}`, times(HOUR)),
-    process ? about(process, status.time) : el("p", { class: "bad" }, "The process has ended. Its numbers are kept for an hour."),
+    process ? about(process, status.time) : el("p", { class: "bad" }, "The process has exited. Its metrics are kept for one hour."),
     el(
       "div",
       { class: "plots" },
-      draw("Processor", "%", answers.times, ["user_time", "user"], ["system_time", "system"]),
-      draw("Memory", "B", answers.sizes, ["rss", "resident"], ["swap", "on swap"]),
-      draw("Disks", "B/s", answers.disks, ["read_bytes", "read"], ["write_bytes", "written"]),
+      draw("CPU usage", "%", answers.times, ["user_time", "user"], ["system_time", "system"]),
+      draw("Memory", "B", answers.sizes, ["rss", "resident"], ["swap", "swap"]),
+      draw("Disk I/O", "B/s", answers.disks, ["read_bytes", "read"], ["write_bytes", "written"]),
       draw("Threads", "", answers.threads, ["num_threads", "threads"]),
     ),
     el("p", {}, el("a", { href: "/processes" }, "All processes")),

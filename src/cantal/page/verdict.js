@@ -29,7 +29,7 @@ async function askAll() {
 /** The machines that live, each with the worst that it knows of itself: `[{id, name, mark, text}]`; without a text it is well. */
 export async function worstOfAll() {
   return Object.entries(await askAll()).map(([id, { name, values, error }]) => {
-    const unknown = { mark: "warn", text: `nothing is known of it (${error ?? "its agent is too old to tell"})` };
+    const unknown = { mark: "warn", text: `status unknown (${error ?? "its agent is too old to report alerts"})` };
     return { id, name, ...(values?.alert.states.length ? worst(values.alert) : unknown) };
   });
 }
@@ -74,18 +74,18 @@ function troubles({ alerts, unmatched }, others) {
 export function verdict(alerts, others) {
   const all = troubles(alerts, others ?? []), count = all.flat().length, rest = all.slice(LINES).flat().length;
   const box = (mark, ...children) => el("div", { class: `verdict ${mark}`, role: "status" }, children);
-  if (!count && !others) return box("quiet", "This machine is well; the others are being asked.");
+  if (!count && !others) return box("quiet", "This node has no alerts. Checking the other nodes…");
   if (!count) {
-    const more = others.length ? ` and ${others.length === 1 ? "the other one" : `the ${others.length} others`}` : "";
-    return box("good", el("b", {}, "All is well"), ` on this machine${more}.`);
+    const more = others.length ? ` or ${others.length === 1 ? "the other node" : `the ${others.length} other nodes`}` : "";
+    return box("good", el("b", {}, "No alerts"), ` on this node${more}.`);
   }
   const line = ([{ mark, text, href }, ...same]) => [
     el("a", { class: mark, href }, text),
-    same.length ? el("a", { class: "likewise", href: "/cluster" }, `likewise ${same.length} other machine${same.length > 1 ? "s" : ""}`) : null,
+    same.length ? el("a", { class: "likewise", href: "/cluster" }, `also on ${same.length} other node${same.length > 1 ? "s" : ""}`) : null,
   ];
   return box(
     all[0][0].mark,
-    el("b", {}, count === 1 ? "One thing is wrong" : `${count} things are wrong`),
+    el("b", {}, count === 1 ? "1 problem" : `${count} problems`),
     all.slice(0, LINES).map(line),
     rest ? el("a", { href: others?.some(({ text }) => text) ? "/cluster" : "/alerts" }, `and ${rest} more`) : null,
   );

@@ -41,13 +41,18 @@ impl Machine<'_> {
             ("version", version.trim()),
             ("domainname", domain.trim()),
         ];
-        families.tell("node_uname_info", "What uname(2) says.", &about, 1.0);
+        families.tell(
+            "node_uname_info",
+            "System information from uname(2).",
+            &about,
+            1.0,
+        );
         let text = ["/etc/os-release", "/usr/lib/os-release"]
             .iter()
             .find_map(|path| fs::read_to_string(path).ok());
         system(&text.unwrap_or_default(), families);
         if let Some((zone, offset)) = calendar::zone() {
-            let about = "Seconds by which the clocks of this time zone are ahead of UTC.";
+            let about = "Offset of the local time zone from UTC, in seconds.";
             families.tell(
                 "node_time_zone_offset_seconds",
                 about,
@@ -57,19 +62,29 @@ impl Machine<'_> {
         }
         families.tell(
             "node_boot_time_seconds",
-            "When the machine was started.",
+            "Boot time, in seconds since the epoch.",
             &[],
             self.boot_time as f64,
         );
-        families.tell("node_time_seconds", "The time of this answer.", &[], self.time);
+        families.tell(
+            "node_time_seconds",
+            "System time, in seconds since the epoch.",
+            &[],
+            self.time,
+        );
         let scan = [("collector", "cantal")];
         families.tell(
             "node_scrape_collector_duration_seconds",
-            "How long the last measurement took.",
+            "Duration of the last metric collection, in seconds.",
             &scan,
             self.scan,
         );
-        families.tell("node_scrape_collector_success", "1: it was made.", &scan, 1.0);
+        families.tell(
+            "node_scrape_collector_success",
+            "1 if the metric collection succeeded.",
+            &scan,
+            1.0,
+        );
         self.interrupts(families);
         self.about_agent(families);
     }
@@ -84,8 +99,11 @@ impl Machine<'_> {
     /// Those of each processor that has had some.
     fn interrupts(&self, families: &mut Families) {
         let Some(scan) = self.kernel_now else { return };
-        let Some(place) = families.place("node_interrupts_total", Counter, "Interrupts of each processor.")
-        else {
+        let Some(place) = families.place(
+            "node_interrupts_total",
+            Counter,
+            "Interrupts handled by each CPU.",
+        ) else {
             return;
         };
         scan.interrupts(|[devices, info, kind], counts| {
@@ -105,36 +123,40 @@ impl Machine<'_> {
         let mut tell = |name, about, value| families.tell(name, about, &[], value);
         tell(
             "process_max_fds",
-            "Files that the agent may have open.",
+            "Maximum number of file descriptors that the agent may open.",
             limit(Resource::RLIMIT_NOFILE),
         );
         tell(
             "process_virtual_memory_max_bytes",
-            "Addresses that the agent may use.",
+            "Virtual memory limit of the agent, in bytes.",
             limit(Resource::RLIMIT_AS),
         );
-        tell("process_open_fds", "Files that the agent has open.", open as f64);
+        tell(
+            "process_open_fds",
+            "Number of open file descriptors of the agent.",
+            open as f64,
+        );
         let Some(own) = self.own else { return };
         tell(
             "process_resident_memory_bytes",
-            "Memory of the agent.",
+            "Resident memory of the agent, in bytes.",
             own.rss as f64,
         );
         tell(
             "process_virtual_memory_bytes",
-            "Addresses that the agent uses.",
+            "Virtual memory size of the agent, in bytes.",
             own.vsize as f64,
         );
         tell(
             "process_start_time_seconds",
-            "When the agent was started.",
+            "Start time of the agent, in seconds since the epoch.",
             own.start_timestamp as f64 / 1000.0,
         );
         let time = (own.user_time + own.system_time) as f64 / TICKS;
         if let Some(place) = families.place(
             "process_cpu_seconds_total",
             Counter,
-            "Processor time of the agent.",
+            "CPU time used by the agent, in seconds.",
         ) {
             families.add_line(place, [], time);
         }
@@ -143,7 +165,7 @@ impl Machine<'_> {
 
 /// node_exporter's name beside that of the dashboard. As a counter it would have the other one for its family, in OpenMetrics.
 pub fn hung_tasks(history: &History, families: &mut Families) {
-    let about = "Programs that the kernel has found stuck.";
+    let about = "Number of hung tasks that the kernel has detected.";
     let place = families.place("node_kernel_hung_tasks_total", Untyped, about);
     if let Some((place, count)) = place.zip(history.latest("kernel.hung_tasks")) {
         families.add_line(place, [], count as f64);
@@ -167,7 +189,7 @@ fn system(text: &str, families: &mut Families) {
     }
     families.tell(
         "node_os_info",
-        "What os-release(5) says.",
+        "Operating system information from os-release(5).",
         &SYSTEM.map(|name| (name, get(name))),
         1.0,
     );
@@ -181,7 +203,7 @@ fn system(text: &str, families: &mut Families) {
         let labels = ["id", "id_like", "name"].map(|name| (name, get(name)));
         families.tell(
             "node_os_version",
-            "The first two parts of the version.",
+            "Major and minor version of the operating system.",
             &labels,
             version,
         );

@@ -48,7 +48,7 @@ impl Histograms {
             }
             let _ = writeln!(
                 text,
-                "# HELP {name} How values of a program are spread.\n# TYPE {name} histogram"
+                "# HELP {name} Histogram published by an application.\n# TYPE {name} histogram"
             );
             for (labels, (counts, sum)) in family {
                 counts.sort_by(|a, b| a.0.total_cmp(&b.0));

@@ -242,8 +242,8 @@ fn add_series(
 /// What a metric is, and how cantal calls it.
 fn help(metric: &str, is_of_program: bool) -> String {
     match describe(metric).filter(|_| !is_of_program) {
-        Some(about) => format!("{metric} of cantal: {about}."),
-        None => format!("{metric}, as a program publishes it."),
+        Some(about) => format!("cantal metric {metric}: {about}."),
+        None => format!("Application metric {metric}."),
     }
 }
 

@@ -184,7 +184,7 @@ mod tests {
             format!("| `{ours}` | {} | `{theirs}` |\n", describe(ours).unwrap())
         };
         let rows: String = lines.map(row).collect();
-        let table = format!("| metric | what it is | for Prometheus |\n|---|---|---|\n{rows}");
+        let table = format!("| Metric | Description | Prometheus name |\n|---|---|---|\n{rows}");
         let page = include_str!("../../../docs/reference/metrics.md");
         assert!(
             page.ends_with(&table),

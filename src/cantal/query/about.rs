@@ -58,11 +58,14 @@ mod tests {
 
     #[test]
     fn metrics_have_their_own_sentence_or_that_of_their_kind() {
-        assert_eq!(describe("disk.read.ops"), Some("reads that have ended"));
-        assert_eq!(describe("disk.read.merges"), Some("what a disk has done"));
+        assert_eq!(describe("disk.read.ops"), Some("completed reads"));
+        assert_eq!(
+            describe("disk.read.merges"),
+            Some("I/O statistics of a block device")
+        );
         assert_eq!(
             describe("net.interface.rx.fifo"),
-            Some("what an interface has received")
+            Some("receive statistics of a network interface")
         );
         assert_eq!((describe("requests"), describe("shop.requests")), (None, None));
         assert_eq!(

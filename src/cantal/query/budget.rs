@@ -29,7 +29,7 @@ impl Budget {
     pub fn take(&mut self, series: usize, samples: usize) -> Result<(), String> {
         let rest = self.samples.checked_sub(series.saturating_mul(samples));
         self.samples = rest.ok_or_else(|| {
-            format!("{series} series with {samples} samples each are too many: ask for fewer of either")
+            format!("the query is too large ({series} series with {samples} samples each); select fewer series or a shorter time range")
         })?;
         Ok(())
     }
@@ -39,7 +39,7 @@ impl Budget {
         match monotonic::processor_millis() <= self.until {
             true => Ok(()),
             false => Err(format!(
-                "the query takes more than {TIME} ms: ask for less, or with simpler conditions"
+                "the query timed out after {TIME} ms; select fewer series or use simpler conditions"
             )),
         }
     }

@@ -231,7 +231,10 @@ impl Rule {
     /// The same from what is kept for a day.
     fn day(&self, of: Of, history: &History, now: Now, budget: &mut Budget) -> Result<Answer, String> {
         if matches!(self.extract, Extract::Tip | Extract::Difference(_)) {
-            return Err("these sources have samples only: extract HistoryByNum or HistoryByTime".into());
+            return Err(
+                "this source supports only sample history; set \"extract\" to HistoryByNum or HistoryByTime"
+                    .into(),
+            );
         }
         let times: Vec<u64> = history.day().times().map(|at| now.past(at)).collect();
         let count = self.extract.count(&times);
@@ -253,7 +256,9 @@ impl Rule {
     fn tips(&self, tips: impl Iterator<Item = Tip>) -> Result<Answer, String> {
         match self.functions.first() {
             None => Ok(Answer::Tips { tips: tips.collect() }),
-            Some(_) => Err("functions need samples: extract HistoryByNum or HistoryByTime".into()),
+            Some(_) => Err(
+                "functions require sample history; set \"extract\" to HistoryByNum or HistoryByTime".into(),
+            ),
         }
     }
 }

@@ -97,7 +97,7 @@ impl Rule {
             condition: condition(series.get("condition").ok_or("\"condition\" is missing")?, budget)?,
             extract: extract(json.get("extract").ok_or("\"extract\" is missing")?)?,
             functions: functions
-                .ok_or("\"functions\" is missing: a list, which may be empty")?
+                .ok_or("\"functions\" is missing; specify a list, which may be empty")?
                 .iter()
                 .map(function)
                 .collect::<Result<_, _>>()?,
@@ -112,7 +112,7 @@ fn call(json: &Json) -> Option<(&str, &[Json])> {
 }
 
 fn wrong(json: &Json, known: &str) -> String {
-    format!("{} is none of {known}", short(json))
+    format!("invalid value {}; expected one of {known}", short(json))
 }
 
 fn short(json: &Json) -> String {
@@ -147,7 +147,10 @@ fn condition(json: &Json, budget: &Budget) -> Result<Condition, String> {
                     .last()
                     .unwrap_or_default()
                     .trim_start_matches("error: ");
-                format!("{} is not a regular expression: {why}", short(&json!(expression)))
+                format!(
+                    "{} is not a valid regular expression: {why}",
+                    short(&json!(expression))
+                )
             };
             Condition::Matches(text(0)?, built.map_err(wrong)?)
         }
@@ -252,7 +255,7 @@ mod tests {
             ),
             (
                 rule(json!(["RegexLike", "a", "("]), json!(["Tip"]), json!([])),
-                "not a regular expression",
+                "not a valid regular expression",
             ),
             (
                 rule(
@@ -260,7 +263,7 @@ mod tests {
                     json!(["Tip"]),
                     json!([]),
                 ),
-                "not a regular expression",
+                "not a valid regular expression",
             ),
             (
                 rule(has(), json!(["HistoryByNum", -1]), json!([])),

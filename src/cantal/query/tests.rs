@@ -119,7 +119,10 @@ fn tips_and_differences() {
     values.sort_unstable();
     assert_eq!(values, [8, 26]);
     let error = ask(level(), json!(["Tip"]), json!([["Sum", "Ignore"]]));
-    assert!(error["error"].as_str().unwrap().contains("need samples"));
+    assert!(error["error"]
+        .as_str()
+        .unwrap()
+        .contains("require sample history"));
 }
 
 #[test]
@@ -145,7 +148,10 @@ fn nothing_found_is_no_error_and_estimates_that_fall_are_still() {
         .unwrap()
         .answer(&history(), NOW, &mut budget(14))
         .unwrap_err();
-    assert!(refused.starts_with("3 series with 5 samples"), "{refused}");
+    assert!(
+        refused.starts_with("the query is too large (3 series with 5 samples"),
+        "{refused}"
+    );
     let none = ask(
         json!(["Has", "x"]),
         json!(["HistoryByNum", 2]),
@@ -215,5 +221,5 @@ fn what_takes_too_long_is_given_up() {
     while crate::sys::monotonic::processor_millis() == 0 {}
     let rule = Rule::parse(&rule, &none).unwrap();
     let why = rule.answer(&history(), NOW, &mut none).unwrap_err();
-    assert!(why.starts_with("the query takes more than 500 ms"), "{why}");
+    assert!(why.starts_with("the query timed out after 500 ms"), "{why}");
 }

@@ -102,7 +102,8 @@ impl Applications {
         let end = path.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);
         let prefix = Path::new(OsStr::from_bytes(path.get(..end).unwrap_or_default()));
         let is_name = name.is_ascii() && !name.is_empty();
-        let wrong = (!is_name && !name.is_empty()).then(|| "CANTAL_APPNAME is not ASCII".to_string());
+        let wrong = (!is_name && !name.is_empty())
+            .then(|| "CANTAL_APPNAME must contain only ASCII characters".to_string());
         let name = std::str::from_utf8(name).ok().filter(|_| is_name);
         let known = self.known.get(&process.pid);
         let known = known.filter(|known| known.start_time == process.start_time);
@@ -169,7 +170,7 @@ impl Applications {
             match application.take(found, process, self.pass) {
                 Ok(()) => self.read(process, &mut seen, history),
                 Err(e) if e.kind() == io::ErrorKind::NotFound && wanted.prefix.is_relative() => {
-                    let why = "the path has to begin with /".to_string();
+                    let why = "the path must be absolute".to_string();
                     self.remarks.extend(application.remark(process, Some(why)));
                 }
                 // Not there yet, or not any more.
@@ -217,8 +218,8 @@ impl Applications {
                     return;
                 }
                 let is_whole = files.record(&self.buffer, history);
-                let short = "the .values file is shorter than its description says";
-                let long = "it publishes too many numbers: the first 10000 are read";
+                let short = "the .values file is shorter than the .meta file specifies";
+                let long = "the process publishes too many metrics; only the first 10000 are read";
                 let wrong = (!is_whole).then_some(short).or(files.is_cut.then_some(long));
                 wrong.map(String::from).or_else(|| files.left_out.clone())
             }
@@ -315,7 +316,7 @@ impl Application {
         let news = wrong.clone().filter(|_| wrong != self.wrong);
         self.wrong = wrong;
         let (pid, name, prefix) = (process.pid, &process.name, &self.prefix);
-        news.map(|why| format!("Process {pid} ({name:?}), CANTAL_PATH {prefix:?}: {why}"))
+        news.map(|why| format!("process {pid} ({name:?}), CANTAL_PATH {prefix:?}: {why}"))
     }
 }
 

@@ -197,7 +197,8 @@ impl Attributes {
                 device.turns.silence = longer_pause(before);
                 device.turns.next = pass + device.turns.silence;
                 let dir = reading.place.0.display();
-                return (before == 0).then(|| format!("{dir}: {e}; its numbers are missing until it does"));
+                return (before == 0)
+                    .then(|| format!("cannot read {dir}: {e}; its metrics are missing until it responds"));
             }
         };
         let mut texts = text.split(|b| *b == 0);

@@ -99,7 +99,7 @@ impl Helper {
     pub fn answer(&mut self, deadline: Instant) -> Option<(Question, io::Result<Answer>)> {
         if let Err(e) = self.send() {
             let question = self.waiting.pop_front().or_else(|| self.doubtful.pop_front())?;
-            let why = format!("no process to read it: {e}");
+            let why = format!("cannot start a helper process: {e}");
             return Some((question, Err(io::Error::other(why))));
         }
         let running = self.running.as_mut().filter(|one| !one.asked.is_empty())?;
@@ -116,11 +116,11 @@ impl Helper {
         }
         self.give_up(&question);
         let why = match (is_ready, &question) {
-            (true, _) => "the process that reads it has ended",
-            (false, Question::Files(_)) => "their file system does not answer",
-            (false, Question::Disk(_)) => "it does not answer",
-            (false, Question::Served(_)) => "they do not answer",
-            (false, _) => "the kernel does not answer",
+            (true, _) => "the helper process exited unexpectedly",
+            (false, Question::Files(_)) => "the file system is not responding",
+            (false, Question::Disk(_)) => "the device is not responding",
+            (false, Question::Served(_)) => "the read timed out",
+            (false, _) => "the kernel is not responding",
         };
         Some((question, Err(io::Error::new(io::ErrorKind::TimedOut, why))))
     }
@@ -145,7 +145,9 @@ impl Helper {
                 false => &mut self.waiting,
             };
             if self.ending.len() >= STUCK.1 {
-                return Err(io::Error::other("too many wait for answers already"));
+                return Err(io::Error::other(
+                    "too many helper processes are already blocked on reads",
+                ));
             }
             let running = match &mut self.running {
                 Some(running) => running,
@@ -267,7 +269,9 @@ pub fn main() -> i32 {
     let _ = memory::give_back();
     match descriptors::inherited(DESCRIPTOR) {
         Some(fd) => drop(serve(&Passage::from(fd))),
-        None => crate::cli::output::complain("cantal_files: it is started by cantal-agent\n"),
+        None => crate::cli::output::complain(
+            "cantal_files: this is an internal helper of cantal agent and cannot be run directly\n",
+        ),
     }
     0
 }

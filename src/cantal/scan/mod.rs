@@ -211,8 +211,9 @@ impl Scan {
                             self.applications.see(&mut self.proc, process, &started)
                         }
                         (Some(Process { pid, name, .. }), Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
-                            self.remarks
-                                .push(format!("Process {pid} ({name:?}), its command line: {e}"));
+                            self.remarks.push(format!(
+                                "cannot read the command line of process {pid} ({name:?}): {e}"
+                            ));
                         }
                         _ => {}
                     }
@@ -313,7 +314,10 @@ impl Scan {
             .remarks
             .drain(..)
             .map(|line| ("metric files", line));
-        let silent = self.remarks.drain(..).map(|line| ("what does not answer", line));
+        let silent = self
+            .remarks
+            .drain(..)
+            .map(|line| ("unresponsive metric sources", line));
         files.chain(silent).collect()
     }
 

@@ -62,6 +62,8 @@ impl Remote {
         asked.has_failed = asked.space.is_none();
         asked.pause = answer.as_ref().map_or(longer_pause(asked.pause), |_| 0);
         asked.next = pass + asked.pause;
-        answer.err().map(|e| format!("The disk at {place:?}: {e}"))
+        answer
+            .err()
+            .map(|e| format!("cannot read the disk usage of {place:?}: {e}"))
     }
 }

@@ -92,7 +92,7 @@ impl Sources {
         let why = served.silence.as_ref().filter(|_| !was_silent)?;
         let names: Vec<&str> = served.sources.iter().map(|(name, _)| *name).collect();
         Some(format!(
-            "/proc/{}: {why}; their numbers are missing meanwhile: see to lxcfs, or what else serves them",
+            "cannot read /proc/{}: {why}; these metrics are missing for now; check lxcfs or whichever service provides the files",
             names.join(", ")
         ))
     }

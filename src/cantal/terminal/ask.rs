@@ -22,7 +22,7 @@ impl Agent {
     /// user.
     pub fn new(address: Option<&str>, key: Option<&str>) -> Result<Agent, String> {
         let text = address.unwrap_or("127.0.0.1:22682");
-        let wrong = |_| format!("--agent {text}: an address with a port is expected, such as 10.1.0.2:22682");
+        let wrong = |_| format!("--agent {text}: expected an IP address and port, such as 10.1.0.2:22682");
         let address = text.parse().map_err(wrong)?;
         let key = Key::find(key)?;
         Ok(Agent { address, key })
@@ -44,7 +44,8 @@ impl Agent {
 
     /// Where a browser goes to be allowed to change something. Errors: there is no key.
     pub fn login(&self) -> Result<String, String> {
-        let why = "you have no key in /etc/orchestration.key: --cluster-key FILE is needed";
+        let why =
+            "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
         let key = self.key.as_ref().ok_or(why)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(pass::login(key, self.address, now.as_secs()))
@@ -57,7 +58,7 @@ impl Agent {
     /// Errors of connections begin with an address; what the agent says itself needs none.
     fn name(&self, why: String) -> String {
         match why.strip_prefix(&format!("{}: ", self.address)) {
-            Some(reason) => format!("no answer from cantal-agent at {}: {reason}", self.address),
+            Some(reason) => format!("cannot reach the cantal agent at {}: {reason}; check that it is running, or select another with --agent", self.address),
             None => why,
         }
     }

@@ -56,7 +56,7 @@ const COMMON: &[Flag<Key>] = &[AGENT, JSON];
 const SECRET: Flag<Key> = Flag::new(
     Key::Secret,
     &["--cluster-key"],
-    "File with the secret of the cluster, if it has one (default /etc/orchestration.key)",
+    "File with the cluster key, if the cluster uses one (default /etc/orchestration.key)",
 )
 .takes("file");
 const SERIES: &[Flag<Key>] = &[
@@ -65,19 +65,19 @@ const SERIES: &[Flag<Key>] = &[
     Flag::new(
         Key::Last,
         &["-l", "--last"],
-        "The values of this time, such as 10m; beyond an hour those of half minutes, up to a day",
+        "Time range to show, such as 10m, up to one day; ranges over one hour have a resolution of 30 seconds",
     )
     .takes("duration"),
     Flag::new(
         Key::Rate,
         &["-r", "--rate"],
-        "The change per second, for counters",
+        "Show the rate of change per second, for counters",
     ),
-    Flag::new(Key::Sum, &["-s", "--sum"], "The sum of all"),
+    Flag::new(Key::Sum, &["-s", "--sum"], "Sum all matching series"),
     Flag::new(
         Key::By,
         &["-b", "--by"],
-        "A sum for each value of this name, such as cgroup",
+        "Sum the series by this label, such as cgroup",
     )
     .takes("name"),
 ];
@@ -85,13 +85,13 @@ const METRIC: &[Positional] = &[
     Positional {
         name: "metric",
         arity: Arity::Required,
-        help: "Name of a metric, or a regular expression for several: 'cpu.*'",
+        help: "Metric name, or a regular expression such as 'cpu.*'",
         offer: Offer::Nothing,
     },
     Positional {
         name: "name=value",
         arity: Arity::Rest,
-        help: "Only series with this name and value: device=sda",
+        help: "Select only the series with this label, such as device=sda",
         offer: Offer::Nothing,
     },
 ];
@@ -99,57 +99,57 @@ const METRIC: &[Positional] = &[
 const ADDRESS: &[Positional] = &[Positional {
     name: "addr",
     arity: Arity::Required,
-    help: "Where its agent listens: 10.1.0.2:22682",
+    help: "Address of the node's agent, such as 10.1.0.2:22682",
     offer: Offer::Nothing,
 }];
 const HOST: &[Positional] = &[Positional {
     name: "host",
     arity: Arity::Required,
-    help: "Its name, identity or address",
+    help: "Name, machine ID or address of the node",
     offer: Offer::Nothing,
 }];
 
 /// The tool.
 pub const TOOL: Tool<Key> = Tool {
     commands: &[
-        Command { name: "top", about: "Shows the machine and its busiest processes and groups", flags: COMMON, positionals: &[] },
-        Command { name: "query", about: "Prints values of metrics", flags: SERIES, positionals: METRIC },
-        Command { name: "watch", about: "Draws a metric, again and again", flags: SERIES, positionals: METRIC },
-        Command { name: "peers", about: "Lists the other machines of the cluster", flags: COMMON, positionals: &[] },
-        Command { name: "add-host", about: "Makes another machine of the cluster known", flags: &[AGENT, SECRET], positionals: ADDRESS },
-        Command { name: "remove-host", about: "Forgets a machine that is gone, on all machines", flags: &[AGENT, SECRET], positionals: HOST },
-        Command { name: "login", about: "Prints an address with which a browser may add and remove machines for 12 hours", flags: &[AGENT, SECRET], positionals: &[] },
-        Command { name: "alerts", about: "Tells what is wrong, as a plugin of Nagios does", flags: COMMON, positionals: &[] },
+        Command { name: "top", about: "Show resource usage and the busiest processes and cgroups", flags: COMMON, positionals: &[] },
+        Command { name: "query", about: "Print metric values", flags: SERIES, positionals: METRIC },
+        Command { name: "watch", about: "Show a live chart of a metric", flags: SERIES, positionals: METRIC },
+        Command { name: "peers", about: "List the other nodes of the cluster", flags: COMMON, positionals: &[] },
+        Command { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT, SECRET], positionals: ADDRESS },
+        Command { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT, SECRET], positionals: HOST },
+        Command { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT, SECRET], positionals: &[] },
+        Command { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON, positionals: &[] },
         Command {
             name: "show",
-            about: "Prints the metrics in files or of processes, without an agent",
+            about: "Print the metrics in a file or of a process, without an agent",
             flags: &[JSON],
-            positionals: &[Positional { name: "file-or-pid", arity: Arity::Rest, help: "A .values file or a process", offer: Offer::Files }],
+            positionals: &[Positional { name: "file-or-pid", arity: Arity::Rest, help: "A .values file or a process ID", offer: Offer::Files }],
         },
     ],
     version_names: &["-V", "--version"],
     manual: Manual {
         section: 1,
         description: &[
-            "Asks cantal-agent(8) of this machine, or the one at --agent. What it prints is for eyes; --json is for programs.",
-            "A file or a process alone means show: cantal /run/shop.values.",
+            "Queries the local cantal-agent(8), or the agent at --agent. The default output is meant for people; use --json in scripts.",
+            "A file or process ID without a command is short for show, as in: cantal /run/shop.values.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "Done; of alerts: all is well."),
-                ("1", "It did not work; of alerts: there are warnings."),
-                ("2", "Wrong usage; of alerts: something is critical."),
-                ("3", "Of alerts: the agent does not answer."),
+                ("0", "Success. For alerts: no alert is firing."),
+                ("1", "The command failed. For alerts: only warnings are firing."),
+                ("2", "Invalid usage. For alerts: a critical alert is firing."),
+                ("3", "For alerts: the agent is unreachable."),
             ],
         )],
         see_also: &["cantal-agent(8)"],
     },
-    ..Tool::new("cantal", "shows what cantal-agent has measured")
+    ..Tool::new("cantal", "shows the metrics, alerts and peers of a cantal agent")
 };
 
 /// Said where nothing is measured under a name.
-const NO_SERIES: &str = "There is no such series.\n";
+const NO_SERIES: &str = "no matching series; check the metric name and labels\n";
 
 /// Entry point; returns the exit code.
 pub fn main() -> i32 {
@@ -165,7 +165,7 @@ pub fn main() -> i32 {
     let parsed = match crate::sys::start::begin().map(|()| TOOL.read(args)) {
         Ok(Ok(parsed)) => parsed,
         Ok(Err(exit)) => return exit,
-        Err(e) => return TOOL.fatal(&format!("Can't open /dev/null: {e}")),
+        Err(e) => return TOOL.fatal(&format!("cannot open /dev/null: {e}")),
     };
     let name = parsed.positionals.first().map_or("", String::as_str);
     let done = match name {
@@ -212,7 +212,7 @@ fn run(name: &str, agent: &Agent, parsed: &Parsed<Key>) -> Result<i32, String> {
             let address = parsed.positionals.get(1).map_or("", String::as_str);
             if address.parse::<SocketAddr>().is_err() {
                 return Err(format!(
-                    "{address}: an address with a port is expected, such as 10.1.0.2:22682"
+                    "{address}: expected an IP address and port, such as 10.1.0.2:22682"
                 ));
             }
             agent.post("/add_host.json", &json!({ "addr": address }))?;
@@ -232,7 +232,7 @@ fn say(text: &str) -> Result<i32, String> {
 }
 
 fn unwritten(e: std::io::Error) -> String {
-    format!("Can't write to stdout: {e}")
+    format!("cannot write to stdout: {e}")
 }
 
 fn line(answer: &Json) -> String {
@@ -350,26 +350,26 @@ fn peers(answer: &Json) -> String {
         let alive = match (&peer["is_alive"], &peer["has_left"]) {
             (Json::Bool(true), _) => "alive",
             (_, Json::Bool(true)) => "left",
-            _ => "silent",
+            _ => "unreachable",
         };
         let took = peer["roundtrip"]
             .as_u64()
             .map_or("-".into(), |ms| format!("{ms} ms"));
         let (name, address) = (&peer["name"], &peer["primary_addr"]);
         let [name, address] = [name, address].map(|text| clean(text.as_str().unwrap_or("-")));
-        let _ = writeln!(text, "{alive:7} {took:>8}  {address:22} {name}");
+        let _ = writeln!(text, "{alive:11} {took:>8}  {address:22} {name}");
     }
     for host in list(answer, "pending") {
         let _ = writeln!(
             text,
-            "{:7} {:>8}  {}",
-            "asked",
+            "{:11} {:>8}  {}",
+            "pending",
             "-",
             clean(host["addr"].as_str().unwrap_or_default())
         );
     }
     if text.is_empty() {
-        "No other machine is known.\n".into()
+        "no other nodes are known\n".into()
     } else {
         text
     }

@@ -31,7 +31,7 @@ impl Select {
         for word in words {
             let (name, value) = word
                 .split_once('=')
-                .ok_or_else(|| format!("{word}: NAME=VALUE is expected"))?;
+                .ok_or_else(|| format!("invalid label filter {word}: expected NAME=VALUE"))?;
             condition = json!(["And", condition, ["Eq", name, value]]);
         }
         let time = parsed

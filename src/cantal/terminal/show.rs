@@ -36,7 +36,7 @@ pub fn run(words: &[String], as_json: bool) -> Result<i32, String> {
     };
     print(&text)
         .map(|()| exit)
-        .map_err(|e| format!("Can't write to stdout: {e}"))
+        .map_err(|e| format!("cannot write to stdout: {e}"))
 }
 
 fn object(word: &str, text: &str, value: &Value) -> Json {
@@ -63,18 +63,20 @@ fn find(word: &str) -> Result<Vec<(String, Value)>, String> {
     let path = Path::new(word);
     if path.exists() {
         return reader::read(&path.with_extension(""))
-            .map_err(|e| format!("Error reading values at {word:?}: {e}"));
+            .map_err(|e| format!("cannot read the metrics in {word:?}: {e}"));
     }
     let Ok(pid) = word.parse::<u32>() else {
         let near = closest(word, super::TOOL.commands.iter().map(|command| command.name));
         let near = near.map_or(String::new(), |name| format!(" (did you mean cantal {name}?)"));
-        return Err(format!("No file {word:?} exists, and it's not a pid{near}"));
+        return Err(format!(
+            "{word:?} is not a command, an existing file or a process ID{near}"
+        ));
     };
-    let wrong = |e: &dyn std::fmt::Display| format!("Error reading for pid {pid}: {e}");
+    let wrong = |e: &dyn std::fmt::Display| format!("cannot read the metrics of process {pid}: {e}");
     let prefixes = prefixes(pid).map_err(|e| wrong(&e))?;
     if prefixes.is_empty() {
         return Err(wrong(
-            &"it publishes no metrics: it has no CANTAL_PATH in its environment, and no metric file open",
+            &"the process publishes no metrics: it has no CANTAL_PATH environment variable and no open metrics file",
         ));
     }
     let mut all = Vec::new();

@@ -91,10 +91,10 @@ fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json, width: usize) -> impl It
     let percent = ended["percent"].as_f64();
     let names = list(ended, "names").iter().filter_map(Json::as_str);
     let names = match names.map(clean).collect::<Vec<_>>().join(", ") {
-        none if none.is_empty() => "short processes".into(),
+        none if none.is_empty() => "short-lived processes".into(),
         names => names,
     };
-    let line = percent.map(|percent| format!("{percent:>6.1} {:>8} {:>8}  {names} (ended)\n", "-", "-"));
+    let line = percent.map(|percent| format!("{percent:>6.1} {:>8} {:>8}  {names} (exited)\n", "-", "-"));
     let (above, below) = busiest.split_at(busiest.partition_point(|one| Some(one.0) > percent));
     above.iter().map(one).chain(line).chain(below.iter().map(one))
 }
@@ -138,7 +138,7 @@ fn machine(status: &Json, figures: &Json) -> String {
     let now = busy.iter().rev().flatten().next().copied().unwrap_or(0.0);
     let load = curve("load").first().copied().flatten().unwrap_or(0.0);
     format!(
-        "{}   load {load:.2}   {} processes\nprocessors {now:>5.1} %  {}\nmemory     {:>5} of {}\n",
+        "{}   load average {load:.2}   {} processes\nCPU        {now:>5.1} %  {}\nmemory     {:>5} of {}\n",
         clean(status["name"].as_str().unwrap_or_default()),
         status["processes"],
         spark(&busy, CURVE as usize),
@@ -167,14 +167,14 @@ fn groups(figures: &Json) -> String {
         )
     };
     let hint = match sizes.is_empty() {
-        true => " (no memory is counted; on a Raspberry Pi boot with cgroup_enable=memory)",
+        true => " (memory accounting is disabled; on a Raspberry Pi, boot with cgroup_enable=memory)",
         false => "",
     };
     let lines: String = all.into_iter().take(GROUPS).map(line).collect();
     if lines.is_empty() {
         lines
     } else {
-        format!("\n{:>6} {:>8}  GROUP{hint}\n{lines}", "CPU %", "MEMORY")
+        format!("\n{:>6} {:>8}  CGROUP{hint}\n{lines}", "CPU %", "MEMORY")
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
         );
         let text = groups(&json!({"groups": {"series": []}, "sizes": series(0)}));
         assert!(
-            text.ends_with(&format!("GROUP\n     - {:>8}  docker.b29f\n", bytes(0.0))),
+            text.ends_with(&format!("CGROUP\n     - {:>8}  docker.b29f\n", bytes(0.0))),
             "{text}"
         );
     }

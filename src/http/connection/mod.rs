@@ -169,7 +169,7 @@ impl Connection {
         let (head, beyond) = rest.split_at(rest.len().min(self.limits.head));
         let end = match end_of_head(head, &mut self.seen)? {
             None if beyond.is_empty() => return Ok(None),
-            None => return Err(Refusal(431, "the headers of the request are too long")),
+            None => return Err(Refusal(431, "the request headers are too large")),
             Some(end) => end,
         };
         let (request, framing, asked) = parse(head.get(..end).unwrap_or_default())?;
@@ -394,7 +394,10 @@ impl Connection {
     /// The deadline has passed.
     pub fn expire(&mut self, now: u64) {
         match self.state {
-            State::Asked => self.refuse(Refusal(503, "the server did not answer in time; try again"), now),
+            State::Asked => self.refuse(
+                Refusal(503, "the server timed out while handling the request; try again"),
+                now,
+            ),
             State::Socket(_) if self.pings < 2 => {
                 self.pings += 1;
                 self.deadline = now + self.limits.ping_time;

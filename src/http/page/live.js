@@ -130,11 +130,11 @@ export function live(url, seconds, draw) {
     const begun = performance.now();
     try {
       await draw(await ask());
-      tell(url, `${Math.round(performance.now() - begun)} ms`, null);
+      tell(url, `updated in ${Math.round(performance.now() - begun)} ms`, null);
     } catch (error) {
       // Browsers have names of their own for a daemon that is not there.
       const silent = error instanceof TypeError && /fetch|network|load/i.test(error.message) || error.name === "TimeoutError";
-      tell(url, "", silent ? "no answer" : error.message);
+      tell(url, "", silent ? "no response" : error.message);
       // A daemon's sentence is an Error; all others are mistakes of the page.
       if (!silent && error.constructor !== Error) console.error(error);
     }

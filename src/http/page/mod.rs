@@ -65,7 +65,7 @@ impl Frame<'_> {
             format!("<tr><td><code>{method}&nbsp;{path}</code></td>{cells}</tr>\n")
         };
         let rows: String = routes.0.iter().map(row).collect();
-        let head = "<tr><th>Request</th><th></th><th>Takes</th><th>Gives</th></tr>\n";
+        let head = "<tr><th>Request</th><th>Description</th><th>Request body</th><th>Response</th></tr>\n";
         self.page(
             path,
             "",
@@ -110,7 +110,7 @@ pub fn path_of_proxy(text: &str) -> Result<String, String> {
     };
     match path.strip_prefix('/') {
         Some(parts) if parts.split('/').all(is_part) => Ok(path.into()),
-        _ => Err(format!("{text}: a path such as /cantal is expected")),
+        _ => Err(format!("{text}: expected a URL path, such as /cantal")),
     }
 }
 

@@ -201,7 +201,7 @@ function draw(figure) {
   if (!numbers.length) {
     pen.fillStyle = colour("--quiet");
     pen.textAlign = "center";
-    pen.fillText("No numbers of this time", width / 2, height / 2);
+    pen.fillText("No data in this time range", width / 2, height / 2);
     return tell(figure, -1);
   }
   grid(pen, { x, y, lines, from, to, width, height, unit, colour });

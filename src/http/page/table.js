@@ -114,7 +114,7 @@ export function table({ name, columns, key, sort, find = () => "", empty = "None
               ),
             ),
           )
-        : el("p", { class: "quiet" }, state.rows.length ? "Nothing matches." : empty),
+        : el("p", { class: "quiet" }, state.rows.length ? "No rows match the filter." : empty),
       some.length < rows.length
         ? el("button", { type: "button", onclick: () => choose({ all: true }) }, `Show all ${rows.length}`)
         : null,

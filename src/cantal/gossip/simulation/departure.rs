@@ -71,7 +71,7 @@ fn who_is_removed_comes_back_only_by_itself() {
     };
     let error = remove(&mut cluster, "n3").unwrap_err();
     assert!(error.contains("is alive"), "{error}");
-    assert!(remove(&mut cluster, "n9").unwrap_err().contains("no machine"));
+    assert!(remove(&mut cluster, "n9").unwrap_err().contains("no node has"));
     cluster.down[3] = true;
     // One machine misses that it is removed, and goes on telling of it.
     cluster.broken = vec![(0, 4)];

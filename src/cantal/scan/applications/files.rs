@@ -61,12 +61,12 @@ impl Files {
         if text.len() > MAX_TEXT {
             // A sign of several bytes may have been cut.
             let end = text.iter().rposition(|b| *b == b'\n');
-            text.truncate(end.ok_or_else(|| wrong("the description has a line of more than a MiB".into()))?);
+            text.truncate(end.ok_or_else(|| wrong("the .meta file has a line longer than 1 MiB".into()))?);
         }
         let is_long = text.len() as u64 != described.size;
         // One name in another encoding shall not cost all the others.
         let text = String::from_utf8_lossy(&text);
-        let parsed = meta::parse_first(&text).map_err(|e| wrong(format!("the description: {e}")))?;
+        let parsed = meta::parse_first(&text).map_err(|e| wrong(format!("invalid .meta file: {e}")))?;
         let (mut fields, is_cut) = (parsed.0, parsed.1 || is_long);
         let key = |field: &Field| key(&field.json, process, name).filter(|_| field.is_readable());
         let keys: Vec<_> = fields
@@ -77,7 +77,7 @@ impl Files {
         fields.iter_mut().for_each(|field| field.json = String::new());
         let length = fields.iter().map(|field| field.length).sum();
         if length > MAX_VALUES {
-            return Err(wrong("the values are larger than a MiB".into()));
+            return Err(wrong("the .meta file declares more than 1 MiB of values".into()));
         }
         Ok(Files {
             values: Kept::from(values),
@@ -199,14 +199,14 @@ fn left_out(fields: &[Field], keys: &[Option<(Key, Slot)>]) -> Option<String> {
         let why = match key {
             _ if field.kind == meta::Kind::Pad => return None,
             Some((key, _)) if known.insert(key) => return None,
-            Some(_) => "an earlier one has the same names",
+            Some(_) => "an earlier metric has the same labels",
             None if field.is_readable() => {
-                "its names and their values have to be texts, of 2000 bytes together"
+                "label names and values must be strings of at most 2000 bytes in total"
             }
-            None => "its type is unknown, or a histogram without up to 100 finite bounds that rise",
+            None => "its type is unknown, or it is a histogram with invalid bounds (use at most 100 finite, increasing bounds)",
         };
         let about: String = field.json.chars().filter(|c| !c.is_control()).take(200).collect();
-        Some(format!("the number {about} is left out: {why}"))
+        Some(format!("skipping the metric {about}: {why}"))
     })
 }
 

@@ -154,7 +154,7 @@ fn open(root: &Root, path: &Path, uid: u32) -> io::Result<(OwnedFd, Stat)> {
     let stat = at::fstat(place.as_fd())?;
     let is_owned = stat.uid == uid || (stat.uid == 0 && stat.nlink == 1);
     if stat.kind() != Kind::File || !is_owned {
-        let why = "it must be a regular file that belongs to the user of the process or to root";
+        let why = "the metrics file must be a regular file owned by the user of the process or by root";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     }
     let flags = libc::O_NONBLOCK | libc::O_CLOEXEC;

@@ -157,11 +157,11 @@ fn a_file_counts_once_and_what_is_wrong_is_said_once() {
     assert!(read(&one).unwrap() && !read(&other).unwrap());
     std::fs::write(with(&one, ".meta"), "counter 8: {}\n\n").unwrap();
     let why = read(&one).unwrap_err().to_string();
-    assert_eq!(why, "the description: line 2: invalid field length");
+    assert_eq!(why, "invalid .meta file: line 2: invalid field length");
     let mut shop = application(&one);
     let line = shop.remark(&process(), Some(why.clone())).unwrap();
     assert!(
-        line.ends_with("/one\": the description: line 2: invalid field length"),
+        line.ends_with("/one\": invalid .meta file: line 2: invalid field length"),
         "{line}"
     );
     assert_eq!(shop.remark(&process(), Some(why.clone())), None);
@@ -352,13 +352,13 @@ fn a_number_that_is_left_out_is_named_and_costs_no_other() {
         (&b"counter 8: {\"metric\":\"caf\xe9\"}\npad 8"[..], ""),
         (
             b"counter 8: {\"status\":200}",
-            "{\"status\":200} is left out: its names and",
+            "{\"status\":200}: label names and",
         ),
         (
             b"counter 8: {\"metric\":\"a\"}",
-            "an earlier one has the same names",
+            "an earlier metric has the same labels",
         ),
-        (b"histogram 32 1,inf: {}", "finite bounds"),
+        (b"histogram 32 1,inf: {}", "finite, increasing bounds"),
     ] {
         let text = [b"counter 8: {\"metric\":\"a\"}\n", line].concat();
         std::fs::write(with(&prefix, ".meta"), text).unwrap();
