@@ -41,39 +41,39 @@ const RATE: Kind = Kind::Number {
 };
 
 keys! {
-    /// What this machine takes from those who deploy.
+    /// The deployments that this node accepts, and from which keys.
     pub struct Accept {
-        /// Public keys of those who may deploy everything, as in a `.pub` file.
+        /// Public keys of the owners, as in a `.pub` file. An owner may deploy every application and the configuration.
         owners: Vec<String> as OWNERS = crate::config::Default::Required,
-        /// Applications whose images are taken; `*` is every one with a sandbox.
+        /// Applications whose images this node accepts. `*` matches every application that has a sandbox.
         applications: BTreeMap<String, Taken>,
-        /// Directories that owners may replace, by their names in what is deployed.
+        /// Directories that owners may replace. Each key is the name of the directory in the deployed configuration.
         configuration: BTreeMap<String, PathBuf>,
-        /// What stays free on every disk that images are written to: percent, or bytes.
+        /// Disk space to keep free on every file system that stores images, as a percentage or a size.
         free: String = "10%",
-        /// Bytes a second that are sent, and as many that are received.
+        /// Transfer limit in bytes per second. It applies separately to sending and receiving.
         rate: Option<u64> as RATE,
     }
 }
 
 keys! {
-    /// How an application is taken.
+    /// Deployment settings of one application.
     pub struct Taken {
-        /// Only these deploy keys, besides owners.
+        /// Names of the deploy keys that may deploy this application. Owners always may.
         keys: Option<Vec<String>>,
-        /// The newest versions whose images stay, besides those that are in use.
+        /// Number of recent versions whose images are kept, in addition to the images in use.
         keep: u32 as KEEP = 3,
     }
 }
 
 keys! {
-    /// A key that may deploy some applications.
+    /// A deploy key, which may deploy only the listed applications.
     pub struct DeployKey {
         /// The public key, as in a `.pub` file.
         key: String,
-        /// What it may deploy.
+        /// Applications that this key may deploy.
         applications: Vec<String>,
-        /// The day or time from which it is worth nothing.
+        /// Date or time at which the key expires.
         until: Option<String>,
     }
 }
@@ -166,10 +166,7 @@ impl Rules {
         }
         let mut names = accept.applications.keys();
         if let Some(bad) = names.find(|name| *name != ALL && !is_application(name)) {
-            return Err(wrong(
-                &["applications", bad],
-                "is not the name of an application, nor *",
-            ));
+            return Err(wrong(&["applications", bad], "expected an application name or *"));
         }
         let key = settings.key.as_deref().unwrap_or(crate::cluster::KEY_FILE);
         let own = [&path, Path::new(key), &settings.storage];
@@ -178,7 +175,7 @@ impl Rules {
             let spared = own.into_iter().chain(others.map(|(_, dir)| dir.as_path()));
             replaceable(name, dir, spared).map_err(|why| wrong(&["configuration", name], &why))?;
         }
-        let expected = "percent from 0% to 90% are expected, or a size such as 5G";
+        let expected = "expected a percentage from 0% to 90%, or a size such as 5G";
         let mut rules = Rules {
             free: Reserve::parse(&accept.free).ok_or_else(|| wrong(&["free"], expected))?,
             text: String::from_utf8_lossy(&bytes).into(),
@@ -280,14 +277,14 @@ impl Rules {
         };
         if application == CONFIGURATION {
             return Err(format!(
-                "{} is a deploy key: configuration needs the key of an owner",
+                "{} is a deploy key; only an owner key may deploy the configuration",
                 who.name
             ));
         }
         let listed = self.taken(application).and_then(|taken| taken.keys.as_ref());
         if !may.iter().any(|name| name == application) {
             return Err(format!(
-                "{} may deploy {}, not {application}",
+                "key {} may deploy {}, but not {application}; use another key",
                 who.name,
                 may.join(", ")
             ));
@@ -295,7 +292,7 @@ impl Rules {
         match listed.is_none_or(|keys| keys.contains(&who.name)) {
             true => Ok(()),
             false => Err(format!(
-                "{} is not among the keys of {application} in {FILE}",
+                "key {} is not listed under `keys` of {application} in {FILE}; add it there or use another key",
                 who.name
             )),
         }
@@ -324,10 +321,10 @@ pub fn replaceable<'a>(
     mut spared: impl Iterator<Item = &'a Path>,
 ) -> Result<(), String> {
     if !is_application(name) {
-        return Err("a name has small letters, digits and _.-".into());
+        return Err("the name may contain only lowercase letters, digits and _.-".into());
     }
     if !dir.is_absolute() || dir.components().any(|part| part == Component::ParentDir) {
-        return Err("an absolute path without .. is expected".into());
+        return Err("expected an absolute path without ..".into());
     }
     // Links above it lead to the same place by another name.
     let real = |path: &Path| {
@@ -338,7 +335,8 @@ pub fn replaceable<'a>(
     };
     match spared.find(|path| real(path).starts_with(real(dir)) || real(dir).starts_with(real(path))) {
         Some(path) => Err(format!(
-            "{} cannot be replaced without {}: name directories that hold nothing else",
+            "cannot replace {} because that would also replace {}; list only directories that contain \
+             nothing but deployed files",
             dir.display(),
             path.display()
         )),
@@ -352,12 +350,12 @@ fn deploy_key(path: &Path, name: &str) -> Result<Who, String> {
     let file: DeployKey = decode(path, &bytes)?;
     let key = openssh::public(&file.key).map_err(|e| at(path, &bytes, &["key"], &e.to_string()))?;
     if let Some(bad) = file.applications.iter().position(|name| !is_application(name)) {
-        let why = "the name of an application is expected: only owners may deploy all";
+        let why = "expected an application name; only owners may deploy all applications";
         return Err(at(path, &bytes, &["applications", &bad.to_string()], why));
     }
     let until = file.until.map(|text| {
         let date = Date::parse(&text).or_else(|| Date::parse(&format!("{text}T00:00:00Z")));
-        let why = "a day is expected, such as 2031-04-05, or a time, such as 2031-04-05T06:00:00Z";
+        let why = "expected a date such as 2031-04-05, or a time such as 2031-04-05T06:00:00Z";
         date.ok_or_else(|| at(path, &bytes, &["until"], why))
     });
     Ok(Who {
@@ -375,7 +373,7 @@ fn guard(path: &Path) -> Result<(), String> {
     match ours && stat.mode() & 0o022 == 0 {
         true => Ok(()),
         false => Err(format!(
-            "{0}: others than root can write this file: chown root {0}; chmod go-w {0}",
+            "{0} is writable by users other than root; run: chown root {0}; chmod go-w {0}",
             path.display()
         )),
     }

@@ -259,7 +259,9 @@ impl Lines {
                 Err(e) => return Err(e),
             }
             if self.reading.len() > LONGEST {
-                return Err(io::Error::other("a line is too long"));
+                return Err(io::Error::other(
+                    "a message between verwalter and its image distribution process is too long",
+                ));
             }
         }
         let Some(end) = self.reading.iter().rposition(|byte| *byte == b'\n') else {

@@ -40,7 +40,7 @@ pub fn of(dir: &Path) -> Result<Option<Listing>, String> {
     Ok(Some(below(&layout, Path::new(""))))
 }
 
-/// What changes, in words: `new: a.yaml; gone: b.yaml`.
+/// What changes, in words: `new: a.yaml; removed: b.yaml`.
 pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
     /// More names are only counted.
     const NAMED: usize = 5;
@@ -60,7 +60,7 @@ pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
     let kinds = [
         ("new", only(after, before)),
         ("changed", changed.collect()),
-        ("gone", only(before, after)),
+        ("removed", only(before, after)),
     ];
     let parts = kinds.into_iter().filter(|(_, paths)| !paths.is_empty());
     let parts: Vec<String> = parts
@@ -70,7 +70,7 @@ pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
         })
         .collect();
     match parts.is_empty() {
-        true => "as it is".into(),
+        true => "unchanged".into(),
         false => parts.join("; "),
     }
 }

@@ -43,24 +43,34 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
         .and_then(|value| value.strip_prefix(SCHEME));
     let words: Vec<&str> = header.unwrap_or_default().split(' ').collect();
     let [fingerprint, until, signature] = words[..] else {
-        return Err("a key is needed: verwalter_ctl deploy --key FILE".into());
+        return Err("the request is not signed; pass a deploy key with `verwalter deploy --key FILE`".into());
     };
     let who = rules.who(fingerprint).ok_or_else(|| {
-        format!("key {fingerprint} is none that this machine knows: an owner adds it to keys/")
+        format!(
+            "key {fingerprint} is not authorized on this node; an owner must add it to keys/ and deploy the \
+            configuration"
+        )
     })?;
-    let until: u64 = until.parse().map_err(|_| "the request is malformed")?;
+    let until: u64 = until
+        .parse()
+        .map_err(|_| "the Authorization header of the request is malformed")?;
     let signature = base64::decode(signature).and_then(|bytes| bytes.as_slice().try_into().ok());
     let signed = message(&request.method.to_string(), &request.path, until, &request.body);
     if !signature.is_some_and(|signature| who.key.has_signed(&signed, &signature)) {
-        return Err("the request was changed on its way, or signed with another key".into());
+        return Err(
+            "invalid signature: the request was modified in transit or signed with another key".into(),
+        );
     }
     if let Some(end) = who.until.filter(|end| end.to_seconds() <= now as i64) {
-        return Err(format!("{} was taken back at {end}", who.name));
+        return Err(format!(
+            "key {} expired at {end}; use another key, or ask an owner to change `until` in keys/",
+            who.name
+        ));
     }
     match (until >= now, until <= now + 2 * VALID) {
         (true, true) => Ok(who),
         _ => Err(format!(
-            "the clocks differ by {} s: set them right",
+            "the clocks of the client and the node differ by {} s; synchronize them",
             (until - VALID.min(until)).abs_diff(now)
         )),
     }

@@ -94,21 +94,21 @@ impl Record {
     /// Reads both lines. Errors: what is wrong with them.
     pub fn read(text: &str) -> Result<Record, String> {
         if text.len() > LONGEST {
-            return Err("the record of the version is longer than 64 KiB".into());
+            return Err("the release manifest is larger than 64 KiB".into());
         }
         let (line, rest) = text.split_once('\n').unwrap_or_default();
         if rest.trim_end_matches('\n').contains('\n') || rest.is_empty() {
-            return Err("a record of a version has two lines".into());
+            return Err("invalid release manifest: expected two lines".into());
         }
         let value: Value =
-            serde_json::from_str(line).map_err(|e| format!("the record of the version: {e}"))?;
+            serde_json::from_str(line).map_err(|e| format!("invalid release manifest: {e}"))?;
         if value["format"].as_u64().is_some_and(|format| format > FORMAT) {
             return Err(
-                "this machine is older than the program that deploys: upgrade the machines first".into(),
+                "this node runs an older verwalter than the deploying client; upgrade the nodes first".into(),
             );
         }
         let said: Said =
-            serde_json::from_value(value).map_err(|e| format!("the record of the version: {e}"))?;
+            serde_json::from_value(value).map_err(|e| format!("invalid release manifest: {e}"))?;
         check(&said)?;
         Ok(Record {
             text: text.into(),
@@ -176,11 +176,12 @@ fn plain(variable: &str, value: &Value) -> Result<(), String> {
                 .find(|c| !(c.is_ascii_alphanumeric() || " ._/:@+,=~-".contains(*c)));
             match bad {
                 Some(bad) => Err(format!(
-                    "variable {variable:?}: {bad:?} is not possible with a deploy key, only letters, digits, blanks and ._/:@+,=~-"
+                    "variable {variable:?}: {bad:?} is not allowed with a deploy key; use only letters, \
+                     digits, spaces and ._/:@+,=~-"
                 )),
-                None if text.len() > LONGEST_TEXT => {
-                    Err(format!("variable {variable:?} is longer than {LONGEST_TEXT} bytes"))
-                }
+                None if text.len() > LONGEST_TEXT => Err(format!(
+                    "variable {variable:?} is longer than {LONGEST_TEXT} bytes"
+                )),
                 None => Ok(()),
             }
         }
@@ -195,26 +196,29 @@ fn plain(variable: &str, value: &Value) -> Result<(), String> {
 fn check(said: &Said) -> Result<(), String> {
     if !is_application(&said.application) && said.application != CONFIGURATION {
         return Err(format!(
-            "{:?} is not the name of an application: small letters, digits and _.-, at most {LONGEST_NAME}",
+            "invalid application name {:?}: use at most {LONGEST_NAME} lowercase letters, digits and _.-",
             said.application
         ));
     }
     if !is_version(&said.version) {
         return Err(format!(
-            "{:?} is not the name of a version: v and a digit, then letters, digits and ._+-, at most {LONGEST_NAME}",
+            "invalid version name {:?}: start with v and a digit, as in v1.2.0, and use at most \
+             {LONGEST_NAME} letters, digits and ._+-",
             said.version
         ));
     }
     if let Some(bad) = said.directories.iter().find(|name| !is_application(name)) {
-        return Err(format!("{bad:?} is not the name of a directory of configuration"));
+        return Err(format!(
+            "invalid configuration directory name {bad:?}: use lowercase letters, digits and _.-"
+        ));
     }
     let [image] = &said.images[..] else {
-        return Err("a version has one image".into());
+        return Err("invalid release manifest: expected exactly one image".into());
     };
     let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
     if !is_id || image.name != image_name(&said.application, &image.id) {
         return Err(format!(
-            "{:?} is not the name of the image: it is made of application and id",
+            "invalid image name {:?}: it must consist of the application name and the image ID",
             image.name
         ));
     }

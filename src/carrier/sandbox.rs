@@ -26,13 +26,13 @@ const IMAGES: &str = "/var/lib/lithos/containers";
 const NOBODY: u32 = 65534;
 
 keys! {
-    /// A run of ids of a user namespace.
+    /// A range of IDs that is mapped into a user namespace.
     pub struct IdMap {
-        /// First id in the containers.
+        /// First ID inside the container.
         inside: u32,
-        /// First id of the machine.
+        /// First ID on the host.
         outside: u32,
-        /// How many ids there are.
+        /// Number of IDs in the range.
         count: u32,
     }
 }
@@ -109,7 +109,8 @@ impl Sandbox {
         let bytes = read_limited(&path).map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => {
                 format!(
-                    "{application} has no sandbox {}: vagga _to_lithos writes one",
+                    "{application} has no sandbox file {}; generate one with `vagga _to_lithos` and deploy \
+                     the configuration",
                     path.display()
                 )
             }
@@ -118,11 +119,16 @@ impl Sandbox {
         let document = Document::parse_bytes(&path.display().to_string(), &bytes);
         let get = |name: &str, kind: &'static Kind| {
             let found = document.foreign(name, kind);
-            found.map_err(|why| format!("{}: {name}: {why}: see lithos_check", path.display()))
+            found.map_err(|why| {
+                format!(
+                    "{}: {name}: {why}; run `lithos check` for details",
+                    path.display()
+                )
+            })
         };
         if get("image_dir_levels", &LEVELS)?.is_some_and(|levels| levels != Value::Number(1)) {
             return Err(format!(
-                "{}: images cannot be deployed into directories of several levels (image-dir-levels)",
+                "{}: deploying images is not supported with nested image directories (image-dir-levels)",
                 path.display()
             ));
         }
@@ -154,12 +160,13 @@ impl Sandbox {
         let application = &record.said.application;
         if layout.is_file() && !self.takes_files {
             return Err(format!(
-                "sandbox {application} runs no images that are files: it needs image-files: true"
+                "sandbox {application} does not allow single-file images; set `image-files: true` in the sandbox"
             ));
         }
         if record.said.ids.as_ref().is_some_and(|ids| *ids != self.ids) {
             return Err(format!(
-                "sandbox {application} maps ids otherwise than where {} was deployed: make the sandboxes alike, and deploy it again",
+                "sandbox {application} has different ID maps than on the node that received {}; use the \
+                 same maps on all nodes and deploy again",
                 record.said.version
             ));
         }
@@ -168,19 +175,23 @@ impl Sandbox {
             return Ok(());
         }
         let signature = record.image().signature.as_ref();
-        let signature = signature
-            .ok_or_else(|| format!("sandbox {application} runs only signed images: use --sign-key"))?;
+        let signature = signature.ok_or_else(|| {
+            format!("sandbox {application} runs only signed images; sign the image with --sign-key")
+        })?;
         let signature =
-            Signature::parse(signature.as_bytes()).map_err(|e| format!("the .sig of the image {e}"))?;
+            Signature::parse(signature.as_bytes()).map_err(|e| format!("the .sig file of the image {e}"))?;
         let key = |path: &PathBuf| openssh::public(&String::from_utf8_lossy(&read_limited(path).ok()?)).ok();
         let digest = self.keys.iter().filter_map(key).find_map(|key| {
             let digest = signature.digest_by(&key)?;
             Some(digest.to_string())
         });
         match digest {
-            None => Err(format!("sandbox {application} runs only images that one of its image-keys has signed: use --sign-key")),
+            None => Err(format!(
+                "sandbox {application} runs only images signed with one of its image-keys; pass such a key \
+                with --sign-key"
+            )),
             Some(digest) if digest != layout.seal() => {
-                Err("the .sig beside the image is that of another content: sign it again".into())
+                Err("the .sig file does not match the content of the image; sign the image again".into())
             }
             Some(_) => Ok(()),
         }

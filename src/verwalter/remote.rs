@@ -16,7 +16,7 @@ pub fn address(text: &str) -> Option<SocketAddr> {
 /// An error of a connection, with what it means.
 pub fn explained(error: String) -> String {
     match error.contains("Connection refused") {
-        true => error + ": no verwalter listens there",
+        true => error + "; check that verwalter is running at that address",
         false => error,
     }
 }

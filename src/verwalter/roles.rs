@@ -55,7 +55,7 @@ pub fn names(data: &Map<String, Value>) -> Vec<String> {
 /// the names of machines or roles belongs.
 pub fn misfit(data: &Map<String, Value>) -> Option<String> {
     place_of_misfit(data)
-        .map(|place| format!("`{place}` of the schedule counts for nothing: its keys have to be names"))
+        .map(|place| format!("ignoring `{place}` in the schedule: it must be a table with names as keys"))
         .or_else(|| misspelt(data))
 }
 
@@ -98,7 +98,7 @@ fn misspelt(schedule: &Map<String, Value>) -> Option<String> {
         let names = all.keys().map(String::as_str);
         let found =
             (!all.contains_key(key)).then(|| closest(key, names.filter(|name| *name != "roles")))??;
-        Some(format!("{found}, and no {key}: nothing runs there"))
+        Some(format!("{found} instead of {key}, so nothing is scheduled there"))
     };
     let mut nodes = schedule
         .get("nodes")

@@ -71,7 +71,7 @@ impl Peer {
         if came == Came::Silence {
             self.mutes += u32::from(self.silences == 0 && matches!(ask, Ask::Blocks(..)));
             if self.mutes >= MUTE.0 {
-                let why = "tells of blocks and sends none: it is not asked for a minute";
+                let why = "announces image blocks but does not send them; ignoring that node for a minute";
                 (self.distrust, self.mutes) = (Some((now + MUTE.1, why)), 0);
             }
             let again = doubled(SILENT, self.silences);
@@ -90,7 +90,7 @@ impl Peer {
             (_, Came::Busy) => self.ask_at = now + random.between(BUSY.0, BUSY.1),
             (_, Came::Wrong) => {
                 let why =
-                    "has sent something wrong and is not asked for 10 minutes: check its disk and memory";
+                    "sent corrupt data and is ignored for 10 minutes; check the disk and memory of that node";
                 self.distrust = Some((now + WRONG, why));
             }
             _ => (self.nothings, self.mutes) = (0, 0),

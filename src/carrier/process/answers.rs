@@ -68,7 +68,12 @@ fn of_machine(
     request: &Request,
     now: Now,
 ) -> Result<Vec<u8>, Refused> {
-    let nothing = || (404, "there is nothing of that here".to_string());
+    let nothing = || {
+        (
+            404,
+            "this node does not have the requested image data".to_string(),
+        )
+    };
     let told = match (request.method, parts) {
         (Method::Post, ["v1", way @ ("blocks" | "far"), image]) => {
             return blocks(carrier, (id, *way == "far"), image, &request.body, now)?.ok_or_else(nothing);
@@ -84,7 +89,7 @@ fn of_machine(
             let news = serde_json::from_slice(&request.body);
             carrier
                 .exchange
-                .heard(news.map_err(|e| (400, format!("these are no news: {e}")))?);
+                .heard(news.map_err(|e| (400, format!("invalid image announcement: {e}")))?);
             serde_json::to_vec(carrier.exchange.ours()).ok()
         }
         (Method::Get, ["v1", "version", application, version]) => {
@@ -116,7 +121,7 @@ fn blocks(
     carrier.sending.retain(|(id, _)| server.is_behind(*id));
     let others = carrier.sending.iter().filter(|(_, far)| *far == is_far).count();
     if others >= if is_far { AT_ONCE.1 } else { AT_ONCE.0 } || carrier.sent.pause(now.steady) > 0 {
-        return Err((503, "ask another machine".into()));
+        return Err((503, "this node is busy; fetch the image from another node".into()));
     }
     let (rate, chance) = (
         carrier.rules.rate(),

@@ -45,7 +45,7 @@ fn who(carrier: &mut Carrier, application: &str, request: &Request, now: Now) ->
     carrier.renew();
     let who = pass::check(&carrier.rules, request, now.wall / 1000).map_err(|why| (401, why))?;
     if !is_application(application) && application != CONFIGURATION {
-        return Err((400, format!("{application:?} is not the name of an application")));
+        return Err((400, format!("invalid application name {application:?}")));
     }
     carrier.rules.permit(who, application).map_err(|why| (403, why))?;
     Ok(who.clone())
@@ -103,7 +103,7 @@ pub(super) fn index(
     let number = |text: &str| text.parse::<usize>().ok().filter(|number| *number <= LONGEST);
     let (offset, length) = number(offset)
         .zip(number(length))
-        .ok_or_else(|| wrong("the description is longer than 32 MiB".into()))?;
+        .ok_or_else(|| wrong("the image index is larger than 32 MiB".into()))?;
     let mut bytes = take(&mut carrier.uploads.begun, image).unwrap_or_default();
     // After a gap it is asked for once more. Two that send the same image send the same bytes.
     let new = bytes
@@ -135,7 +135,7 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
     let sandbox = sandbox.map_err(|why| {
         (
             403,
-            format!("{here} does not take {}: {why}", record.said.application),
+            format!("{here} does not accept {}: {why}", record.said.application),
         )
     })?;
     let uploaded = take(&mut carrier.uploads.whole, &image.name).map(Rc::new);
@@ -143,10 +143,7 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
         return Ok(Response::json(&Lacks::Description));
     };
     if layout.id != image.id {
-        return Err((
-            400,
-            "the description is that of another image than the version names".into(),
-        ));
+        return Err((400, "the image index does not match the release manifest".into()));
     }
     sandbox
         .permit(&layout, &record)
@@ -164,7 +161,7 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
     }
     if is_new {
         log::info!(
-            "{} comes from {}",
+            "receiving release {} from {}",
             record.name(),
             reports::signer(&carrier.rules, &record)
         );
@@ -185,7 +182,7 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
     if !record.is_by(&who.key) || carrier.rules.who(&said.key) != Some(who) {
         return Err((
             403,
-            "the version is signed with another key than the request".into(),
+            "the release manifest and the request are signed with different keys".into(),
         ));
     }
     if !who.is_owner() {
@@ -206,7 +203,7 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
         Some(known) => Err((
             409,
             format!(
-                "{} {} is there with other content, signed by {} at {}: choose another --version",
+                "{} {} already exists with different content (signed by {} at {}); choose another --version",
                 said.application,
                 known.said.version,
                 reports::signer(&carrier.rules, known),
@@ -220,7 +217,9 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
             );
             Err((
                 403,
-                format!("the clock here and that of {here} differ by {minutes} minutes: set them right"),
+                format!(
+                    "the local clock and the clock of {here} differ by {minutes} minutes; synchronize them"
+                ),
             ))
         }
         None => Ok(record),
@@ -242,7 +241,7 @@ pub(super) fn blocks(
         Ok(true) => Ok(Response::json(&carrier.received.pause(now.steady))),
         Ok(false) => Err((
             422,
-            "a block has another content than the description says".into(),
+            "an uploaded block does not match its checksum; deploy again".into(),
         )),
         Err(why) => Err((507, format!("{}: {why}", carrier.settings.hostname))),
     }
@@ -260,7 +259,7 @@ pub(super) fn follow(
         .versions
         .get(&format!("{application}/{version}"))
         .cloned();
-    let record = record.ok_or((404, "there is no such version here".to_string()))?;
+    let record = record.ok_or((404, "this node does not have the requested version".to_string()))?;
     let mut course = reports::course(carrier, &record);
     if record.is_configuration() {
         configuration::complete_status(carrier, &record, &mut course);

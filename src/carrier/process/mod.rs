@@ -89,7 +89,7 @@ struct Carrier {
 pub fn main() -> i32 {
     let settings = std::env::args().nth(1).unwrap_or_default();
     let carrier = serde_json::from_str(&settings)
-        .map_err(|e| format!("this program is started by verwalter: {e}"))
+        .map_err(|e| format!("this internal process must be started by the verwalter daemon: {e}"))
         .and_then(Carrier::start);
     match carrier.and_then(|mut carrier| carrier.run()) {
         Ok(()) => 0,
@@ -102,17 +102,19 @@ pub fn main() -> i32 {
 
 impl Carrier {
     fn start(settings: Settings) -> Result<Carrier, String> {
-        let socket = descriptors::inherited(SOCKET).ok_or("this program is started by verwalter")?;
+        let socket = descriptors::inherited(SOCKET)
+            .ok_or("this internal process must be started by the verwalter daemon")?;
         inheritance::schedule_behind_others();
         memory::keep_freed(FREED);
         let text = |e: io::Error| e.to_string();
         let lines = Lines::new(UnixStream::from(socket)).map_err(text)?;
         let poller = Poller::new().map_err(text)?;
         poller.add(&lines, VERWALTER, Interest::Read).map_err(text)?;
-        let rules = Rules::read(&settings)?.ok_or("there is no accept.yaml")?;
+        let rules = Rules::read(&settings)?
+            .ok_or("accept.yaml is missing; create it to accept deployments on this node")?;
         let keys = Keys::find(settings.key.as_deref())?;
         if keys.all().is_empty() {
-            return Err("images are taken only in a cluster with a key".into());
+            return Err("accepting images requires a cluster key; start verwalter with --cluster-key".into());
         }
         let limits = Limits {
             connections: 64,

@@ -123,7 +123,7 @@ fn learn(carrier: &mut Carrier, ask: &Ask, body: &[u8], now: Now) -> Result<Came
                 .is_some_and(|who| !record.is_by(&who.key));
             if record.name() != *name || is_forged {
                 return Err(format!(
-                    "the record of {name} is that of another version, or forged"
+                    "the manifest received for release {name} belongs to another version or is forged"
                 ));
             }
             return Ok(kept(version(carrier, record)));
@@ -134,7 +134,9 @@ fn learn(carrier: &mut Carrier, ask: &Ask, body: &[u8], now: Now) -> Result<Came
                 return Ok(Came::Nothing);
             };
             if layout.id != record.image().id {
-                return Err(format!("the description of {name} is that of another image"));
+                return Err(format!(
+                    "the index received for image {name} belongs to another image"
+                ));
             }
             carrier.is_changed = true;
             return Ok(kept(carrier.stock.layouts.add(record.image(), &layout)));
@@ -145,7 +147,9 @@ fn learn(carrier: &mut Carrier, ask: &Ask, body: &[u8], now: Now) -> Result<Came
                 .spend(body.len(), carrier.rules.rate(), now.steady);
             // What the disk says is in the status.
             if carrier.stock.write(name, body, now.steady) == Ok(false) {
-                return Err(format!("a block of {name} is wrong"));
+                return Err(format!(
+                    "a block received for image {name} does not match its checksum"
+                ));
             }
         }
     }
@@ -156,7 +160,7 @@ fn version(carrier: &mut Carrier, record: Record) -> Result<(), String> {
     let (said, versions) = (&record.said, &mut carrier.stock.versions);
     if record.is_configuration() && !carrier.rules.is_by_owner(&record) {
         let why = format!(
-            "configuration {} is refused: key {} is that of no owner in accept.yaml",
+            "rejected configuration {}: key {} is not listed under `owners` in accept.yaml",
             said.version, said.key
         );
         versions.decline(&record);
@@ -171,11 +175,15 @@ fn version(carrier: &mut Carrier, record: Record) -> Result<(), String> {
     }
     if let Some(ours) = versions.get(&record.name()) {
         if ours.mark() <= record.mark() {
-            return Err(format!("{} is not the one that was told of", record.name()));
+            return Err(format!(
+                "the manifest received for release {} differs from the announced one",
+                record.name()
+            ));
         }
         if !ours.says_the_same(&record) {
             let why = format!(
-                "{} {} was deployed twice: that of {} came first and counts; deploy {} again with another --version",
+                "{} {} was deployed twice, and the earlier deployment by {} is used; deploy {} again with \
+                 another --version",
                 said.application,
                 said.version,
                 reports::signer(&carrier.rules, &record),

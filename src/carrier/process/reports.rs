@@ -108,7 +108,7 @@ fn stranded(carrier: &Carrier, image: &str, part: f64) -> Option<String> {
     };
     let percent = (part * 100.0) as u64;
     Some(format!(
-        "{image} is {percent} % here, the rest is on no machine that answers: deploy it again{back}"
+        "only {percent} % of {image} is on this node, and no reachable node has the rest; deploy it again{back}"
     ))
 }
 
@@ -222,7 +222,8 @@ pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
             .map(|record| record.age())
             .max();
         if let Some((_, version)) = newest {
-            let why = Some("it does not answer, or takes no images (accept.yaml)".into());
+            let why =
+                Some("the node is unreachable, or accepts no images because it has no accept.yaml".into());
             machines.insert(
                 name.clone(),
                 Machine {
@@ -240,8 +241,9 @@ pub(super) fn course(carrier: &mut Carrier, record: &Record) -> Course {
         let takes = news.takes.contains(application);
         if takes || machines.contains_key(&news.machine) {
             let machine = machines.entry(news.machine.clone()).or_default();
-            let refusal = (!takes)
-                .then(|| format!("it does not take {application}: see its accept.yaml and sandboxes"));
+            let refusal = (!takes).then(|| {
+                format!("the node does not accept {application}; check its accept.yaml and sandboxes")
+            });
             machine.part = news.part(image);
             machine.why = refusal.or(news.troubles.get(image).cloned());
             machine.runs = news.runs.get(application).cloned();

@@ -115,10 +115,10 @@ impl Deployment {
             };
             match (sender.next.front(), &sender.follower) {
                 (Some(next), _) if *next == address => {}
-                (Some(next), _) => complain(&format!("{why}: going on with {next}\n")),
+                (Some(next), _) => complain(&format!("{why}; trying {next}\n")),
                 (None, Some(follower)) => {
                     complain(&format!(
-                        "{why}: {} is deployed, but it is not known how it goes on\n",
+                        "{why}; {} was uploaded, but its rollout status is unknown; check `verwalter roles`\n",
                         follower.name()
                     ));
                     return Ok(UNFINISHED);
@@ -126,21 +126,17 @@ impl Deployment {
                 (None, None) if sender.heard.is_none() || refusal.is_some() => {
                     return Err(refusal.unwrap_or(why))
                 }
-                (None, None) => {
-                    return Err(format!(
-                        "{why} (the same command goes on where this one has ended)"
-                    ))
-                }
+                (None, None) => return Err(format!("{why} (run the same command again to resume)")),
             }
         }
-        Err("no machine is named".into())
+        Err("no node to deploy to; pass --to ADDRESS".into())
     }
 }
 
 fn read_key(path: &std::path::Path) -> Result<PrivateKey, String> {
     if path.extension().is_some_and(|end| end == "pub") {
         return Err(format!(
-            "{}: this is the public key: name the private one, without .pub",
+            "{} is a public key; pass the private key, which is the file without .pub",
             path.display()
         ));
     }
@@ -172,7 +168,7 @@ impl Sender<'_> {
         };
         if let Some(why) = &terms.refusal {
             return Err(Failure::NotHere(format!(
-                "{} does not take {what}: {why}",
+                "{} does not accept {what}: {why}",
                 terms.machine
             )));
         }
@@ -206,7 +202,10 @@ impl Sender<'_> {
             .is_some_and(|newest| newest.version == record.said.version);
         let ended = sent.and_then(|has_sent| {
             if is_told && was_known && !has_sent {
-                say(&format!("{application} {} is there already", record.said.version));
+                say(&format!(
+                    "{application} {} is already uploaded",
+                    record.said.version
+                ));
             }
             self.follow(&mut entry, &record)
         });
@@ -245,7 +244,7 @@ impl Sender<'_> {
             let course: Result<Course, Failure> = entry.get(&format!("/v1/follow/{}", record.name()));
             if let Some(signal) = signals.drain().map_err(fail)?.first() {
                 complain(&format!(
-                    "\n{} is deployed and goes on: verwalter_ctl roles tells how far it is\n",
+                    "\nthe rollout of {} continues in the background; follow it with `verwalter roles`\n",
                     follower.name()
                 ));
                 break Ok(128 + signal);

@@ -123,7 +123,7 @@ impl Follower {
         let mut once: Vec<String> = course
             .lacks_leader
             .iter()
-            .map(|why| format!("{why}: {version} waits"))
+            .map(|why| format!("{version} is waiting: {why}"))
             .collect();
         for (name, machine) in &course.machines {
             self.was_scheduled |= machine.scheduled.as_ref() == Some(version);
@@ -139,10 +139,10 @@ impl Follower {
                 .filter(|runs| runs.version == *version)
                 .map(|runs| &runs.state)
             {
-                Some(State::Runs) => once.push(format!("{version} on {name}")),
+                Some(State::Runs) => once.push(format!("{version} is running on {name}")),
                 Some(State::Fails(why)) => {
                     self.reasons.insert(name.clone(), why.clone());
-                    once.push(format!("{version} fails on {name}"));
+                    once.push(format!("{version} failed on {name}"));
                 }
                 _ => {}
             }
@@ -170,8 +170,8 @@ impl Follower {
         let silent = course
             .silent
             .iter()
-            .map(|name| format!("{name} does not answer, or has no accept.yaml: it is left out for now"));
-        let last = format!("in force on {done} of {} machines", all + course.silent.len());
+            .map(|name| format!("skipping {name} for now: it is unreachable or has no accept.yaml"));
+        let last = format!("applied on {done} of {} nodes", all + course.silent.len());
         (done == all).then(|| (0, silent.chain([last]).collect()))
     }
 
@@ -185,7 +185,7 @@ impl Follower {
                 .count(),
             course.machines.len(),
         );
-        (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} machines", self.name())]))
+        (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} nodes", self.name())]))
     }
 
     /// A `--wait` that is shorter than the observation of new instances shortens the observation.
@@ -197,7 +197,7 @@ impl Follower {
             .as_ref()
             .is_none_or(|upgrade| upgrade.from == upgrade.to);
         let line = format!(
-            "{} runs on {well} of {all} machines, after {} s",
+            "{} is running on {well} of {all} nodes after {} s",
             self.name(),
             (now - self.begun) / 1000
         );
@@ -253,7 +253,7 @@ impl Follower {
             return Some((
                 UNFINISHED,
                 vec![format!(
-                    "{} is no longer wanted: {newer} has taken its place; to return to it, deploy it under a new version name",
+                    "{} was superseded by {newer}; to return to it, deploy it under a new version name",
                     self.name()
                 )],
             ));
@@ -276,7 +276,7 @@ impl Follower {
             .and_then(|upgrade| upgrade.why.as_ref())
         {
             lines.push(format!(
-                "{} was given up: {why}; to try it again: verwalter_ctl retry {}",
+                "{} was rolled back: {why}; to try it again, run `verwalter retry {}`",
                 self.version, self.application
             ));
         }
@@ -284,9 +284,9 @@ impl Follower {
         let runs = if all == 0 {
             format!("to {former}")
         } else {
-            format!("to {former}, which runs on {well} of {all} machines")
+            format!("to {former}, which is running on {well} of {all} nodes")
         };
-        lines.push(format!("{} went back {runs}", self.name()));
+        lines.push(format!("{} was rolled back {runs}", self.name()));
         Some((WENT_BACK, lines))
     }
 
@@ -304,22 +304,24 @@ impl Follower {
                 lines.extend(failure(host, why));
                 is_wrong = true;
             } else if machine.part < 1.0 {
-                let why = machine.why.as_deref().unwrap_or("the rest is on its way");
-                lines.push(format!("{host} has {}: {why}", percent(machine)));
+                let why = machine.why.as_deref().unwrap_or("the transfer is in progress");
+                lines.push(format!("{host} has received {}: {why}", percent(machine)));
                 is_wrong |= machine.why.is_some();
             }
         }
         let (well, all) = running(course, &self.version);
         let is_unused = all == 0 && course.upgrade.is_none();
         lines.push(match &course.lacks_leader {
-            _ if self.application == CONFIGURATION => format!("{name} is not in force on all machines"),
-            Some(why) => format!("{name} waits: {why}"),
+            _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
+            Some(why) => format!("{name} is waiting: {why}"),
             None if is_unused => format!(
-                "{name} runs nowhere: the scheduler gives no role the image of state.runtime.{}",
+                "{name} is not scheduled on any node: no role uses the image from state.runtime.{}; check \
+                 the scheduler",
                 self.application
             ),
             None => format!(
-                "{name} runs on {well} of {all} machines and is still on its way: see verwalter_ctl roles"
+                "{name} is running on {well} of {all} nodes and the rollout is not finished; follow it \
+                 with `verwalter roles`"
             ),
         });
         (lines, is_wrong || is_unused)
@@ -390,10 +392,10 @@ fn spread(course: &Course) -> String {
         .partition(|(_, machine)| machine.part >= 1.0);
     let slowest = rest.iter().min_by(|a, b| a.1.part.total_cmp(&b.1.part));
     match slowest {
-        None => format!("the image is on {} of {0} machines", done.len()),
+        None => format!("the image is on {} of {0} nodes", done.len()),
         Some((_, slowest)) if course.machines.len() > NAMED => {
             format!(
-                "the image is on {} of {} machines, the slowest has {}",
+                "the image is on {} of {} nodes; the slowest node has received {}",
                 done.len(),
                 course.machines.len(),
                 percent(slowest)

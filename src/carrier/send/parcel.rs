@@ -51,7 +51,7 @@ impl Parcel {
         }
         let mut layout = Layout::read(&(described.index + &described.attributes)).map_err(|e| fail(&e))?;
         if is_configuration && layout.size() > LARGEST_CONFIGURATION {
-            return Err(fail(&"configuration has at most 32 MiB"));
+            return Err(fail(&"the configuration is larger than the limit of 32 MiB"));
         } else if is_configuration {
             // It is root's, whoever has checked it out, when, and with which umask.
             layout = layout.with_attributes(|file| {
@@ -106,7 +106,7 @@ impl Parcel {
             let names: Vec<&str> = terms.directories.keys().map(String::as_str).collect();
             let dir = of.path.join(other);
             return Err(format!(
-                "{}: {} takes only {} (accept.yaml)",
+                "{}: {} accepts only {}; see `configuration` in its accept.yaml",
                 dir.display(),
                 terms.machine,
                 names.join(", ")
@@ -153,8 +153,8 @@ impl Parcel {
             signed,
             supersedes: is_image,
         };
-        let record =
-            Record::new(said, key).ok_or_else(|| format!("{}: the key cannot sign", of.key.display()))?;
+        let record = Record::new(said, key)
+            .ok_or_else(|| format!("cannot sign the release with key {}", of.key.display()))?;
         Ok((Record::read(&record.text)?, layout))
     }
 }
@@ -168,10 +168,10 @@ fn image(path: &Path) -> io::Result<Description> {
         let what = match stat.kind() {
             Kind::Dir | Kind::File | Kind::Symlink => return Ok(()),
             Kind::CharDevice | Kind::BlockDevice => "a device",
-            Kind::Fifo => "a pipe",
+            Kind::Fifo => "a named pipe",
             _ => "a socket",
         };
-        complain(&format!("{}: is {what} and is left out\n", path.display()));
+        complain(&format!("skipping {}: it is {what}\n", path.display()));
         Ok(())
     })?;
     describe(&root, &|uid, gid| (uid, gid))
@@ -187,7 +187,7 @@ fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description
             Kind::Dir => names.push(name.into()),
             Kind::Symlink => {
                 return Err(io::Error::other(format!(
-                    "{name} is a link: a directory is expected"
+                    "{name} is a symbolic link; replace it with a directory"
                 )))
             }
             _ => {}
@@ -195,7 +195,7 @@ fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description
     }
     if names.is_empty() {
         return Err(io::Error::other(
-            "directories are expected in it, such as sandboxes, templates and scheduler",
+            "expected subdirectories such as sandboxes, templates and scheduler",
         ));
     }
     names.sort();

@@ -39,7 +39,7 @@ impl Progress {
         let rate = self.sent * 1000 / (monotonic::millis() - self.begun).max(1);
         let left = self.total.saturating_sub(self.sent) / rate.max(1);
         replace_line(&format!(
-            "sending {bar} {} of {}, {}/s, {left} s left",
+            "uploading {bar} {} of {}, {}/s, {left} s left",
             size(self.sent),
             size(self.total),
             size(rate)

@@ -82,7 +82,7 @@ impl<'a> Entry<'a> {
 
     fn ask<T: DeserializeOwned>(&mut self, method: Method, path: &str, body: Vec<u8>) -> Result<T, Failure> {
         let answer = self.remote.ask(vec![self.call(method, path, body)]).pop();
-        self.read(answer.unwrap_or(Err("no answer".into())))
+        self.read(answer.unwrap_or(Err("no response".into())))
     }
 
     fn call(&self, method: Method, path: &str, body: Vec<u8>) -> Call {
@@ -100,7 +100,8 @@ impl<'a> Entry<'a> {
     fn read<T: DeserializeOwned>(&mut self, answer: Result<Answer, String>) -> Result<T, Failure> {
         let answer = answer.map_err(|why| match why.contains("refused") {
             true => Failure::Silent(format!(
-                "{}: the port is closed: nothing is taken there (accept.yaml), or no verwalter runs",
+                "{}: the deployment port is closed; check that verwalter is running on that node and has \
+                 an accept.yaml",
                 self.address
             )),
             false => Failure::Silent(why),
@@ -112,7 +113,12 @@ impl<'a> Entry<'a> {
             Failure::Refused
         };
         let told = serde_json::from_value(value(answer).map_err(failure)?);
-        told.map_err(|e| Failure::Refused(format!("{}: no answer of a carrier: {e}", self.address)))
+        told.map_err(|e| {
+            Failure::Refused(format!(
+                "{}: unexpected response; check that this is the address of a verwalter node: {e}",
+                self.address
+            ))
+        })
     }
 
     /// Begins to send a body, when both rates let it.
@@ -173,13 +179,13 @@ impl<'a> Entry<'a> {
                 Lacks::Blocks(text) => {
                     let missing = numbers::read(&text, layout.blocks());
                     let missing = missing
-                        .ok_or_else(|| Failure::Refused(format!("{}: no sensible answer", self.address)))?;
+                        .ok_or_else(|| Failure::Refused(format!("{}: invalid response to the upload; check that the node runs a compatible verwalter", self.address)))?;
                     let missing: Vec<usize> = missing.into_iter().flatten().collect();
                     if let Some(machine) = machine.take() {
                         let (all, files, lacking) =
                             (size(layout.size()), layout.files(), size(bytes(layout, &missing)));
                         say(&format!(
-                            "{name}: {all} in {files} files, {lacking} of it not on {machine} yet"
+                            "{name}: {all} in {files} files, uploading {lacking} to {machine}"
                         ));
                     }
                     if missing.is_empty() {
@@ -191,7 +197,7 @@ impl<'a> Entry<'a> {
             rounds += 1;
         }
         Err(Failure::NotHere(format!(
-            "{} loses what it is sent: see verwalter_ctl status there",
+            "{} does not keep the uploaded data; run `verwalter status` on that node",
             self.address
         )))
     }
@@ -249,7 +255,7 @@ fn body(reader: &mut Reader, layout: &Layout, wanted: &[usize]) -> Result<Vec<u8
         let begin = body.len();
         if reader.read(number, &mut body).is_err() || body.get(begin..).map(digest) != Some(place.digest) {
             return Err(format!(
-                "{} has changed since the command began",
+                "{} changed during the upload; deploy again",
                 place.path.display()
             ));
         }

@@ -159,8 +159,7 @@ impl Verification {
         match code {
             0 => lines.extend(success),
             _ => lines.push(
-                "the configuration is installed, but not all roles are applied; see `verwalter_ctl roles`"
-                    .into(),
+                "the configuration is installed, but not all roles are applied; see `verwalter roles`".into(),
             ),
         }
         Some((lines, code))

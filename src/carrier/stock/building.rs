@@ -318,12 +318,13 @@ impl Building {
                 .and_then(|file| seal::of_file(&file)),
             false => seal::of_tree(&self.dir),
         };
-        if found.map_err(|e| fail("reading it again", e))? != self.layout.seal() {
+        if found.map_err(|e| fail("cannot verify the written image", e))? != self.layout.seal() {
             return Err(format!(
-                "{name}: the disk has another content than was written: it is fetched once more"
+                "{name}: the data on disk differs from what was written; fetching the image again"
             ));
         }
-        self.put_in_place().map_err(|e| fail("putting it in place", e))
+        self.put_in_place()
+            .map_err(|e| fail("cannot install the image", e))
     }
 
     fn put_in_place(&self) -> io::Result<()> {

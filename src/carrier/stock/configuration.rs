@@ -127,7 +127,7 @@ fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<
     let found = stock.path(&image.name).zip(rules.directories().get(name));
     let ((from, target), layout) = found
         .zip(stock.layouts.get(image))
-        .ok_or("its description is missing")?;
+        .ok_or("the image index is missing")?;
     let sandboxes = Sandbox::names()
         .into_iter()
         .filter_map(|name| Sandbox::read(&name).ok());
@@ -137,13 +137,16 @@ fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<
     if listing::of(&from.join(name))?.as_ref() != Some(&wanted) {
         // Without it, it comes again.
         let _ = crate::sys::fs::remove_tree(&from);
-        return Err(format!("{} has changed on the disk", from.display()));
+        return Err(format!(
+            "{} was modified on disk after it was received",
+            from.display()
+        ));
     }
     if listing::of(target).ok().flatten() == Some(wanted) {
         return Ok(());
     }
     log::info!(
-        "{} is replaced by that of {}",
+        "replaced {} with the configuration deployed as {}",
         target.display(),
         record.said.version
     );

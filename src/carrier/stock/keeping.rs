@@ -112,8 +112,9 @@ impl Keeping {
             return false;
         };
         if !ended.is_ok_and(|status| status.success()) {
-            self.error =
-                Some("old images stay: lithos_clean fails, its reason is in the log of verwalter".into());
+            self.error = Some(
+                "cannot remove old images: lithos_clean failed; see the verwalter log for the reason".into(),
+            );
         }
         (self.cleaner, self.again) = (None, Some(now + AGAIN));
         true
@@ -127,22 +128,17 @@ impl Keeping {
                 .of(application)
                 .into_iter()
                 .take(rules.keep(application));
-            reasons.extend(newest.map(|record| (record.image().name.clone(), "it is among the newest")));
+            reasons.extend(newest.map(|record| (record.image().name.clone(), "recent version")));
         }
         reasons.extend(
             self.good
                 .values()
                 .flatten()
-                .map(|image| (image.clone(), "it ran well")),
+                .map(|image| (image.clone(), "last known good")),
         );
-        reasons.extend(
-            stock
-                .needed
-                .iter()
-                .map(|image| (image.clone(), "a role needs it")),
-        );
+        reasons.extend(stock.needed.iter().map(|image| (image.clone(), "used by a role")));
         for (name, _) in stock.images.iter().filter(|(_, image)| image.is_wanted) {
-            reasons.entry(name.clone()).or_insert("it is on its way");
+            reasons.entry(name.clone()).or_insert("being transferred");
         }
         reasons
     }
@@ -158,11 +154,9 @@ impl Keeping {
             self.again = Some(now + AGAIN);
             for image in scheduled
                 .images()
-                .map_err(|why| format!("old images stay: {why}"))?
+                .map_err(|why| format!("cannot remove old images: {why}"))?
             {
-                reasons
-                    .entry(image)
-                    .or_insert("a schedule of the last day names it");
+                reasons.entry(image).or_insert("scheduled in the last day");
             }
         }
         let lists = lists(stock, reasons);
@@ -192,10 +186,7 @@ impl Keeping {
 
     /// Why an image that is here stays.
     pub fn reason(&self, image: &str) -> &'static str {
-        self.reasons
-            .get(image)
-            .copied()
-            .unwrap_or("lithos has use for it")
+        self.reasons.get(image).copied().unwrap_or("used by lithos")
     }
 
     /// Why nothing is removed.

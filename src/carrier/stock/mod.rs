@@ -114,8 +114,8 @@ impl Stock {
     /// Where the images of an application belong. Errors: not on this machine, and why.
     pub fn sandbox(&self, rules: &Rules, application: &str) -> Result<Sandbox, String> {
         match (rules.takes(application), application) {
-            (false, CONFIGURATION) => Err("its accept.yaml has no configuration".into()),
-            (false, _) => Err("its accept.yaml does not name it".into()),
+            (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section".into()),
+            (false, _) => Err("the application is not listed under `applications` in its accept.yaml".into()),
             (true, CONFIGURATION) => Ok(Sandbox::plain(self.arrivals.clone())),
             (true, _) => Sandbox::read(application),
         }
@@ -354,7 +354,7 @@ impl Stock {
     ///
     /// Errors: why it cannot be had here.
     pub fn missing(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
-        let image = self.images.get(name).ok_or("no version names this image")?;
+        let image = self.images.get(name).ok_or("no known release uses this image")?;
         match (&image.state, &image.trouble) {
             (State::There, _) => Ok(Some(Vec::new())),
             (State::Building(building), _) => {
@@ -369,7 +369,10 @@ impl Stock {
     ///
     /// Errors: the disk does not take them, or they are not wanted.
     pub fn write(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
-        let image = self.images.get_mut(name).ok_or("no version names this image")?;
+        let image = self
+            .images
+            .get_mut(name)
+            .ok_or("no known release uses this image")?;
         let building = match (&mut image.state, &image.trouble) {
             (State::Building(building), _) if building.is_searched() => building,
             (State::Known, Some((why, _))) => return Err(why.clone()),

@@ -35,7 +35,10 @@ impl Versions {
             let read = fs::read_to_string(&path).map_err(|e| e.to_string());
             match read.and_then(|text| Record::read(&text)) {
                 Ok(record) if dir.join(record.name()) == path => versions.know(record),
-                Ok(_) => log::warn!("{}: another name is in it", path.display()),
+                Ok(_) => log::warn!(
+                    "ignoring {}: the release name in the file does not match the file name",
+                    path.display()
+                ),
                 Err(why) => log::warn!("{}: {why}", path.display()),
             }
         }

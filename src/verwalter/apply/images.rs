@@ -56,7 +56,7 @@ impl Images {
     pub fn awaited_by(&self, role: &str) -> Option<String> {
         let image = self.waits.get(role)?;
         let part = self.incomplete.get(image).copied().unwrap_or_default();
-        Some(format!("{image}, {} % of it are here", (part * 100.0) as u64))
+        Some(format!("{image}, {} % received", (part * 100.0) as u64))
     }
 
     /// Returns the roles that wait for an image.

@@ -55,7 +55,7 @@ impl Journal {
             Some(at) if now < at => {}
             None => self.again = Some(now + AGAIN),
             Some(_) => {
-                let line = format!("Something is missing here: {error}\n");
+                let line = format!("Some log entries were lost here: {error}\n");
                 (self.error, self.again) = (None, None);
                 let written = self
                     .logs
@@ -69,7 +69,7 @@ impl Journal {
     fn warn(&mut self, written: io::Result<()>) {
         if let Err(e) = written {
             log::warn!("deployment log: {e}");
-            self.error = Some(format!("the deployment logs cannot be written: {e}"));
+            self.error = Some(format!("cannot write the deployment logs: {e}"));
         }
     }
 

@@ -256,7 +256,9 @@ impl Apply {
     fn variables(&self, role: &str) -> Result<&Variables, String> {
         let order = self.order.as_ref().ok_or("there is no schedule yet")?;
         let variables = order.roles.get(role);
-        variables.ok_or_else(|| format!("the schedule gives this machine no role {role:?}"))
+        variables.ok_or_else(|| {
+            format!("role {role:?} is not scheduled on this node; `verwalter roles` shows where it runs")
+        })
     }
 
     /// Does what is to be done now.
@@ -265,7 +267,7 @@ impl Apply {
         self.reap(now);
         for role in self.drift.look(now) {
             log::warn!(
-                "role {role:?}: {:?} were changed and are set right",
+                "role {role:?}: restoring {:?}, which changed outside verwalter",
                 self.drift.changed(&role)
             );
             self.queue.force_role(&role, now);
@@ -381,9 +383,7 @@ impl Apply {
     /// Errors: nothing was started, for this reason.
     fn task(&mut self, role: &str, removes: bool, now: u64) -> Result<Task, String> {
         if !is_role_name(role) {
-            return Err(format!(
-                "{role:?} cannot be the name of a role: rename it in the scheduler"
-            ));
+            return Err(format!("invalid role name {role:?}; rename it in the scheduler"));
         }
         let order = self.order.as_ref().ok_or("there is no schedule")?;
         let whole = Rc::clone(&order.schedule);
@@ -409,12 +409,12 @@ impl Apply {
         }
         let input = self.input(role, &source, &whole)?;
         let work = Work::start(&self.settings, &input, purpose, now);
-        let work = work.map_err(|e| format!("verwalter_render cannot be started: {e}"))?;
+        let work = work.map_err(|e| format!("cannot start verwalter_render: {e}"))?;
         if let Some(Err(e)) = work
             .fd()
             .map(|fd| self.poller.add(fd, self.token, Interest::Read))
         {
-            log::warn!("verwalter_render cannot be polled: {e}");
+            log::warn!("cannot poll verwalter_render: {e}");
         }
         Ok(Task {
             work,
@@ -472,7 +472,7 @@ impl Apply {
                 }
                 if let (None, Err(failure)) = (&task.source, &mut result) {
                     let file = self.memory.file(&role);
-                    let hint = format!(" (to leave what is there of the role, remove {})", file.display());
+                    let hint = format!(" (to skip the cleanup of this role, remove {})", file.display());
                     failure.message.push_str(&hint);
                 }
             }
@@ -487,7 +487,7 @@ impl Apply {
     /// A role that was renamed has the files of its old name, which was taken down after it.
     fn set_right_after(&mut self, removed: &str, now: u64) {
         for role in self.drift.look_now() {
-            log::warn!("role {role:?}: removing {removed:?} has changed its files: it is rendered once more");
+            log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");
             self.queue.force_role(&role, now);
         }
     }
@@ -519,7 +519,10 @@ impl Apply {
 
     fn not_kept(&self, role: &str, error: &io::Error) -> String {
         let file = self.memory.file(role);
-        format!("{}: {error}: the role could not be removed later", file.display())
+        format!(
+            "cannot write {}: {error}; without this file, the role cannot be removed later",
+            file.display()
+        )
     }
 
     fn deployment(&self, role: &str) -> String {

@@ -54,7 +54,8 @@ impl Memory {
         let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
         serde_json::from_slice(&text).map_err(|e| {
             format!(
-                "{} is damaged ({e}), so the role cannot be taken down: end what still runs of it here, and remove that file",
+                "cannot remove the role because {} is corrupt ({e}); stop its remaining processes on this \
+                 node, then delete that file",
                 file.display()
             )
         })
@@ -151,7 +152,10 @@ impl History {
             Err(e) => Err(e.to_string()),
         };
         states.unwrap_or_else(|e| {
-            log::warn!("{}: {e}: earlier states of the role are lost", file.display());
+            log::warn!(
+                "{}: {e}; the rollback history of the role is lost",
+                file.display()
+            );
             States::default()
         })
     }

@@ -87,7 +87,7 @@ impl Sources {
     ) -> Result<(), String> {
         let mut states = self.history.states(role);
         let earlier = states.earlier(&self.of(role, variables, schedule)).cloned();
-        let source = earlier.ok_or("no earlier state of this role is known here")?;
+        let source = earlier.ok_or("this node has no earlier state of the role to roll back to")?;
         let against = self.fingerprints.get(role).map(|print| print.own.clone());
         let hold = Hold {
             against: against.unwrap_or_default(),
@@ -97,7 +97,7 @@ impl Sources {
         states.hold = Some(hold).filter(|hold| hold.source != self.scheduled(role, variables, schedule));
         self.history
             .keep(role, &states)
-            .map_err(|e| format!("the earlier state cannot be kept: {e}"))?;
+            .map_err(|e| format!("cannot save the earlier state of the role: {e}"))?;
         self.holds.remove(role);
         self.holds
             .extend(states.hold.map(|hold| (role.to_string(), hold)));
@@ -141,7 +141,7 @@ impl Sources {
 
     fn keep(&self, role: &str, states: &super::records::States) {
         if let Err(e) = self.history.keep(role, states) {
-            log::warn!("role {role:?}: its state cannot be kept for later: {e}");
+            log::warn!("role {role:?}: cannot save its state for rollbacks: {e}");
         }
     }
 }

@@ -47,7 +47,7 @@ impl TemplateWatch {
         match self.watch(root, templates) {
             Ok(watch) => self.watch = Some(watch),
             Err(e) => log::warn!(
-                "{}: changes are not noticed: {e} (see fs.inotify in sysctl(8))",
+                "cannot watch {} for changes: {e}; check the fs.inotify limits with sysctl",
                 root.display()
             ),
         }

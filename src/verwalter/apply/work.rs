@@ -142,7 +142,7 @@ impl Work {
         match self.child.try_wait() {
             Ok(None) => {}
             Ok(Some(status)) => return Some(self.result(status)),
-            Err(e) => return Some(Err(touched(format!("it cannot be waited for: {e}")))),
+            Err(e) => return Some(Err(touched(format!("cannot wait for the process: {e}")))),
         }
         if now >= self.until {
             self.end();
@@ -160,7 +160,7 @@ impl Work {
             _ => kill_group(pid, libc::SIGKILL),
         };
         if let Err(e) = sent {
-            log::warn!("cannot end verwalter_render (process {pid}): {e}");
+            log::warn!("cannot kill verwalter_render (process {pid}): {e}");
         }
         self.asked = self.asked.saturating_add(1);
     }
@@ -172,7 +172,7 @@ impl Work {
         }
         let how = match (status.code(), status.signal()) {
             (Some(code), _) => exit::meaning(code),
-            (None, signal) => format!("ended by {}", name_of_signal(signal.unwrap_or_default())),
+            (None, signal) => format!("killed by {}", name_of_signal(signal.unwrap_or_default())),
         };
         let complaint = self.complaint();
         let message = match complaint.is_empty() {

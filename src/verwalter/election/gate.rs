@@ -142,8 +142,10 @@ impl Gate {
         };
         let more = match more {
             0 => String::new(),
-            n => format!(" (and {n} before)"),
+            n => format!(" (and {n} earlier packets)"),
         };
-        Some(format!("packet from {source} refused: {about}{more}"))
+        Some(format!(
+            "rejected an election packet from {source}: {about}{more}"
+        ))
     }
 }

@@ -62,11 +62,15 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Refusal::Long => "longer than 512 bytes",
-            Refusal::Malformed => "damaged, or not from verwalter",
-            Refusal::Foreign => "from a cluster with another name",
-            Refusal::Forged => "not sealed with our cluster key",
-            Refusal::Sealed => "sealed with a cluster key, and this machine has none",
-            Refusal::Twins => "two machines have the same id: give each its own /etc/machine-id",
+            Refusal::Malformed => "corrupt, or not from verwalter",
+            Refusal::Foreign => "from a cluster with a different name",
+            Refusal::Forged => {
+                "not authenticated with this cluster's key; use the same cluster key on all nodes"
+            }
+            Refusal::Sealed => {
+                "authenticated with a cluster key, but this node has none; start it with --cluster-key"
+            }
+            Refusal::Twins => "two nodes have the same machine ID; give each its own /etc/machine-id",
         })
     }
 }

@@ -138,10 +138,17 @@ pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) 
         .iter()
         .filter(|(role, _)| own.and_then(|own| own.get(role)).is_none());
     foreign.find_map(|(role, daemons)| {
-        let is_elsewhere = |daemon: &str| nodes.values().any(|node| node["roles"][role]["daemons"][daemon].is_object());
-        let (daemon, _) = daemons.iter().find(|(daemon, all)| all.iter().any(Instance::is_ready) && is_elsewhere(daemon))?;
+        let is_elsewhere = |daemon: &str| {
+            nodes
+                .values()
+                .any(|node| node["roles"][role]["daemons"][daemon].is_object())
+        };
+        let (daemon, _) = daemons
+            .iter()
+            .find(|(daemon, all)| all.iter().any(Instance::is_ready) && is_elsewhere(daemon))?;
         Some(format!(
-            "{role}/{daemon} runs here, but the schedule has it only on other machines; to end it, give \"lithos_switch {role}\" an empty file"
+            "{role}/{daemon} is running on this node, but is scheduled only on other nodes; to stop it, \
+             run `lithos switch {role}` with an empty processes file"
         ))
     })
 }
@@ -149,7 +156,9 @@ pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) 
 /// `None`: all are well, or have only just begun.
 fn trouble(instances: &[Instance]) -> Option<String> {
     if instances.iter().any(|one| one.state == InstanceState::Unknown) {
-        return Some("is unknown: lithos_tree does not run, or its metric files cannot be read".into());
+        return Some(
+            "has an unknown status: lithos_tree is not running, or its metric files are unreadable".into(),
+        );
     }
     let bad: Vec<&Instance> = instances.iter().filter(|one| one.is_failing()).collect();
     let worst = bad.iter().max_by_key(|one| (one.crashes, one.since))?;
@@ -159,10 +168,10 @@ fn trouble(instances: &[Instance]) -> Option<String> {
         false => format!(" ({} of {} instances)", bad.len(), instances.len()),
     };
     let text = match (worst.crashes, &worst.cause) {
-        (false, _) => "is not ready in its time".into(),
-        (true, Some(ExitCause::Reported(Cause::Setup))) => format!("cannot start, {restarts} tries"),
-        (true, Some(cause)) => format!("crashes: {cause}, {restarts} restarts"),
-        (true, None) => format!("crashes: {restarts} restarts"),
+        (false, _) => "did not become ready in time".into(),
+        (true, Some(ExitCause::Reported(Cause::Setup))) => format!("cannot start, {restarts} attempts"),
+        (true, Some(cause)) => format!("is in a crash loop: {cause}, {restarts} restarts"),
+        (true, None) => format!("is in a crash loop: {restarts} restarts"),
     };
     Some(text + &part)
 }

@@ -17,7 +17,7 @@ const FILE: Kind = Kind::Structure(&Structure {
         "log_dirs",
         Kind::Map(KeyRule::Any, &Kind::Path(PathRule::Absolute)),
         Default::Map,
-        "Folders of logs by the names under which they are shown.",
+        "Log directories of other programs. Each key is the name under which the logs are shown.",
     )]],
     scalar: None,
 });

@@ -179,7 +179,7 @@ impl Logs {
             });
         };
         if matches!(stream, Stream::Role(role) if !is_role_name(role)) {
-            let text = format!("{:?} cannot be the name of a role", stream.folder());
+            let text = format!("invalid role name {:?}", stream.folder());
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         let (segment, file) = segment::text(root, stream.folder(), full, Date::now())?;

@@ -19,31 +19,47 @@ pub enum Opt {
 /// The tool.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
-        Flag::new(Opt::Config, &["--config-dir"], "Directory with the scheduler to try, by default /etc/verwalter").takes("DIR"),
-        Flag::new(Opt::Action, &["--action"], "As if this button had been pressed: {\"button\": {\"role\": …, \"action\": …}}").takes("JSON"),
-        Flag::new(Opt::Json, &["--json"], "Print the changes and the whole schedule as JSON"),
+        Flag::new(
+            Opt::Config,
+            &["--config-dir"],
+            "Configuration directory that contains the scheduler (default: /etc/verwalter)",
+        )
+        .takes("DIR"),
+        Flag::new(
+            Opt::Action,
+            &["--action"],
+            "Simulate this action: {\"button\": {\"role\": …, \"action\": …}}",
+        )
+        .takes("JSON"),
+        Flag::new(
+            Opt::Json,
+            &["--json"],
+            "Print the changes and the whole schedule as JSON",
+        ),
     ],
     positionals: &[Positional {
         name: "state",
         arity: Arity::Optional,
-        help: "IP:PORT of the leader, by default 127.0.0.1:8379, or a file with the state that it was given; - is standard input",
+        help: "IP:PORT of the leader (default: 127.0.0.1:8379), a file with saved scheduler input, or - for \
+            standard input",
         offer: Offer::Files,
     }],
     values: &[("DIR", Offer::Directories)],
     manual: Manual {
         section: 1,
         description: &[
-            "Runs a scheduler on the present state of a cluster, or on a saved one, and prints what would change: + a role comes to a \
-             machine, - it leaves it, ~ it has other variables there. Nothing is changed, and no daemon is needed for a saved state: \
-             curl http://LEADER:8379/v1/scheduler_input > state.json.",
-            "What the scheduler prints goes to standard error.",
+            "Runs a scheduler on the current or a saved state of a cluster and prints what would change: + \
+             adds a role to a node, - removes it, and ~ changes its variables. Nothing is applied. A saved \
+             state needs no daemon; save one with: curl http://LEADER:8379/v1/scheduler_input > \
+             state.json.",
+            "Output of the scheduler goes to standard error.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
                 ("0", "Nothing would change."),
-                ("1", "There is no state, or the scheduler fails."),
-                ("2", "Wrong usage."),
+                ("1", "The state cannot be read, or the scheduler failed."),
+                ("2", "Invalid usage."),
                 ("10", "Something would change."),
             ],
         )],

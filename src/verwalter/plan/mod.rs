@@ -62,7 +62,7 @@ fn press(state: &mut Value, actions: &[String]) -> Result<(), String> {
     let mut all = Map::new();
     for (action, id) in actions.iter().zip(now..) {
         let action = serde_json::from_str(action).map_err(|e| {
-            format!(r#"--action: JSON such as {{"button": {{"role": "shop"}}}} is expected: {e}"#)
+            format!(r#"--action: expected JSON such as {{"button": {{"role": "shop"}}}}: {e}"#)
         })?;
         all.insert(id.to_string(), action);
     }
@@ -91,9 +91,9 @@ fn look(state: &mut Value, config: &Path) {
 
 fn summary(found: &[Change]) -> String {
     match found.len() {
-        0 => "Nothing changes.\n".into(),
-        1 => "1 role is rendered.\n".into(),
-        count => format!("{count} roles are rendered.\n"),
+        0 => "No changes.\n".into(),
+        1 => "1 role would be rendered.\n".into(),
+        count => format!("{count} roles would be rendered.\n"),
     }
 }
 
@@ -122,7 +122,7 @@ fn state(source: &str) -> Result<Value, String> {
     let is_there = source == "-" || Path::new(source).exists();
     if !is_there {
         return Err(format!(
-            "{source}: there is no such file; a leader is named by its IP or IP:PORT"
+            "{source}: no such file; to query a leader, pass its IP or IP:PORT"
         ));
     }
     trial::read(source.as_ref()).map_err(|e| format!("{source}: {e}"))

@@ -16,13 +16,13 @@ pub const LOGS: i32 = 81;
 /// Codes and their meanings, for the manual page and the daemon.
 pub const CODES: &[(&str, &str)] = &[
     ("0", "Done."),
-    ("2", "Wrong usage; nothing was changed."),
-    ("3", "Variables or sandbox folder are wrong, or the role is being rendered elsewhere; nothing was changed."),
-    ("4", "The scheduler gave the role no variable template; nothing was changed."),
-    ("5", "The daemon has another version and must be restarted; nothing was changed."),
-    ("10", "Templates or render files are wrong; nothing was changed."),
-    ("20", "A command failed; those before it have been run."),
-    ("81", "There is no folder for logs, or rendered files cannot be written; nothing was changed."),
+    ("2", "Invalid usage; nothing was changed."),
+    ("3", "Invalid variables or sandbox directory, or another process is rendering the role; nothing was changed."),
+    ("4", "The scheduler did not set the variable `template` for the role; nothing was changed."),
+    ("5", "The daemon runs a different version and must be restarted; nothing was changed."),
+    ("10", "Invalid templates or render files; nothing was changed."),
+    ("20", "A command failed; the commands before it have already run."),
+    ("81", "The log directory is missing, or rendered files cannot be written; nothing was changed."),
 ];
 
 /// What a code means, for a log.

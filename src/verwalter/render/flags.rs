@@ -33,40 +33,98 @@ pub enum Opt {
 /// The tool.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
-        Flag::new(Opt::Variables, &["--vars-file"], "Read the variables from this file; - is standard input").takes("FILE"),
-        Flag::new(Opt::Schedule, &["--schedule"], "The whole schedule as JSON: the variable full_schedule").takes("JSON"),
-        Flag::new(Opt::ScheduleFile, &["--schedule-file"], "The same from a file").takes("FILE"),
-        Flag::new(Opt::Check, &["-C", "--check", "--check-dir"], "Only check the templates of this directory: print what they give, run nothing")
-            .takes("DIR"),
-        Flag::new(Opt::DryRun, &["--dry-run"], "Print everything and run nothing"),
-        Flag::new(Opt::Remove, &["--remove"], "The role is gone from this machine: lists and objects of the variables are empty"),
-        Flag::new(Opt::Unfinished, &["--unfinished"], "The last rendering did not finish: commands of !Condition run in any case"),
-        Flag::new(Opt::Report, &["--report"], "Print the files that were written, with digests, as JSON"),
-        Flag::new(Opt::Limit, &["--time-limit"], "Longest time for all commands together, by default 180").takes("SECONDS"),
-        Flag::new(Opt::Logs, &["--log-dir"], "Directory of the deployment logs, by default /var/log/verwalter").takes("DIR"),
-        Flag::new(Opt::Config, &["--config-dir"], "Directory of the configuration, by default /etc/verwalter").takes("DIR"),
+        Flag::new(
+            Opt::Variables,
+            &["--vars-file"],
+            "Read the variables from this file, or from standard input if FILE is -",
+        )
+        .takes("FILE"),
+        Flag::new(
+            Opt::Schedule,
+            &["--schedule"],
+            "Set the variable full_schedule to this JSON",
+        )
+        .takes("JSON"),
+        Flag::new(
+            Opt::ScheduleFile,
+            &["--schedule-file"],
+            "Read the variable full_schedule from this file",
+        )
+        .takes("FILE"),
+        Flag::new(
+            Opt::Check,
+            &["-C", "--check", "--check-dir"],
+            "Check the templates in this directory and print the result, without running commands",
+        )
+        .takes("DIR"),
+        Flag::new(
+            Opt::DryRun,
+            &["--dry-run"],
+            "Print the rendered templates and the commands without running anything",
+        ),
+        Flag::new(
+            Opt::Remove,
+            &["--remove"],
+            "Render the role as removed from this node, with empty lists and objects in the variables",
+        ),
+        Flag::new(
+            Opt::Unfinished,
+            &["--unfinished"],
+            "Treat the previous render as unfinished, so that !Condition commands always run",
+        ),
+        Flag::new(
+            Opt::Report,
+            &["--report"],
+            "Print the written files and their digests as JSON",
+        ),
+        Flag::new(
+            Opt::Limit,
+            &["--time-limit"],
+            "Timeout for all commands together (default: 180)",
+        )
+        .takes("SECONDS"),
+        Flag::new(
+            Opt::Logs,
+            &["--log-dir"],
+            "Directory for deployment logs (default: /var/log/verwalter)",
+        )
+        .takes("DIR"),
+        Flag::new(
+            Opt::Config,
+            &["--config-dir"],
+            "Configuration directory (default: /etc/verwalter)",
+        )
+        .takes("DIR"),
     ],
     positionals: &[Positional {
         name: "vars",
         arity: Arity::Optional,
-        help: "Variables of the role, a JSON object; other users of this machine can see them here",
+        help:
+            "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
         offer: Offer::Nothing,
     }],
     values: &[("FILE", Offer::Files), ("DIR", Offer::Directories)],
     manual: Manual {
         section: 8,
         description: &[
-            "Renders the templates of one role and runs the commands that stand beside them. verwalter starts it for each role; \
-             people use it to check templates: verwalter_render --check-dir templates/web/v1 '{\"role\": \"web\"}'.",
-            "The variable template names a directory below templates/ of the configuration. Its files *.render.yaml list templates \
-             (by name) and commands: !RootCommand [program, argument…], !Cmd [program, argument…], !Sh \"script\", \
-             !Copy {src, dest, mode}, !SplitText, !CleanFiles, !Condition and !PeekLog NAME/path. {{ files.NAME }} is the path of a rendered template, {{ role }} the role; \
-             other names are refused before anything runs. All templates are rendered before the first command.",
-            "When the role is gone from the machine (--remove), the variable removed is true, lists and objects among the others are \
-             empty, and the commands of on-remove run, or those of commands if there is no such list.",
+            "Renders the templates of one role and runs the commands in its render files. The daemon runs \
+             this command for each role. You can run it yourself to check templates: verwalter render \
+             --check-dir templates/web/v1 '{\"role\": \"web\"}'.",
+            "The variable `template` names a directory under templates/ in the configuration. Its \
+             *.render.yaml files list named templates and these commands: !RootCommand [program, \
+             argument…], !Cmd [program, argument…], !Sh \"script\", !Copy {src, dest, mode}, !SplitText, \
+             !CleanFiles, !Condition and !PeekLog NAME/path. In a command, {{ files.NAME }} is the path of \
+             a rendered template and {{ role }} is the role name. Other names are rejected before anything \
+             runs. All templates are rendered before the first command runs.",
+            "When the role is removed from the node (--remove), the variable `removed` is true and all \
+             list and object variables are empty. The `on-remove` commands run, or `commands` if there is \
+             no `on-remove` list.",
         ],
         lists: &[("EXIT STATUS", exit::CODES)],
         see_also: &["verwalter(8)", "lithos_switch(8)"],
     },
-    ..Tool::new("verwalter_render", "renders the templates of one role and runs its commands")
+    ..Tool::new(
+        "verwalter_render",
+        "renders the templates of one role and runs its commands",
+    )
 };

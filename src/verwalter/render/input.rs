@@ -57,14 +57,14 @@ impl Input {
         }
         let role = text(&variables, "role")?;
         if !is_role_name(&role) {
-            return refuse(exit::ARGUMENTS, format!("{role:?} cannot be the name of a role"));
+            return refuse(exit::ARGUMENTS, format!("invalid role name {role:?}"));
         }
         let version = text(&variables, "verwalter_version")?;
         if version != VERSION {
-            let hint = "restart the daemon, which is of another version";
+            let hint = "restart the verwalter daemon to finish the upgrade";
             return refuse(
                 exit::VERSION,
-                format!("the variables are for {version}, this is {VERSION}: {hint}"),
+                format!("the variables are for verwalter {version}, but the renderer is {VERSION}; {hint}"),
             );
         }
         let config = PathBuf::from(parsed.last(Opt::Config).unwrap_or("/etc/verwalter"));
@@ -96,13 +96,13 @@ fn variables(parsed: &Parsed<Opt>) -> Result<Map<String, Value>, Refusal> {
         (None, None) => {
             return refuse(
                 exit::ARGUMENTS,
-                "variables are needed: --vars-file FILE, or an object of JSON",
+                "no variables given; pass --vars-file FILE or a JSON object",
             )
         }
     };
     let mut variables = match json("variables", &text)? {
         Value::Object(variables) => variables,
-        _ => return refuse(exit::ARGUMENTS, "the variables are not an object of JSON"),
+        _ => return refuse(exit::ARGUMENTS, "the variables must be a JSON object"),
     };
     let schedule = match (parsed.last(Opt::ScheduleFile), parsed.last(Opt::Schedule)) {
         (Some(file), _) => Some(json(file, &read(file)?)?),
@@ -136,8 +136,8 @@ fn json(name: &str, text: &[u8]) -> Result<Value, Refusal> {
 fn text(variables: &Map<String, Value>, name: &str) -> Result<String, Refusal> {
     match variables.get(name) {
         Some(Value::String(text)) => Ok(text.clone()),
-        Some(_) => refuse(exit::ARGUMENTS, format!("the variable {name} is not text")),
-        None => refuse(exit::ARGUMENTS, format!("there is no variable {name}")),
+        Some(_) => refuse(exit::ARGUMENTS, format!("variable {name} must be a string")),
+        None => refuse(exit::ARGUMENTS, format!("variable {name} is missing")),
     }
 }
 
@@ -152,7 +152,8 @@ fn folder(config: &Path, variables: &Map<String, Value>, removes: bool) -> Resul
             Ok(if is_template_removed { former } else { current })
         }
         None => {
-            let hint = "the scheduler has to give the role a variable template, a directory below templates/";
+            let hint =
+                "the scheduler must set the variable `template` of the role to a directory under templates/";
             refuse(exit::NO_TEMPLATE, hint)
         }
     }
@@ -164,7 +165,7 @@ fn limit(parsed: &Parsed<Opt>) -> Result<Duration, Refusal> {
         Ok(seconds @ 1..=86_400) => Ok(Duration::from_secs(seconds)),
         _ => refuse(
             exit::ARGUMENTS,
-            "--time-limit is a number of seconds from 1 to 86400",
+            "--time-limit must be a number of seconds from 1 to 86400",
         ),
     }
 }

@@ -127,7 +127,8 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
     session.run(&jobs)?;
     if parsed.has(Opt::Report) && !input.dry_run {
         // The role is applied; without the report, later changes of its files go unnoticed.
-        report::print(session.written).unwrap_or_else(|e| complain(&format!("warning: the report: {e}\n")));
+        report::print(session.written)
+            .unwrap_or_else(|e| complain(&format!("warning: cannot print the report: {e}\n")));
     }
     Ok(())
 }
@@ -145,11 +146,13 @@ fn queue(logs: &Logs, input: &Input) -> Result<Lock, Refusal> {
         match hold() {
             Ok(None) if Instant::now() < end => thread::sleep(Duration::from_millis(100)),
             Ok(None) => {
-                let text = format!("role {role:?} has been rendered by another process for {QUEUE:?}");
+                let text = format!(
+                    "timed out after {QUEUE:?} waiting for another process to finish rendering role {role:?}"
+                );
                 return refuse(exit::ARGUMENTS, text);
             }
             Ok(Some(held)) => return Ok(held),
-            Err(e) => return refuse(exit::LOGS, format!("role {role:?} cannot be locked: {e}")),
+            Err(e) => return refuse(exit::LOGS, format!("cannot lock role {role:?}: {e}")),
         }
     }
 }

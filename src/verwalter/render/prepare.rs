@@ -66,7 +66,7 @@ pub fn prepare(
         }
     }
     if recipes.is_empty() {
-        let hint = "a file *.render.yaml there has to say what to do; it may be empty";
+        let hint = "add a *.render.yaml file that lists the templates and commands; it may be empty";
         note(&format!("{}: nothing to do: {hint}", folder.display()));
     }
     let mut jobs = Vec::new();

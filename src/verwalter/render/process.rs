@@ -44,18 +44,19 @@ impl Runner {
         extra_environment: &[(&str, &str)],
         log: &File,
     ) -> Result<(), String> {
-        let name = words.first().ok_or("there is no program")?;
+        let name = words
+            .first()
+            .ok_or("the command is empty; name a program to run")?;
         let program = find(name)?;
         if Instant::now() >= self.end {
             return Err(format!(
-                "{name}: not started, since all commands together may take {:?}",
+                "{name}: not started because the commands of the role reached their timeout of {:?}",
                 self.limit
             ));
         }
         let null = File::open("/dev/null").map_err(|e| format!("/dev/null: {e}"))?;
         let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-        let started =
-            process::fork(Namespaces::empty()).map_err(|e| format!("{name}: cannot be started: {e}"))?;
+        let started = process::fork(Namespaces::empty()).map_err(|e| format!("cannot start {name}: {e}"))?;
         let Fork::Parent(child) = started else {
             let error = become_program(&program, &words, extra_environment, &null, log);
             crate::tell!("{}: {error}", program.display());
@@ -67,7 +68,7 @@ impl Runner {
             Ok(Status::Exited(0)) => Ok(()),
             Ok(Status::Exited(code)) => Err(format!("{name}: exit code {code}")),
             Ok(Status::Signaled(signal)) => {
-                Err(format!("{name}: ended by {}", process::name_of_signal(signal)))
+                Err(format!("{name}: killed by {}", process::name_of_signal(signal)))
             }
             Ok(other) => Err(format!("{name}: {other:?}")),
             Err(why) => Err(format!("{name}: {why}")),
@@ -94,7 +95,10 @@ impl Runner {
                     libc::SIGTERM
                 };
                 why.get_or_insert_with(|| {
-                    format!("ended, since all commands together may take {:?}", self.limit)
+                    format!(
+                        "killed because the commands of the role reached their timeout of {:?}",
+                        self.limit
+                    )
                 });
                 let _ = process::kill_group(pid, signal);
                 end = Instant::now() + GRACE;
@@ -103,7 +107,7 @@ impl Runner {
             let signals = self.signals.drain().map_err(|e| e.to_string())?;
             if let Some(signal) = signals.into_iter().find(|signal| *signal != libc::SIGCHLD) {
                 why = Some(format!(
-                    "ended, since verwalter_render got {}",
+                    "killed because verwalter_render received {}",
                     process::name_of_signal(signal)
                 ));
                 let _ = process::kill_group(pid, libc::SIGTERM);
@@ -118,7 +122,7 @@ fn reap(pid: i32) -> Result<Option<Status>, String> {
         nohang: true,
         ..WaitOptions::default()
     };
-    let ended = process::wait(Some(pid), options).map_err(|e| format!("cannot be waited for: {e}"))?;
+    let ended = process::wait(Some(pid), options).map_err(|e| format!("cannot wait for the process: {e}"))?;
     Ok(ended.map(|(_, status)| status))
 }
 
@@ -161,5 +165,5 @@ fn find(name: &str) -> Result<PathBuf, String> {
     let mut files = env::split_paths(&path).map(|dir| dir.join(name));
     files
         .find(is_program)
-        .ok_or_else(|| format!("{name}: there is no such program in {}", path.to_string_lossy()))
+        .ok_or_else(|| format!("{name}: program not found in {}", path.to_string_lossy()))
 }

@@ -21,21 +21,22 @@ pub const FILE: Kind = Kind::Structure(&Structure {
             "templates",
             Kind::Map(KeyRule::Any, &Kind::Path(PathRule::Relative)),
             Default::Map,
-            "Templates by the names under which commands know them, relative to this file.",
+            "Template files, relative to this file. Commands refer to each template by its key.",
         ),
-        with("commands", COMMANDS, Default::List, "What to do, in this order."),
+        with("commands", COMMANDS, Default::List, "Commands to run, in order."),
         optional(
             "on_remove",
             COMMANDS,
-            "What to do instead when the role is gone from the machine.",
+            "Commands to run instead of `commands` when the role is removed from the node.",
         ),
         strings(
             "targets",
-            "Files that the commands write, besides those of !Copy and !SplitText: when somebody changes them it is shown.",
+            "Files that the commands write, in addition to those of !Copy and !SplitText. Outside changes \
+             to them are reported.",
         ),
         flag(
             "correct_drift",
-            "When somebody has changed a target, the role is rendered once more.",
+            "Render the role again when a target file is changed from outside.",
         ),
     ]],
     scalar: None,
@@ -60,57 +61,58 @@ const CMD: Variant = variant("Cmd", PROGRAM, "Runs a program with arguments.");
 const AS_ROOT: Variant = variant(
     "RootCommand",
     PROGRAM,
-    "The same as root, through sudo if need be.",
+    "Runs a program as root, through sudo if necessary.",
 );
 const SH: Variant = variant(
     "Sh",
     Kind::Text,
-    "Runs a script of the shell, which ends at the first failure.",
+    "Runs a shell script, which exits at the first failing command.",
 );
 const PEEK: Variant = variant(
     "PeekLog",
     Kind::Text,
-    "Notes how long a log of others is, NAME/path.",
+    "Records the current size of another program's log, given as NAME/path.",
 );
 
 const COPY: Variant = variant(
     "Copy",
     Kind::Structure(&Structure {
         keys: &[&[
-            required("src", Kind::Text, "The file."),
-            required("dest", Kind::Path(PathRule::Any), "Its place."),
+            required("src", Kind::Text, "Source file."),
+            required("dest", Kind::Path(PathRule::Any), "Destination path."),
             MODE,
         ]],
         scalar: None,
     }),
-    "Puts a file in its place.",
+    "Copies a file to its destination.",
 );
 
 const SPLIT: Variant = variant(
     "SplitText",
     Kind::Structure(&Structure {
         keys: &[&[
-            required("src", Kind::Text, "The text."),
+            required("src", Kind::Text, "File to split."),
             required(
                 "section",
                 Kind::Text,
-                "Regular expression for the lines that begin a file; its first group is the name.",
+                "Regular expression that matches the first line of each section. Its first group is the \
+                 section name.",
             ),
             optional(
                 "validate",
                 Kind::Text,
-                "Regular expression that every name has to fit.",
+                "Regular expression that every section name must match.",
             ),
             required(
                 "dest",
                 Kind::Text,
-                "The files, with the name in parentheses: /etc/nginx/sites/(*).conf.",
+                "Destination pattern, with the section name in parentheses: /etc/nginx/sites/(*).conf.",
             ),
             MODE,
         ]],
         scalar: None,
     }),
-    "Makes several files of one text, and removes those that are no longer in it.",
+    "Splits a file into one file per section, and removes the files of sections that no longer exist.",
 );
 
 const CLEAN: Variant = variant(
@@ -120,17 +122,17 @@ const CLEAN: Variant = variant(
             required(
                 "pattern",
                 Kind::Text,
-                "The files, with a part in parentheses: /etc/nginx/sites/(*).conf.",
+                "File pattern, with the variable part in parentheses: /etc/nginx/sites/(*).conf.",
             ),
             required(
                 "keep_list",
                 Kind::Text,
-                "A file with the parts that stay, a line each.",
+                "File that lists the names to keep, one per line.",
             ),
         ]],
         scalar: None,
     }),
-    "Removes files that are not in a list.",
+    "Removes matching files that are not in the keep list.",
 );
 
 const CONDITION: Variant = variant(
@@ -141,19 +143,24 @@ const CONDITION: Variant = variant(
                 "dirs_changed",
                 Kind::FilledList(&Kind::Text),
                 Default::Required,
-                "Folders, of which one has to be different.",
+                "Directories to check. At least one must have changed.",
             ),
-            with("commands", SIMPLE_COMMANDS, Default::Required, "What to do then."),
+            with(
+                "commands",
+                SIMPLE_COMMANDS,
+                Default::Required,
+                "Commands to run if a directory has changed.",
+            ),
         ]],
         scalar: None,
     }),
-    "Commands that run only if those before them have changed something.",
+    "Runs commands only if earlier commands changed a directory.",
 );
 
 const MODE: Key = optional(
     "mode",
     Kind::Text,
-    "Permissions, octal; by default those of the file that is there, else 0644.",
+    "Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.",
 );
 
 /// A render file.
@@ -280,7 +287,7 @@ impl Command {
         // What a name stands for has no special signs in a pattern.
         let pattern = |text: &String| Pattern::parse(&names.replace(text, quoted)?);
         let regex =
-            |text: &str| Regex::new(text).map_err(|e| format!("{text:?} is not a regular expression: {e}"));
+            |text: &str| Regex::new(text).map_err(|e| format!("invalid regular expression {text:?}: {e}"));
         Ok(match self {
             Command::Cmd(words) => Step::Run(all(words)?),
             Command::AsRoot(words) => Step::RunAsRoot(all(words)?),
@@ -350,7 +357,7 @@ impl Names<'_> {
         };
         expand(text, value).map_err(|name| {
             let files: String = self.files.keys().map(|name| format!(", files.{name}")).collect();
-            format!("there is no {name:?} here, only role{files}")
+            format!("unknown name {name:?}; the available names are role{files}")
         })
     }
 }
@@ -361,7 +368,7 @@ pub fn mode(text: &str) -> Result<u32, String> {
     let is_octal = !digits.is_empty() && digits.bytes().all(|b| (b'0'..=b'7').contains(&b));
     let mode = u32::from_str_radix(digits, 8).ok();
     mode.filter(|mode| is_octal && *mode <= 0o7777)
-        .ok_or_else(|| format!("{text:?} are no permissions: write them like 0644"))
+        .ok_or_else(|| format!("invalid permissions {text:?}; use an octal mode such as 0644"))
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl Session<'_> {
             }
             Step::Copy { src, dest, mode } => {
                 if !files::copy(Path::new(src), Path::new(dest), *mode)? {
-                    self.note("It is there already");
+                    self.note("The destination is already up to date");
                 }
                 self.written.push(Written::new(dest));
                 Ok(())
@@ -156,7 +156,7 @@ impl Session<'_> {
         let sections = files::split(&text, section, validate).map_err(|e| format!("{src}: {e}"))?;
         if sections.is_empty() && !self.input.removes {
             // More often a mistake than a wish.
-            self.note("There are no sections: the files stay as they are");
+            self.note("No sections found; the existing files are left unchanged");
             return Ok(());
         }
         let places = files::place(&sections, dest, *mode)?;
@@ -168,7 +168,7 @@ impl Session<'_> {
         let mut why = self
             .input
             .unfinished
-            .then(|| "The last rendering did not finish".to_string());
+            .then(|| "The previous render did not finish".to_string());
         for folder in folders {
             if why.is_none() && self.before.get(folder) != Some(&digest(folder)?) {
                 why = Some(format!("{folder:?} has changed"));
@@ -234,7 +234,7 @@ impl Session<'_> {
             }
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
                 self.note(&format!(
-                    "Log {name:?}: no log-dirs in sandbox/ have this name, or it cannot be read"
+                    "Log {name:?}: this name is not in any log-dirs in sandbox/, or the log is unreadable"
                 ));
             }
             Err(e) => self.note(&format!("Log {name:?}: {e}")),
@@ -269,7 +269,7 @@ fn warn(written: io::Result<()>) {
 
 /// Says that something is missing in the logs.
 pub fn lost(e: &io::Error) {
-    crate::cli::output::complain(&format!("warning: the logs cannot be written: {e}\n"));
+    crate::cli::output::complain(&format!("warning: cannot write the deployment logs: {e}\n"));
 }
 
 /// The folders around it are ours alone, and new.

@@ -30,8 +30,8 @@ pub fn list(root: &Root) -> Found {
     let mut waiting = vec![PathBuf::new()];
     while let Some(dir) = waiting.pop() {
         if dir.iter().count() > MAX_DEPTH || found.dirs.len() + found.files.len() > MAX_FILES {
-            let limits = format!("more than {MAX_DEPTH} directories deep, or {MAX_FILES} files");
-            found.problems.push((dir, format!("left out: {limits}")));
+            let limits = format!("more than {MAX_DEPTH} directory levels or {MAX_FILES} files");
+            found.problems.push((dir, format!("skipped: {limits}")));
             continue;
         }
         match subdirectories(root, &dir, &mut found.files) {

@@ -90,7 +90,8 @@ impl Known {
             self.dirs.extend(below.map(|name| (name.clone(), Some(since))));
             let (slash, seconds) = (if dir.is_empty() { "" } else { "/" }, REMOVED / 1000);
             said.push(format!(
-                "runtime{slash}{dir}: there are no files any more; what was read before stays in force for {seconds} s"
+                "runtime{slash}{dir}: all files have disappeared; the previous metadata stays active for \
+                 {seconds} s"
             ));
         }
         said
@@ -103,14 +104,19 @@ impl Known {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Known::default()),
             Err(e) => Err(e),
         };
-        known.map_err(|e| format!("{}: {e}: what was read before is forgotten", path.display()))
+        known.map_err(|e| format!("{}: {e}; discarding the cached runtime metadata", path.display()))
     }
 
     /// Replaces what is on the disk. Metadata may hold secrets. Errors, one line.
     pub fn store(&self, path: &Path) -> Result<(), String> {
         let text = serde_json::to_vec(self).map_err(io::Error::from);
         let stored = text.and_then(|text| replace(path, &text, 0o600));
-        stored.map_err(|e| format!("{}: {e}: a restart forgets what was read", path.display()))
+        stored.map_err(|e| {
+            format!(
+                "{}: {e}; the cached runtime metadata will be lost on restart",
+                path.display()
+            )
+        })
     }
 }
 

@@ -103,7 +103,7 @@ pub fn read(root: &io::Result<Option<Root>>, before: &Known, now: u64) -> Runtim
             });
         match value {
             Ok(Value::Null) if before.get(&keys).is_some_and(|value| !value.is_null()) => {
-                runtime.lose(before, path, " the file is empty (write {} if that is meant)");
+                runtime.lose(before, path, " the file is empty (write {} if that is intended)");
             }
             Ok(value) => known::insert(&mut runtime.known.tree, &keys, value),
             // A link to a directory, or removed since it was listed.
@@ -120,7 +120,7 @@ impl Runtime {
     /// Something cannot be read.
     fn lose(&mut self, before: &Known, path: &Path, why: &str) {
         let kept = match self.keep(before, &keys(path)) {
-            true => "; what was read before stays in force",
+            true => "; the previous content stays active",
             false => "",
         };
         let (slash, path) = (if path.as_os_str().is_empty() { "" } else { "/" }, path.display());
@@ -188,7 +188,7 @@ fn content(root: &Root, path: &Path) -> Result<String, String> {
 fn missing(root: &Root, path: &Path) -> Result<String, String> {
     match root.read_link(path) {
         Ok(target) => Err(format!(
-            " the link to {} leads nowhere below runtime/; put the file there",
+            " the symbolic link to {} does not resolve to a file under runtime/; put the file there",
             target.display()
         )),
         Err(_) => Err(String::new()),
@@ -209,7 +209,7 @@ fn keys(path: &Path) -> Vec<String> {
 
 /// The remark about a key that an object has twice.
 fn twice(key: &str) -> String {
-    format!("the key {key:?} stands twice; the last one counts")
+    format!("duplicate key {key:?}; the last value is used")
 }
 
 fn text(text: &str) -> Result<(Value, Option<String>), String> {

@@ -60,8 +60,8 @@ pub fn shortage<'a>(root: &Root, paths: &[&'a Path], before: &Known) -> Shortage
             let (name, count, limit) = (name.to_string_lossy(), left_out.len(), MAX_TOTAL >> 20);
             let size = size.div_ceil(1 << 20);
             shortage.problems.push(format!(
-                "runtime/{name}: {size} MiB, and there is room for {limit} MiB of all applications: {count} new files are left out, the \
-                 first is {}; remove old versions",
+                "runtime/{name} is {size} MiB, but the limit for all applications is {limit} MiB; skipping \
+                 {count} new files, starting with {}; remove old versions",
                 first.display()
             ));
         }

@@ -87,7 +87,7 @@ impl Builder {
             }
             Event::Alias(anchor) => {
                 let found = self.anchors.get(&anchor);
-                let (_, weight) = found.ok_or("the alias stands within what it stands for")?;
+                let (_, weight) = found.ok_or("the alias refers to a value that contains it")?;
                 // Before it is copied.
                 self.count(*weight)?;
                 let (value, weight) = self.anchors.get(&anchor).cloned().unwrap_or_default();
@@ -145,7 +145,7 @@ impl Builder {
     fn count(&mut self, weight: usize) -> Result<(), String> {
         self.total += weight;
         match self.total > MAX_NODES {
-            true => Err(format!("more than {MAX_NODES} values, aliases expanded")),
+            true => Err(format!("more than {MAX_NODES} values after expanding aliases")),
             false => Ok(()),
         }
     }
@@ -181,7 +181,7 @@ fn key_text(value: Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text),
         Value::Bool(_) | Value::Number(_) => Ok(canonical::text(&value)),
-        Value::Null => Err("null cannot be a key; put it into quotes".into()),
+        Value::Null => Err("null cannot be a key; put it in quotes".into()),
         Value::Array(_) | Value::Object(_) => Err("a list or mapping cannot be a key".into()),
     }
 }
@@ -203,7 +203,7 @@ fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value,
 fn number(text: &str) -> Result<Option<Value>, String> {
     let unsigned = text.trim_start_matches(['-', '+', '.']);
     if matches!(unsigned, "inf" | "Inf" | "INF" | "nan" | "NaN" | "NAN") && text.contains('.') {
-        return Err(format!("{text} has no JSON form; put it into quotes"));
+        return Err(format!("{text} cannot be represented in JSON; put it in quotes"));
     }
     let radix = |prefix, radix| {
         let digits = text.strip_prefix(prefix)?;
@@ -222,6 +222,6 @@ fn number(text: &str) -> Result<Option<Value>, String> {
         return Ok(None);
     };
     let number =
-        Number::from_f64(float).ok_or(format!("{text} is too large for a number; put it into quotes"))?;
+        Number::from_f64(float).ok_or(format!("{text} is too large for a number; put it in quotes"))?;
     Ok(Some(number.into()))
 }

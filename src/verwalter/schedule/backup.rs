@@ -41,7 +41,7 @@ pub fn keep(storage: &Path, schedule: &Schedule, now: Date) -> Result<(), String
         let mut files = missing.iter().map(|name| dir.join(format!("{name}{ENDING}")));
         files.try_for_each(|file| replace(&file, &packed, disk::MODE))
     });
-    done.map_err(|e| format!("{}: {e}: there is no backup of this schedule", dir.display()))?;
+    done.map_err(|e| format!("cannot back up the schedule to {}: {e}", dir.display()))?;
     for (kind, count) in KINDS {
         let old: Vec<String> = names(storage)
             .into_iter()
@@ -79,7 +79,7 @@ pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
 /// A backup. Errors: there is none of this name, or it is broken.
 pub fn read(storage: &Path, name: &str) -> Result<Schedule, String> {
     let file = path(storage, name).and_then(|path| std::fs::File::open(path).ok());
-    let file = file.ok_or("there is no such backup")?;
+    let file = file.ok_or("no such schedule backup; `verwalter backups` lists them")?;
     let mut text = Vec::new();
     let unpacked = GzDecoder::new(file)
         .take(MAX_SIZE as u64 + 1)

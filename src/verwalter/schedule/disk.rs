@@ -30,7 +30,7 @@ pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
     };
     written.map_err(|e| {
         format!(
-            "{}: {e}: the schedule is not saved, a restart would begin with an older one",
+            "cannot save the schedule to {}: {e}; after a restart, this node would start with an older schedule",
             path.display()
         )
     })
@@ -50,7 +50,7 @@ pub fn close(storage: &Path) -> Result<(), String> {
             let closed = std::fs::set_permissions(entry.path(), std::fs::Permissions::from_mode(MODE));
             closed.map_err(|e| {
                 format!(
-                    "{}: {e}: other users can read the schedule, with its passwords: run chmod 600 on it",
+                    "{}: {e}; other users can read this schedule and any secrets in it, so run chmod 600 on it",
                     entry.path().display()
                 )
             })?;
@@ -66,7 +66,7 @@ pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
     let path = path(storage);
     let explain = |e: &dyn std::fmt::Display| {
         format!(
-            "{}: {e}: starting without it (backups stand beside it)",
+            "{}: {e}; starting without the saved schedule (backups are in the same directory)",
             path.display()
         )
     };

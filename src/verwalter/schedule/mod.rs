@@ -76,12 +76,12 @@ impl Schedule {
             return Err(format!("the schedule has more than {MAX_VALUES} values"));
         }
         let envelope: Envelope =
-            serde_json::from_slice(bytes).map_err(|e| format!("this is not a schedule: {e}"))?;
+            serde_json::from_slice(bytes).map_err(|e| format!("invalid schedule: {e}"))?;
         let schedule = Schedule::new(envelope.data, envelope.timestamp, envelope.origin);
         if schedule.stamp.hash != envelope.hash {
             let (is, claims) = (&schedule.stamp.hash, shorten(&envelope.hash));
             return Err(format!(
-                "the schedule claims the hash {claims:?}, its data has {is}"
+                "the schedule declares hash {claims:?}, but its data has hash {is}"
             ));
         }
         Ok(schedule)

@@ -56,7 +56,7 @@ impl Frame {
         let Some(length) = length.filter(|_| text.len() <= MAX_SIZE) else {
             let limit = MAX_SIZE >> 20;
             return Err(io::Error::other(format!(
-                "more than {limit} MiB for the scheduler's process"
+                "a message for the scheduler process exceeds the limit of {limit} MiB"
             )));
         };
         let mut bytes = Vec::with_capacity(HEAD + text.len());
@@ -77,7 +77,7 @@ impl Frame {
         let wrong = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "an unknown message of the scheduler's process",
+                "unknown message from the scheduler process",
             )
         };
         if length == 0 || length > MAX_SIZE + 1 {

@@ -335,7 +335,7 @@ impl Scheduler {
         });
         match started {
             Ok(process) => self.loading = Some((process, now)),
-            Err(e) => self.refused(now, format!("the scheduler's process cannot be started: {e}")),
+            Err(e) => self.refused(now, format!("cannot start the scheduler process: {e}")),
         }
     }
 
@@ -356,7 +356,7 @@ impl Scheduler {
                     let limit = seconds(self.limits);
                     self.refused(
                         now,
-                        format!("reading the files and loading the code took longer than {limit} s"),
+                        format!("loading the scheduler and the runtime metadata timed out after {limit} s"),
                     );
                 }
                 Ok(None) => return,
@@ -405,7 +405,7 @@ impl Scheduler {
                 }
             }
             Kind::Run | Kind::Preview | Kind::Result => {
-                self.refused(now, "the scheduler's process is confused".into())
+                self.refused(now, "unexpected message from the scheduler process".into())
             }
         }
     }
@@ -446,7 +446,7 @@ impl Scheduler {
             Ok(Some(frame)) => return self.report(now, &frame),
             Ok(None) if begun.is_some_and(|begun| now >= begun + longest(self.limits)) => {
                 let limit = seconds(self.limits);
-                format!("the run took longer than {limit} s and was ended")
+                format!("the scheduler timed out after {limit} s and was killed")
             }
             Ok(None) => return None,
             Err(why) => why,
@@ -460,7 +460,7 @@ impl Scheduler {
     fn report(&mut self, now: u64, frame: &Frame) -> Option<Event> {
         let report: Report = match serde_json::from_str(&frame.text) {
             Ok(report) => report,
-            Err(e) => return self.failed(now, &format!("the scheduler's process is confused: {e}")),
+            Err(e) => return self.failed(now, &format!("invalid response from the scheduler process: {e}")),
         };
         self.shown.log = report.log;
         let Some(data) = report.schedule else {

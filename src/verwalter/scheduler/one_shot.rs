@@ -59,7 +59,7 @@ impl OneShot {
                 },
                 Ok(None) if now >= self.deadline() => {
                     let (name, limit) = (self.name, seconds(self.limits));
-                    Some(Err(format!("{name} took longer than {limit} s and was ended")))
+                    Some(Err(format!("{name} timed out after {limit} s and was killed")))
                 }
                 Ok(None) => None,
                 Err(why) => Some(Err(why)),

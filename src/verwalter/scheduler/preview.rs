@@ -21,7 +21,7 @@ impl Scheduler {
         OneShot::start(
             &self.command,
             (&self.poller, self.token),
-            ("the run", self.limits),
+            ("the scheduler", self.limits),
             (Kind::Preview, &text),
             now,
         )

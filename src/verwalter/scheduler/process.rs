@@ -185,9 +185,9 @@ impl Process {
         let code = self.kill();
         match code.checked_sub(128) {
             Some(signal) => format!(
-                "the scheduler's process was ended by signal {signal}: it crashed or needed too much memory"
+                "the scheduler process was killed by signal {signal}; it crashed or ran out of memory"
             ),
-            None => format!("the scheduler's process ended with code {code}"),
+            None => format!("the scheduler process exited with code {code}"),
         }
     }
 

@@ -65,7 +65,7 @@ impl<T> Queries<T> {
             (Kind::Run, &text),
             now,
         );
-        let process = begun.map_err(|e| format!("the process for {FILE}: {e}"))?;
+        let process = begun.map_err(|e| format!("cannot start the process for {FILE}: {e}"))?;
         self.running.push((what, process));
         Ok(())
     }

@@ -56,11 +56,11 @@ fn state(text: &str) -> Result<Value, String> {
     let text = text.trim_start_matches('\u{feff}');
     match serde_json::from_str(text) {
         Ok(Value::Object(fields)) if fields.contains_key("hash") && fields.contains_key("data") => {
-            Err("this is a schedule, not a state".into())
+            Err("expected the scheduler input, but found a schedule".into())
         }
         Ok(state @ Value::Object(_)) => Ok(state),
-        Ok(_) => Err("this is not a state, which is a JSON object".into()),
-        Err(e) => Err(format!("this is not a state: {e}")),
+        Ok(_) => Err("expected the scheduler input, which is a JSON object".into()),
+        Err(e) => Err(format!("invalid scheduler input: {e}")),
     }
 }
 
@@ -119,7 +119,7 @@ impl Trial {
                 Some(_) => {}
                 None if millis() >= end => {
                     return Err(format!(
-                        "the scheduler took longer than {} s and was ended",
+                        "the scheduler timed out after {} s and was killed",
                         limit / 1000
                     ));
                 }

@@ -21,54 +21,101 @@ pub enum Opt {
 /// The tool.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
-        Flag::new(Opt::Config, &["--config-dir"], "Directory with the scheduler to try, by default /etc/verwalter").takes("DIR"),
-        Flag::new(Opt::Quiet, &["-q", "--quiet"], "Print only what is not as expected"),
-        Flag::new(Opt::Json, &["--json"], "Print everything as one JSON object"),
-        Flag::new(Opt::Seed, &["--seed"], "Other random histories than last time; for lines that name no seed").takes("NUMBER"),
+        Flag::new(
+            Opt::Config,
+            &["--config-dir"],
+            "Configuration directory that contains the scheduler (default: /etc/verwalter)",
+        )
+        .takes("DIR"),
+        Flag::new(Opt::Quiet, &["-q", "--quiet"], "Print only failed expectations"),
+        Flag::new(Opt::Json, &["--json"], "Print the result as one JSON object"),
+        Flag::new(
+            Opt::Seed,
+            &["--seed"],
+            "Seed for `random` lines that do not set their own",
+        )
+        .takes("NUMBER"),
     ],
     positionals: &[Positional {
         name: "script",
         arity: Arity::Required,
-        help: "File with what happens, a line each",
+        help: "Scenario file with one event per line",
         offer: Offer::Files,
     }],
     values: &[("DIR", Offer::Directories)],
     manual: Manual {
         section: 1,
         description: &[
-            "Runs a scheduler on a simulated cluster: machines are switched off and on as a script says, the scheduler \
-             answers as in a real cluster, and what changes is printed. No daemon, no network.",
-            "Of a random history in which something is not as it always has to be, the shortest form is printed that still \
-             fails: a script of its own.",
+            "Runs a scheduler against a simulated cluster. The script stops and starts nodes, the \
+             scheduler reacts as it would in a real cluster, and the changes are printed. No daemon or \
+             network is needed.",
+            "If a random scenario violates an `always` or `never` condition, it is reduced to the shortest \
+             script that still fails, and that script is printed.",
         ],
         lists: &[
             (
                 "SCRIPT",
                 &[
-                    ("machines NAME…", "The cluster, all of it on; the first line. Wherever names stand, rack{1..20} are twenty."),
-                    ("stop NAME…, start NAME…", "Machines lose their power, or have it again."),
-                    ("split NAME…, heal", "These machines are cut off from the others, or no longer; a | between names makes further sides. A side with more than half of all machines decides, those that are off counted, too; what runs elsewhere goes on."),
-                    ("allow-minority-cluster", "From here on every side decides, as with this option of verwalter. When the network has healed, the scheduler is given the schedules of all."),
-                    ("action JSON", "A button is pressed."),
-                    ("runtime JSON", "Metadata beside that of the configuration, such as a new version."),
-                    ("wait SECONDS", "Time passes."),
-                    ("expect ROLE/DAEMON >= N", "So many instances run on machines that are on; ROLE alone counts machines. Also = and <=."),
-                    ("always ROLE/DAEMON >= N", "The same after each line from here on."),
-                    ("random COUNT [seed N] [down M]", "So many histories from here on, in which machines go off and on by chance. At most M are off or cut off at a time; otherwise as many as leave the others able to decide."),
-                    ("perhaps EVENT", "This may happen in them, too: a stop, split, action or runtime as above. `perhaps split` alone cuts off any machines."),
+                    (
+                        "machines NAME…",
+                        "Declare the nodes, which all start up. This must be the first line. In any list of \
+                        names, rack{1..20} expands to twenty names.",
+                    ),
+                    ("stop NAME…, start NAME…", "Power nodes off or on."),
+                    (
+                        "split NAME…, heal",
+                        "Partition these nodes from the others, or end the partition. A | between names \
+                        creates more partitions. Only a partition with a quorum (more than half of all \
+                        nodes, including stopped ones) schedules. Instances in other partitions keep \
+                        running.",
+                    ),
+                    (
+                        "allow-minority-cluster",
+                        "From this line on, every partition schedules, as with the daemon option of this \
+                        name. After `heal`, the scheduler receives the schedules of all partitions.",
+                    ),
+                    ("action JSON", "Send an action to the scheduler."),
+                    ("runtime JSON", "Add runtime metadata, such as a new version."),
+                    ("wait SECONDS", "Advance the simulated time."),
+                    (
+                        "expect ROLE/DAEMON >= N",
+                        "Check the number of instances on running nodes. ROLE alone counts nodes. The \
+                        operators = and <= also work.",
+                    ),
+                    (
+                        "always ROLE/DAEMON >= N",
+                        "Like `expect`, but checked after every following line.",
+                    ),
+                    (
+                        "random COUNT [seed N] [down M]",
+                        "Run COUNT random scenarios that stop and start nodes. At most M nodes are stopped \
+                        or partitioned at a time. By default, the limit is the most that preserves a \
+                        quorum.",
+                    ),
+                    (
+                        "perhaps EVENT",
+                        "Allow this stop, split, action or runtime event in random scenarios. `perhaps \
+                        split` without names partitions random nodes.",
+                    ),
                 ],
             ),
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "All is as expected."),
-                    ("1", "There is no such file, or it has a mistake."),
-                    ("2", "Wrong usage."),
-                    ("10", "Something is not as expected, or the scheduler fails; the line is named."),
+                    ("0", "All expectations were met."),
+                    ("1", "The script is missing or invalid."),
+                    ("2", "Invalid usage."),
+                    (
+                        "10",
+                        "An expectation was not met, or the scheduler failed. The output names the line.",
+                    ),
                 ],
             ),
         ],
         see_also: &["verwalter_plan(1)", "verwalter(8)"],
     },
-    ..Tool::new("verwalter_simulate", "tries a scheduler on a simulated cluster")
+    ..Tool::new(
+        "verwalter_simulate",
+        "runs a scheduler against a simulated cluster",
+    )
 };

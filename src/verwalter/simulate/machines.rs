@@ -15,7 +15,7 @@ pub fn read(words: &[String]) -> Result<Vec<(String, Facts)>, String> {
         for name in names {
             for name in expand(name)? {
                 if !known.insert(name.clone()) {
-                    return Err(format!("there are two machines {name:?}"));
+                    return Err(format!("duplicate node name {name:?}"));
                 }
                 machines.push((name, facts.clone()));
             }
@@ -26,16 +26,12 @@ pub fn read(words: &[String]) -> Result<Vec<(String, Facts)>, String> {
 
 fn fact(mut facts: Facts, word: &String) -> Result<Facts, String> {
     let (name, value) = word.split_once('=').unwrap_or((word, ""));
-    let number = || value.parse().map_err(|_| format!("{word}: a number is expected"));
+    let number = || value.parse().map_err(|_| format!("{word}: expected a number"));
     match name {
         "zone" => facts.zone = value.into(),
         "memory" => facts.memory = number()?,
         "cpus" => facts.cpus = number()?,
-        _ => {
-            return Err(format!(
-                "{word}: zone=NAME, memory=MIB or cpus=NUMBER is expected"
-            ))
-        }
+        _ => return Err(format!("{word}: expected zone=NAME, memory=MIB or cpus=NUMBER")),
     }
     Ok(facts)
 }

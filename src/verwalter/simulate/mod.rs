@@ -50,7 +50,7 @@ pub fn main() -> i32 {
         let script = std::fs::read_to_string(file).map_err(|e| format!("{file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
         if let Some(seed) = parsed.last(Opt::Seed) {
-            let seed = seed.parse().map_err(|_| format!("--seed: a number is expected, not {seed:?}"))?;
+            let seed = seed.parse().map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;
             plant(&mut steps, seed);
         }
         let output = match (parsed.has(Opt::Json), parsed.has(Opt::Quiet)) {
@@ -99,7 +99,9 @@ impl Failure {
         let Failure { line, why, history } = self;
         match history {
             None => format!("{line}: {why}\n"),
-            Some((seed, script)) => format!("{line}: {why}, after this (random 1 seed {seed}):\n{script}"),
+            Some((seed, script)) => {
+                format!("{line}: {why}, after this scenario (random 1 seed {seed}):\n{script}")
+            }
         }
     }
 
@@ -209,7 +211,7 @@ impl Story<'_> {
         let is_seen = std::io::stderr().is_terminal();
         let mut progress = |done| {
             if is_seen {
-                replace_line(&format!("{done} of {} histories", histories.count));
+                replace_line(&format!("{done} of {} scenarios", histories.count));
             }
         };
         let mut run = |state: &str| run(trial, self.config, state);

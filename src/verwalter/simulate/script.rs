@@ -135,7 +135,7 @@ pub fn parse(text: &str) -> Result<Vec<(usize, Step)>, String> {
         let step = step(line).map_err(|e| format!("{}: {e}", index + 1))?;
         if !matches!(step, Step::Machines(_)) && steps.is_empty() {
             return Err(format!(
-                "{}: the first line says which machines there are: machines alpha beta gamma",
+                "{}: the first line must declare the nodes, for example: machines alpha beta gamma",
                 index + 1
             ));
         }
@@ -150,16 +150,16 @@ fn step(line: &str) -> Result<Step, String> {
     let names = |text: &str| -> Result<Vec<String>, String> {
         let names: Vec<_> = text.split_whitespace().map(String::from).collect();
         if names.is_empty() {
-            return Err(format!("{word}: names of machines are expected"));
+            return Err(format!("{word}: expected node names"));
         }
         names.iter().try_for_each(|name| expand(name).map(drop))?;
         Ok(names)
     };
-    let json = || serde_json::from_str(rest).map_err(|e| format!("{word}: JSON is expected: {e}"));
+    let json = || serde_json::from_str(rest).map_err(|e| format!("{word}: expected JSON: {e}"));
     Ok(match word {
         "machines" => Step::Machines(names(rest)?),
         "allow-minority-cluster" if !rest.is_empty() => {
-            return Err(format!("{word} concerns all machines: nothing stands behind it"));
+            return Err(format!("{word} applies to all nodes and takes no arguments"));
         }
         "allow-minority-cluster" => Step::AllowMinority,
         "stop" => Step::Switch(names(rest)?, false),
@@ -179,7 +179,7 @@ fn step(line: &str) -> Result<Step, String> {
         _ => {
             let known = "machines, stop, start, split, heal, action, runtime, wait, expect, always, perhaps, random, \
                          allow-minority-cluster, never, quick";
-            return Err(format!("{word:?} is none of {known}"));
+            return Err(format!("unknown statement {word:?}; expected one of {known}"));
         }
     })
 }
@@ -194,20 +194,18 @@ fn event(word: &str, text: &str) -> Result<Step, String> {
         | Step::Never(_)
         | Step::Quick(_)
         | Step::Perhaps(_)
-        | Step::Random(_) => Err(format!(
-            "{word}: something that happens is expected, such as stop, split or action"
-        )),
+        | Step::Random(_) => Err(format!("{word}: expected an event such as stop, split or action")),
         event => Ok(event),
     }
 }
 
 fn number<N: std::str::FromStr>(word: &str, text: &str) -> Result<N, String> {
     text.parse()
-        .map_err(|_| format!("{word}: a number is expected, not {text:?}"))
+        .map_err(|_| format!("{word}: expected a number, found {text:?}"))
 }
 
 fn histories(text: &str) -> Result<Histories, String> {
-    let wrong = || "random COUNT is expected, and perhaps: seed NUMBER, down MACHINES".to_string();
+    let wrong = || "expected: random COUNT [seed NUMBER] [down NODES]".to_string();
     let mut words = text.split_whitespace();
     let mut histories = Histories {
         count: number("random", words.next().ok_or_else(wrong)?)?,
@@ -226,7 +224,8 @@ fn histories(text: &str) -> Result<Histories, String> {
 }
 
 fn condition(text: &str) -> Result<Condition, String> {
-    let wrong = || format!("{text:?}: ROLE >= 2 or ROLE/DAEMON = 4 is expected; also <=");
+    let wrong =
+        || format!("{text:?}: expected a condition such as ROLE >= 2 or ROLE/DAEMON = 4; <= also works");
     let words: Vec<_> = text.split_whitespace().collect();
     let [what, relation, number] = words[..] else {
         return Err(wrong());
@@ -260,7 +259,7 @@ pub fn expand(name: &str) -> Result<Vec<String>, String> {
         Some((range, after)) if !range.is_empty() && range.end() - range.start() < MOST => {
             Ok(range.map(|number| format!("{before}{number}{after}")).collect())
         }
-        _ => Err(format!("{name:?}: a range such as rack{{1..20}} is expected")),
+        _ => Err(format!("{name:?}: expected a range such as rack{{1..20}}")),
     }
 }
 

@@ -98,7 +98,7 @@ impl World {
                 facts,
                 is_on: true,
                 side: 0,
-                id: MachineId::from_bytes(&number.to_be_bytes()).ok_or("too many machines")?,
+                id: MachineId::from_bytes(&number.to_be_bytes()).ok_or("too many nodes")?,
                 switched: START,
                 moved: START,
                 schedule: None,
@@ -166,7 +166,7 @@ impl World {
         for name in names {
             for name in expand(name)? {
                 let index = self.machines.iter().position(|machine| machine.name == name);
-                found.push(index.ok_or_else(|| format!("there is no machine {name:?}"))?);
+                found.push(index.ok_or_else(|| format!("unknown node {name:?}"))?);
             }
         }
         Ok(found)
@@ -187,7 +187,10 @@ impl World {
         for (number, names) in sides.iter().enumerate() {
             for index in names {
                 if ![0, number + 1].contains(&moved[*index]) {
-                    return Err(format!("{:?} cannot be on two sides", self.machines[*index].name));
+                    return Err(format!(
+                        "node {:?} cannot be in two partitions",
+                        self.machines[*index].name
+                    ));
                 }
                 moved[*index] = number + 1;
             }
@@ -237,9 +240,8 @@ impl World {
     /// Why the scheduler runs nowhere, if it does not.
     pub fn undecided(&self) -> Option<String> {
         let (together, needed, all) = (self.together(), self.needed(), self.machines.len());
-        (together < needed).then(|| {
-            format!("no machine decides: {together} of {all} machines are together, {needed} have to be")
-        })
+        (together < needed)
+            .then(|| format!("no quorum: {together} of {all} nodes are connected, {needed} are needed"))
     }
 
     /// How many machines may be missing while the others decide.
@@ -299,7 +301,7 @@ impl World {
             format!("; the last difference is {name}: {before} -> {after}")
         });
         Err(format!(
-            "the schedule is another one in each of {RUNS} runs{}",
+            "the schedule does not converge: it changed in each of {RUNS} runs{}",
             last.unwrap_or_default()
         ))
     }

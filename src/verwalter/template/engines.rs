@@ -57,10 +57,10 @@ impl Templates {
     pub fn missing(name: &str) -> String {
         match end(name) {
             "hbs" | "handlebars" => {
-                format!("{name}: Handlebars is not supported: write it as a Jinja template, .j2, or as a Trimmer template, .trm")
+                format!("{name}: Handlebars is not supported; use a Jinja (.j2) or Trimmer (.trm) template")
             }
-            "trm" | "trimmer" | "tera" | "j2" => format!("{name} is not there, or cannot be used"),
-            _ => format!("{name}: the name of a template ends in .trm (Trimmer), .j2 or .tera (Jinja)"),
+            "trm" | "trimmer" | "tera" | "j2" => format!("{name} does not exist or is not a usable template"),
+            _ => format!("{name}: a template name must end in .trm (Trimmer), .j2 or .tera (Jinja)"),
         }
     }
 }
@@ -73,13 +73,13 @@ fn text(folder: &Path, name: &str) -> Result<String, String> {
     let path = folder.join(name);
     let mut bytes = read_limited(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     if bytes.len() > crate::config::guard::MAX_SIZE {
-        return Err(format!("{}: larger than a MiB", path.display()));
+        return Err(format!("{}: the template is larger than 1 MiB", path.display()));
     }
     // The mark of an editor on Windows would be printed, and hide a header.
     if bytes.starts_with(b"\xef\xbb\xbf") {
         bytes.drain(..3);
     }
-    String::from_utf8(bytes).map_err(|_| format!("{}: is not UTF-8", path.display()))
+    String::from_utf8(bytes).map_err(|_| format!("{}: the template is not valid UTF-8", path.display()))
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ pub fn name(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
     cursor.skip_blanks();
     match cursor.word() {
         Some(word) if RESERVED.contains(&word) || word == NOT => {
-            let hint = "it is a word of the language; as the name of an attribute write x[\"name\"]";
+            let hint = "it is a reserved word; to access an attribute with this name, write x[\"name\"]";
             fault(cursor.at, format!("{word:?} cannot be a name: {hint}"))
         }
         Some(word) => {
@@ -116,7 +116,7 @@ fn any(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
     if depth > MAX_DEPTH {
         return fault(
             cursor.at,
-            format!("more than {MAX_DEPTH} brackets in one another"),
+            format!("brackets are nested deeper than {MAX_DEPTH} levels"),
         );
     }
     words(cursor, "or", Expression::Any, |cursor| {
@@ -224,7 +224,7 @@ fn atom(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
             let entries = bracketed(cursor, "}", |c| items(c, "}", |c| entry(c, depth + 1)))?;
             Ok(Expression::Object(entries, at))
         }
-        Some('-') => fault(at, "a number cannot be negative here: write 0-1"),
+        Some('-') => fault(at, "negative numbers are not supported; write 0-1 for -1"),
         Some(c) if is_of_word(c) => name(cursor).map(|name| Expression::Name(name, at)),
         _ => fault(at, format!("expected a value, found {}", cursor.next())),
     }
@@ -295,7 +295,7 @@ fn number(cursor: &mut Cursor<'_>) -> Result<Value, Fault> {
         }
         None => fault(
             cursor.at,
-            format!("{text:?} is not a number: write digits with at most one dot"),
+            format!("invalid number {text:?}; use digits with at most one dot"),
         ),
     }
 }
@@ -323,11 +323,16 @@ fn text(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
             Some((_, '"' | '\'')) => {
                 return fault(
                     start + offset,
-                    "a quote cannot be escaped: use the other kind around the text",
+                    "quotes cannot be escaped; enclose the string in the other kind of quote",
                 )
             }
-            _ => return fault(start + offset, "there are only \\n, \\r, \\t and \\\\"),
+            _ => {
+                return fault(
+                    start + offset,
+                    "unknown escape sequence; use \\n, \\r, \\t or \\\\",
+                )
+            }
         });
     }
-    fault(start, "the text has no closing quote")
+    fault(start, "the string has no closing quote")
 }

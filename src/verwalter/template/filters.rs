@@ -70,7 +70,7 @@ fn in_order(filter: &str, names: Names, given: &[Value]) -> Result<Vec<Value>, E
         all.resize(all.len().max(place + 1), ().into());
         match all.get_mut(place).filter(|_| place >= plain.len()) {
             Some(argument) => *argument = named.get_item(&name)?,
-            None => return Err(wrong(format!("{filter} has its argument {name} twice"))),
+            None => return Err(wrong(format!("argument {name} of {filter} is given twice"))),
         }
     }
     Ok(all)
@@ -118,7 +118,9 @@ fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<S
 fn center(value: &Value, width: Option<usize>) -> Result<String, Error> {
     let (text, width) = (defined(value)?.to_string(), width.unwrap_or(80));
     if width > WIDEST {
-        return Err(wrong(format!("center: {width} is wider than {WIDEST}")));
+        return Err(wrong(format!(
+            "center: width {width} exceeds the limit of {WIDEST}"
+        )));
     }
     let blanks = width.saturating_sub(text.chars().count());
     // Where Python puts the odd one.

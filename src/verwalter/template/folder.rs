@@ -27,7 +27,7 @@ fn entries(folder: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
     while let Some((prefix, depth)) = waiting.pop() {
         if depth > MAX_DEPTH {
             return Err(io::Error::other(format!(
-                "{prefix}: more than {MAX_DEPTH} levels"
+                "{prefix}: directories are nested deeper than {MAX_DEPTH} levels"
             )));
         }
         for entry in fs::read_dir(folder.join(&prefix))? {

@@ -58,7 +58,7 @@ impl Header {
             };
             if kind == "syntax" {
                 if std::mem::replace(&mut has_syntax, true) {
-                    return fault(cursor.at, "the syntax is given twice");
+                    return fault(cursor.at, "the syntax is declared twice");
                 }
                 header.syntax = syntax(cursor.at, value)?;
             } else {
@@ -71,7 +71,7 @@ impl Header {
 
     fn add(&mut self, at: usize, kind: &str, name: &str, value: &str) -> Result<(), Fault> {
         if name.is_empty() || !name.chars().all(is_of_word) {
-            return fault(at, format!("{name:?} cannot be the name of a {kind}"));
+            return fault(at, format!("invalid {kind} name {name:?}"));
         }
         if self.check(name).is_some() {
             return fault(at, format!("{name:?} is defined twice"));
@@ -82,7 +82,7 @@ impl Header {
             (_, "builtin.quoted_shell_argument") => Check::ShellArgument,
             _ => {
                 let known = "builtin.html_entities and builtin.quoted_shell_argument";
-                return fault(at, format!("there is no filter {value:?}, only {known}"));
+                return fault(at, format!("unknown filter {value:?}; the filters are {known}"));
             }
         };
         self.checks.push((name.to_string(), check));
@@ -110,10 +110,7 @@ fn syntax(at: usize, value: &str) -> Result<Syntax, Fault> {
     match value {
         "indent" => Ok(Syntax::Indent),
         "oneline" => Ok(Syntax::Oneline),
-        _ => fault(
-            at,
-            format!("there is no syntax {value:?}, only indent and oneline"),
-        ),
+        _ => fault(at, format!("unknown syntax {value:?}; use indent or oneline")),
     }
 }
 
@@ -129,7 +126,7 @@ fn whole(at: usize, pattern: &str) -> Result<Regex, Fault> {
             .unwrap_or_default()
             .trim_start_matches("error: ")
             .to_string();
-        fault(at, format!("{pattern:?} is not a regular expression: {last}"))
+        fault(at, format!("invalid regular expression {pattern:?}: {last}"))
     })
 }
 

@@ -43,7 +43,7 @@ fn added(body: &[Node], indent: usize) -> Result<usize, Fault> {
         let Some(added) = width.checked_sub(indent) else {
             return fault(
                 at + width,
-                "this line is indented less than the statement of its block",
+                "this line is indented less than the statement that opens its block",
             );
         };
         least = Some(least.map_or(added, |least: usize| least.min(added)));

@@ -60,7 +60,9 @@ impl Jinja {
         let template = self.environment.get_template(name).ok()?;
         let rendered = template.render(&self.variables);
         Some(match rendered {
-            Ok(text) if text.len() > LONGEST => Err(format!("{name}: prints more than 16 MiB")),
+            Ok(text) if text.len() > LONGEST => {
+                Err(format!("{name}: the output exceeds the limit of 16 MiB"))
+            }
             rendered => rendered.map_err(|e| self.explain(name, &e)),
         })
     }
@@ -75,7 +77,7 @@ impl Jinja {
                 let text =
                     text.and_then(|(template, line)| template.source().lines().nth(line.checked_sub(1)?));
                 let text: String = text.unwrap_or_default().trim().chars().take(200).collect();
-                format!("a variable is not there: {text}")
+                format!("undefined variable: {text}")
             }
             (ErrorKind::OutOfFuel, _) => format!(
                 "rendering exceeds the limit of {} million steps; reduce nested loops, \
@@ -162,7 +164,7 @@ fn method(
             let found = value
                 .as_str()
                 .and_then(|text| methods::of_text(text, name, arguments));
-            let why = || format!("there is no method {name}, or it has other arguments");
+            let why = || format!("unknown method {name}, or wrong arguments for it");
             found.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, why()))
         }
     }

@@ -163,7 +163,10 @@ impl Parser<'_> {
             } else if self.cursor.take("{#") {
                 match self.cursor.rest().find("#}") {
                     Some(end) => self.cursor.skip(end + 2),
-                    None => return fault(at, "the comment has no \"#}\"; {{ \"{#\" }} prints these signs"),
+                    None => return fault(
+                        at,
+                        "the comment has no closing \"#}\"; to print these characters, write {{ \"{#\" }}",
+                    ),
                 }
             } else if self.cursor.rest().starts_with("###") {
                 self.cursor.skip(self.rest_of_line());
@@ -181,8 +184,8 @@ impl Parser<'_> {
     /// `##` at the end of a line: with the blanks around the line break it becomes a single one.
     fn join(&mut self, at: usize) -> Result<(), Fault> {
         if !is_joiner(self.cursor.rest()) {
-            let hint = "and a blank follows; to print the signs write {{ \"##\" }}";
-            return fault(at, format!("a statement begins its line with \"##\", {hint}"));
+            let hint = "followed by a space; to print these characters, write {{ \"##\" }}";
+            return fault(at, format!("a statement must start its line with \"##\", {hint}"));
         }
         self.skip_line();
         self.drop_blanks();
@@ -233,7 +236,10 @@ impl Parser<'_> {
 
     fn check(&self, name: &str, at: usize) -> Result<usize, Fault> {
         if name == DEFAULT {
-            return fault(at, "\"default\" is for values without a name: leave it out");
+            return fault(
+                at,
+                "\"default\" applies automatically and cannot be named here; remove it",
+            );
         }
         match self.header.checks.iter().position(|(known, _)| known == name) {
             Some(check) => Ok(check),
@@ -277,12 +283,12 @@ impl Parser<'_> {
             "syntax" | "validate" | "filter" => {
                 return fault(
                     at,
-                    format!("\"## {word}\" stands in the first column before everything else"),
+                    format!("\"## {word}\" must be at the top of the template, in the first column"),
                 );
             }
             _ => {
                 let known = "if, elif, else, endif, for, skip if, endfor and let";
-                return fault(at, format!("there is no such statement, only {known}"));
+                return fault(at, format!("unknown statement; the statements are {known}"));
             }
         }
         self.cursor.skip_blanks();
@@ -329,13 +335,13 @@ impl Parser<'_> {
                 skips.push(condition);
                 Ok(())
             }
-            _ => fault(at, "\"## skip if\" stands directly after \"## for\""),
+            _ => fault(at, "\"## skip if\" must directly follow \"## for\""),
         }
     }
 
     fn open(&mut self, kind: Kind, indent: usize, at: usize) -> Result<(), Fault> {
         if self.open.len() >= MAX_BLOCKS {
-            return fault(at, format!("more than {MAX_BLOCKS} blocks in one another"));
+            return fault(at, format!("blocks are nested deeper than {MAX_BLOCKS} levels"));
         }
         let before = std::mem::take(&mut self.nodes);
         self.open.push((Block { kind, indent, at }, before));
@@ -348,13 +354,13 @@ impl Parser<'_> {
             block.fill(nodes);
             if let Kind::If(branches) = &mut block.kind {
                 if branches.last().is_some_and(|(condition, _)| condition.is_none()) {
-                    return fault(at, "nothing but \"## endif\" can follow \"## else\"");
+                    return fault(at, "only \"## endif\" can follow \"## else\"");
                 }
                 branches.push((condition, Vec::new()));
                 return Ok(());
             }
         }
-        fault(at, "there is no \"## if\" that this belongs to")
+        fault(at, "this statement has no matching \"## if\"")
     }
 
     fn close(&mut self, word: &str, at: usize) -> Result<(), Fault> {
@@ -364,8 +370,11 @@ impl Parser<'_> {
                 self.nodes.push(Node::Block(block));
                 Ok(())
             }
-            Some((block, _)) => fault(at, format!("expected \"## {}\" before this", block.end())),
-            None => fault(at, "there is no block that this could end"),
+            Some((block, _)) => fault(
+                at,
+                format!("expected \"## {}\" before this statement", block.end()),
+            ),
+            None => fault(at, "this statement has no open block to close"),
         }
     }
 

@@ -78,7 +78,7 @@ impl<'a> Renderer<'a> {
         match self.writer.len() > MAX_TEXT || self.printed > MAX_NODES {
             true => fault(
                 at,
-                "the text becomes too long here: more than 16 MiB, or a million pieces",
+                "the output exceeds the limit of 16 MiB or one million fragments",
             ),
             false => Ok(()),
         }
@@ -141,10 +141,15 @@ impl<'a> Renderer<'a> {
                 }
             }
             ([_], Value::Object(..)) => {
-                return fault(at, "an object needs two names: ## for key, value in …")
+                return fault(
+                    at,
+                    "a loop over an object needs two names: ## for key, value in …",
+                )
             }
-            ([_, _], Value::List(..)) => return fault(at, "a list needs one name: ## for item in …"),
-            (_, other) => return fault(at, format!("{} cannot be looped over", other.kind())),
+            ([_, _], Value::List(..)) => {
+                return fault(at, "a loop over a list needs one name: ## for item in …")
+            }
+            (_, other) => return fault(at, format!("cannot loop over {}", other.kind())),
         }
         Ok(())
     }
@@ -211,8 +216,8 @@ impl<'a> Renderer<'a> {
         }
         let known = self.names.iter().map(|(name, _)| *name);
         let near = suggest::closest(name, known.chain(self.variables.keys().map(String::as_str)));
-        let hint = near.map_or(String::new(), |near| format!(": did you mean {near:?}?"));
-        fault(at, format!("there is no variable {name:?}{hint}"))
+        let hint = near.map_or(String::new(), |near| format!("; did you mean {near:?}?"));
+        fault(at, format!("undefined variable {name:?}{hint}"))
     }
 
     fn path(&self, value: &Expression, steps: &[(Step, usize)]) -> Result<Value, Fault> {
@@ -256,7 +261,7 @@ impl<'a> Renderer<'a> {
         let mut object = Object::new();
         for (key, value) in entries {
             let Value::Text(key) = self.value(key)? else {
-                return fault(at, "the keys of an object are texts");
+                return fault(at, "object keys must be strings");
             };
             object.insert(key.to_string(), self.value(value)?);
         }

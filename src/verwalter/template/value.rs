@@ -96,11 +96,11 @@ impl Value {
     /// What it is, for messages.
     pub fn kind(&self) -> &'static str {
         match self {
-            Value::Undefined => "something undefined",
+            Value::Undefined => "an undefined value",
             Value::Null => "null",
             Value::Bool(_) => "a boolean",
             Value::Integer(_) | Value::Float(_) => "a number",
-            Value::Text(_) => "a text",
+            Value::Text(_) => "a string",
             Value::List(..) => "a list",
             Value::Object(..) => "an object",
         }
@@ -112,7 +112,7 @@ impl Value {
             Value::Undefined | Value::Null => "".into(),
             Value::Text(text) => text.clone(),
             Value::List(..) | Value::Object(..) => {
-                return Err(format!("{} cannot be printed: use ## for", self.kind()))
+                return Err(format!("cannot print {}; loop over it with ## for", self.kind()))
             }
             plain => plain.to_string().into(),
         })
@@ -138,7 +138,7 @@ impl Value {
                 let item = usize::try_from(*n).ok().and_then(|n| items.get(n));
                 Ok(item.cloned().unwrap_or(Value::Undefined))
             }
-            _ => Err(format!("{} has no items by {}", self.kind(), key.kind())),
+            _ => Err(format!("cannot index {} with {}", self.kind(), key.kind())),
         }
     }
 
@@ -151,13 +151,7 @@ impl Value {
             }
             (Value::Text(a), Value::Text(b)) => Some(a.cmp(b)),
             (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
-            _ => {
-                return Err(format!(
-                    "{} cannot be compared with {}",
-                    self.kind(),
-                    other.kind()
-                ))
-            }
+            _ => return Err(format!("cannot compare {} with {}", self.kind(), other.kind())),
         };
         Ok(match operator {
             Operator::Equal => order == Some(Ordering::Equal),
@@ -176,7 +170,7 @@ impl Value {
         if !numbers(self) || !numbers(other) {
             let (a, b) = (self.kind(), other.kind());
             return Err(format!(
-                "{a} and {b} cannot be calculated with: both must be numbers"
+                "cannot do arithmetic on {a} and {b}; both must be numbers"
             ));
         }
         if let (Value::Integer(a), Value::Integer(b)) = (self, other) {
@@ -224,7 +218,9 @@ impl fmt::Display for Value {
 
 fn deeper<'a>(parts: impl Iterator<Item = &'a Value>) -> Result<u16, String> {
     match parts.map(Value::depth).max().unwrap_or(0) + 1 {
-        depth if depth > MAX_DEPTH => Err(format!("more than {MAX_DEPTH} levels of lists and objects")),
+        depth if depth > MAX_DEPTH => Err(format!(
+            "lists and objects are nested deeper than {MAX_DEPTH} levels"
+        )),
         depth => Ok(depth),
     }
 }

@@ -45,7 +45,8 @@ pub fn room(images: &Path, name: &str, needed: u64, free: Reserve) -> Result<(),
     match needed <= usable {
         true => Ok(()),
         false => Err(format!(
-            "no room for {name}: {} are needed, {} are free above the reserve of {}",
+            "not enough disk space for {name}: it needs {}, but only {} is free above the reserve of {}; \
+             free some space or lower `free` in accept.yaml",
             size(needed),
             size(usable),
             size(kept)

@@ -26,7 +26,9 @@ pub fn folder(path: &Path) -> io::Result<Option<String>> {
 
 fn add(folder: &Path, sum: &mut Sha1, depth: usize) -> io::Result<()> {
     if depth > MAX_DEPTH {
-        return Err(io::Error::other(format!("more than {MAX_DEPTH} levels")));
+        return Err(io::Error::other(format!(
+            "directories are nested deeper than {MAX_DEPTH} levels"
+        )));
     }
     let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);

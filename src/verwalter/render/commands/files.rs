@@ -30,10 +30,14 @@ fn write(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String
     let owner = old.map(|old| (old.uid(), old.gid()));
     replace_owned(path, bytes, mode, owner).map_err(|e| {
         let remedy = match e.raw_os_error() {
-            Some(libc::ENOENT) => ": its directory is missing; make it first, with !Cmd [mkdir, -p, …]",
-            Some(libc::EBUSY) => ": it is a mount point and cannot be replaced; mount its directory instead",
+            Some(libc::ENOENT) => {
+                "; the directory does not exist, so create it first with !Cmd [mkdir, -p, …]"
+            }
+            Some(libc::EBUSY) => {
+                "; the file is a mount point and cannot be replaced, so mount its directory instead"
+            }
             Some(libc::EACCES) => {
-                ": a file is replaced by a new one beside it, so its directory has to be writable"
+                "; the directory must be writable, because the file is replaced by renaming a new one"
             }
             _ => "",
         };
@@ -61,10 +65,13 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, 
         if let Some(head) = section.captures(line) {
             let name = head.get(1).map_or("", |name| name.as_str());
             if !validate.is_match(name) {
-                return wrong(format!("{name:?} does not fit {}", validate.as_str()));
+                return wrong(format!(
+                    "section name {name:?} does not match {}",
+                    validate.as_str()
+                ));
             }
             if sections.iter().any(|(known, _)| known == name) {
-                return wrong(format!("there is a section {name:?} already"));
+                return wrong(format!("duplicate section {name:?}"));
             }
             sections.push((name.to_string(), String::new()));
         } else if let Some((_, text)) = sections.last_mut() {
@@ -72,7 +79,7 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, 
             text.push('\n');
         } else if !line.trim().is_empty() {
             return wrong(format!(
-                "text before the first line that fits {}",
+                "unexpected text before the first line that matches {}",
                 section.as_str()
             ));
         }
@@ -89,9 +96,9 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
     let mut places = Vec::new();
     for (name, text) in sections {
         let path = dest.fill(name);
-        let path = path.ok_or_else(|| format!("{name:?} cannot be the name of a file here"))?;
+        let path = path.ok_or_else(|| format!("section name {name:?} cannot be used as a file name"))?;
         if path.is_dir() {
-            return Err(format!("{}: a folder is in the way", path.display()));
+            return Err(format!("cannot write {}: it is a directory", path.display()));
         }
         places.push((path, text));
     }

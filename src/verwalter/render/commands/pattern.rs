@@ -30,13 +30,13 @@ impl Pattern {
     pub fn parse(text: &str) -> Result<Pattern, String> {
         let wrong = |why: &str| Err(format!("{text:?}: {why}"));
         if !text.starts_with('/') {
-            return wrong("the pattern has to begin with /");
+            return wrong("the pattern must start with /");
         }
         let Some((before, rest)) = text.split_once('(') else {
-            return wrong("a part in parentheses is missing, such as /etc/sites/(*).conf");
+            return wrong("the pattern needs a part in parentheses, as in /etc/sites/(*).conf");
         };
         let Some((_, after)) = rest.split_once(')') else {
-            return wrong("the parenthesis is not closed");
+            return wrong("missing closing parenthesis");
         };
         let names: Vec<&str> = text.split('/').skip(1).collect();
         let plain = |name: &&str| !name.contains(['?', '*', '[', '(']);
@@ -153,7 +153,7 @@ fn regex(pattern: &str) -> Result<Regex, String> {
         }
     }
     text.push('$');
-    Regex::new(&text).map_err(|_| "it is not a valid pattern".into())
+    Regex::new(&text).map_err(|_| "invalid pattern".into())
 }
 
 /// One of these signs, `[abc]`, or none of them, `[!abc]`; with the text after it.
@@ -167,7 +167,7 @@ fn class(text: &str) -> Result<(String, &str), String> {
         .map(|at| at + first);
     let (signs, rest) = end
         .and_then(|end| Some((text.get(..end)?, text.get(end + 1..)?)))
-        .ok_or("the bracket is not closed")?;
+        .ok_or("missing closing bracket")?;
     let escaped: String = signs
         .chars()
         .map(|c| {

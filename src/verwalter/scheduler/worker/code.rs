@@ -145,7 +145,7 @@ impl Code {
         let ours: Vec<&str> = TOOLBOX.iter().map(|(name, _)| *name).collect();
         let ours = ours.join(", ");
         Err(format!(
-            "module '{name}' not found: there is no file {NAME}/{key}.lua; verwalter itself has {ours}"
+            "module '{name}' not found: {NAME}/{key}.lua does not exist; the built-in modules are {ours}"
         ))
     }
 }
@@ -185,7 +185,7 @@ pub fn read_file(root: &Root, path: &Path, limit: usize) -> Result<Vec<u8>, Stri
     read.map_err(|e| e.to_string())?;
     match text.len() > limit {
         true => Err(format!(
-            "all files together are larger than {} MiB",
+            "the scheduler files exceed the total size limit of {} MiB",
             MAX_SIZE >> 20
         )),
         false => Ok(text),

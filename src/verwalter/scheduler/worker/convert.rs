@@ -67,7 +67,12 @@ impl Marks {
     }
 
     fn convert(&self, value: &LuaValue, path: &mut Vec<String>) -> Result<Value, String> {
-        let wrong = |what: &str| Err(format!("{} is {what}, for which JSON has no form", show(path)));
+        let wrong = |what: &str| {
+            Err(format!(
+                "{} is {what} and cannot be converted to JSON",
+                show(path)
+            ))
+        };
         match value {
             LuaValue::Nil => Ok(Value::Null),
             LuaValue::Boolean(value) => Ok(Value::Bool(*value)),
@@ -81,7 +86,7 @@ impl Marks {
             LuaValue::Table(_) if path.len() >= MAX_DEPTH => {
                 let start: Vec<String> = path.iter().take(5).cloned().collect();
                 Err(format!(
-                    "{}… is nested deeper than {MAX_DEPTH} levels: does it contain itself?",
+                    "{}… is nested deeper than {MAX_DEPTH} levels; check for a table that contains itself",
                     show(&start)
                 ))
             }
@@ -109,9 +114,13 @@ impl Marks {
         let mut items = Map::new();
         for pair in table.pairs::<LuaValue, LuaValue>() {
             let (key, value) = pair.map_err(|e| e.to_string())?;
-            path.push(
-                key_text(&key).ok_or_else(|| format!("{} has a {} as key", show(path), key.type_name()))?,
-            );
+            path.push(key_text(&key).ok_or_else(|| {
+                format!(
+                    "{} has a key of type {}, which cannot be converted to JSON",
+                    show(path),
+                    key.type_name()
+                )
+            })?);
             let value = self.convert(&value, path)?;
             items.insert(path.pop().unwrap_or_default(), value);
         }

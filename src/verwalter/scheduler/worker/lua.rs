@@ -39,7 +39,7 @@ impl Environment {
     pub fn load(code: Code, limits: Limits) -> Result<Environment, String> {
         if code.find("main").is_err() {
             return Err(
-                "scheduler/v1/main.lua: there is no such file; it has to return a table with a function `scheduler`".into(),
+                "scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`".into(),
             );
         }
         let source_words = SourceWords::of(&code);
@@ -80,7 +80,7 @@ impl Environment {
             other => other.type_name(),
         };
         Err(format!(
-            "scheduler/v1/main.lua: expected to return a table with a function `scheduler`, found {found}"
+            "scheduler/v1/main.lua must return a table with a function `scheduler`, found {found}"
         ))
     }
 
@@ -99,7 +99,8 @@ impl Environment {
     }
 
     fn call(&self, state: &str) -> Result<(Map<String, Value>, Answers), String> {
-        let state: Value = serde_json::from_str(state).map_err(|e| format!("the state is no JSON: {e}"))?;
+        let state: Value =
+            serde_json::from_str(state).map_err(|e| format!("the scheduler input is not valid JSON: {e}"))?;
         let explain = |e: Error| explain(&e, self.limits);
         let table = self.state(&state).map_err(explain)?;
         let (schedule, text, said): (LuaValue, LuaValue, LuaValue) =
@@ -136,11 +137,11 @@ impl Environment {
     fn schedule(&self, returned: &LuaValue) -> Result<Map<String, Value>, String> {
         let value = match returned {
             LuaValue::String(text) => serde_json::from_slice(&text.as_bytes())
-                .map_err(|e| format!("the scheduler returned a text that is no JSON: {e}"))?,
+                .map_err(|e| format!("the scheduler returned a string that is not valid JSON: {e}"))?,
             LuaValue::Table(_) => self.marks.to_json(returned)?,
             other => {
                 return Err(format!(
-                    "the scheduler returned {}, expected a table or the text of a JSON object",
+                    "the scheduler returned {}, expected a table or a string that contains a JSON object",
                     other.type_name()
                 ))
             }
@@ -170,7 +171,7 @@ fn watch_time(lua: &Lua, end: &Rc<Cell<u64>>, limits: Limits) -> mlua::Result<()
         let seconds = limits.time.as_secs_f64();
         let place = place(lua).map_or(String::new(), |place| format!("{place}: "));
         Err(Error::runtime(format!(
-            "{place}stopped here after {seconds} s; is there a loop without end, or too much to go through?"
+            "{place}timed out here after {seconds} s; check for an infinite loop or too much data"
         )))
     })
 }
@@ -263,7 +264,7 @@ fn json(lua: &Lua, marks: &Marks, host: &Table) -> mlua::Result<()> {
 fn printed(log: &Rc<RefCell<Log>>) -> String {
     match log.borrow_mut().take() {
         text if text.is_empty() => text,
-        text => format!("\nprinted before:\n{text}"),
+        text => format!("\noutput before the error:\n{text}"),
     }
 }
 
@@ -295,7 +296,7 @@ fn explain(error: &Error, limits: Limits) -> String {
         Error::RuntimeError(text) | Error::SyntaxError { message: text, .. } => relevant(text),
         Error::MemoryError(_) => {
             let limit = limits.memory >> 20;
-            format!("the scheduler needs more memory than the {limit} MiB it may have")
+            format!("the scheduler exceeded its memory limit of {limit} MiB")
         }
         Error::CallbackError { traceback, cause } => format!("{}\n{traceback}", explain(cause, limits)),
         other => other.to_string(),

@@ -118,7 +118,7 @@ fn wasm(module: &[u8], limits: Limits) -> Result<Environment, String> {
 /// What there is to say without the feature.
 #[cfg(not(feature = "wasm"))]
 pub const MISSING: &str =
-    "this verwalter was built without WebAssembly: build it with `make WASM=yes`, or remove the file";
+    "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
 
 #[cfg(not(feature = "wasm"))]
 fn wasm(_: &[u8], _: Limits) -> Result<Environment, String> {
@@ -133,7 +133,9 @@ pub fn main() -> i32 {
     let config = arguments.next().map(PathBuf::from).unwrap_or_default();
     let mut number = || arguments.next()?.to_str()?.parse::<u64>().ok();
     let (Some(memory), Some(time)) = (number(), number()) else {
-        crate::cli::output::complain("verwalter-scheduler: only verwalter itself starts this program\n");
+        crate::cli::output::complain(
+            "verwalter-scheduler: this internal process must be started by the verwalter daemon\n",
+        );
         return 2;
     };
     let limits = Limits {
@@ -210,7 +212,7 @@ fn read_files(config: &Path, mut watch: Watch, link: &mut Link) -> io::Result<Re
     }
     let root = Root::open(&scheduler).map_err(|e| {
         format!(
-            "{}: {e} (the scheduler is the file main.lua there)",
+            "{}: {e} (the scheduler must be main.lua in this directory)",
             scheduler.display()
         )
     });
@@ -239,7 +241,7 @@ fn read_metadata(config: &Path) -> Runtime {
 fn watch_tree(watch: &mut Watch, dir: &Path, deep: bool) -> Result<(), String> {
     let explain = |dir: &Path, e: io::Error| {
         format!(
-            "{}: changes are not noticed: {e} (see fs.inotify.max_user_watches)",
+            "cannot watch {} for changes: {e}; check the sysctl fs.inotify.max_user_watches",
             dir.display()
         )
     };
@@ -293,7 +295,7 @@ fn run(environment: &mut Environment, asked: &Frame, link: &mut Link) -> io::Res
 }
 
 fn missing() -> io::Error {
-    io::Error::other("descriptors are missing")
+    io::Error::other("the file descriptors from the verwalter daemon are missing")
 }
 
 impl Link {

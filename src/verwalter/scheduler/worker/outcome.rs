@@ -57,12 +57,14 @@ pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
     let (size, count) = (text.len(), values(text.as_bytes()));
     if size > MAX_SIZE - ENVELOPE {
         let limit = MAX_SIZE >> 20;
-        return Err(format!("the schedule has {size} bytes, more than {limit} MiB"));
+        return Err(format!(
+            "the schedule is {size} bytes, which exceeds the limit of {limit} MiB"
+        ));
     }
     // The envelope has some, too.
     if count > MAX_VALUES - ENVELOPE {
         return Err(format!(
-            "the schedule has {count} values, more than {}: join those that belong together in a text",
+            "the schedule has {count} values, which exceeds the limit of {}; combine related values into strings",
             MAX_VALUES - ENVELOPE
         ));
     }
@@ -76,7 +78,7 @@ pub fn answers_of(value: Value) -> Result<Answers, String> {
     };
     match canonical::text(&answers).len() > MAX_ANSWERS {
         true => Err(format!(
-            "the answers to actions are larger than {} KiB",
+            "the responses to actions exceed the limit of {} KiB",
             MAX_ANSWERS >> 10
         )),
         false => Ok(answers.into_iter().collect()),
@@ -105,7 +107,7 @@ impl Log {
         self.trim();
         let text = std::mem::take(self);
         match text.cut {
-            true => format!("(what was printed before is left out)\n{}", text.text),
+            true => format!("(earlier output omitted)\n{}", text.text),
             false => text.text,
         }
     }

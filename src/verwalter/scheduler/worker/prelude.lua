@@ -61,7 +61,7 @@ local function sort_objects(t, objects)
     rawsort(new, function(a, b) return a[1] < b[1] end)
     for i, entry in ipairs(new) do
         if i > 1 and new[i - 1][1] == entry[1] then
-            error("a table has two " .. type(entry[2]) .. "s that look alike as keys, which have no order: use texts as keys", 0)
+            error("cannot order the keys of a table: two " .. type(entry[2]) .. "s used as keys look the same; use strings as keys", 0)
         end
     end
     for _, entry in ipairs(new) do number(entry[2]) end

@@ -66,6 +66,6 @@ fn result(mut value: Value) -> Result<Value, String> {
             Some(message) => format!("{}: {message}", error["kind"].as_str().unwrap_or("error")),
             None => error.to_string(),
         }),
-        (None, None) => Err("{\"Ok\": …} or {\"Err\": …} is expected".into()),
+        (None, None) => Err("expected {\"Ok\": …} or {\"Err\": …}".into()),
     }
 }

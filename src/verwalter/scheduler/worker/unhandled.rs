@@ -51,7 +51,7 @@ impl SourceWords {
             schedules.any(|schedule| roles::names(schedule).iter().any(|name| name == role))
         };
         let unknown_role = button["role"].as_str().filter(|role| !is_known(role));
-        let role_error = |role: &str| format!("unknown role {role:?}; `verwalter_ctl roles` lists the roles");
+        let role_error = |role: &str| format!("unknown role {role:?}; `verwalter roles` lists the roles");
         if ACTION_READERS.iter().any(|name| self.mention(name)) {
             // A custom action may use a name that is not a role of the schedule.
             let is_ignored = |role: &&str| {
@@ -88,7 +88,7 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
         "balance" | "drain" | "off" => None,
         "move" => check_move(role, button, state).err(),
         "retry" => Some(format!(
-            "action \"retry\" needs the version that was rolled back; use `verwalter_ctl retry {role}`"
+            "action \"retry\" needs the version that was rolled back; use `verwalter retry {role}`"
         )),
         action => Some(format!(
             "unknown action {action:?}; this scheduler handles balance, drain, move, off and retry"

@@ -48,7 +48,7 @@ impl World {
                 .filter(|machine| only.is_none_or(|only| only == machine.name));
             let is = told.filter_map(|machine| most(machine, what)).sum();
             if condition.holds(is) {
-                return Err(format!("{} is {is} for a moment", condition.what));
+                return Err(format!("{} is temporarily {is}", condition.what));
             }
         }
         Ok(())

@@ -61,7 +61,7 @@ local function merge(role, parents)
         local ok, state, errors = T.validate(STATE, parent.state)
         if not ok then
             -- To go on would be to forget processes.
-            error("role " .. role.name .. ": the state of a parent is not valid: " .. table.concat(errors, "; "), 0)
+            error("role " .. role.name .. ": invalid state in the previous schedule: " .. table.concat(errors, "; "), 0)
         end
         for name, group in pairs(state.groups) do
             if groups[name] then
@@ -81,7 +81,7 @@ end
 -- The stages from what the group runs to a version; nil and the reason when there are none.
 local function pipeline(role, group, to_version)
     local target = role.versions[to_version]
-    if not target then return nil, "there is no version " .. tostring(to_version) end
+    if not target then return nil, "unknown version " .. tostring(to_version) end
     local config = {}
     for _, service in pairs(group.services) do
         local daemon = (target.daemons or {})[service.service]
@@ -94,15 +94,15 @@ local function pipeline(role, group, to_version)
     local ok, valid, errors = update.validate_config(config)
     if not ok then return nil, table.concat(errors, "; ") end
     local stages = update.derive_pipeline(valid)
-    return stages, stages and nil or "the stages wait for one another"
+    return stages, stages and nil or "the update stages have a circular dependency"
 end
 
 local function begin(role, group, to_version, auto)
-    if group.update then return "there is an update already" end
+    if group.update then return "an update is already in progress" end
     local stages, problem = pipeline(role, group, to_version)
     if not stages then return problem end
     group.update = update.start(group.version, to_version, stages, auto, role.now)
-    role.log:change("Update from", group.version, "to", to_version, auto and "begins by itself" or "begins")
+    role.log:change("Update from", group.version, "to", to_version, auto and "started automatically" or "started")
 end
 
 local ACTIONS = {}
@@ -110,7 +110,7 @@ local ACTIONS = {}
 function ACTIONS.add_daemon(role, group, button)
     local about = role.versions[group.version]
     if not ((about or {}).daemons or {})[button.service] then return group.version .. " has no daemon " .. button.service end
-    if group.services[button.new_name] then return "there is a service " .. button.new_name .. " already" end
+    if group.services[button.new_name] then return "service " .. button.new_name .. " already exists" end
     group.services[button.new_name] = {
         service = button.service, servers = button.servers, number_per_server = button.number_per_server, variables = button.variables,
     }
@@ -123,14 +123,14 @@ function ACTIONS.disable_auto_update(_, group) group.auto_update = false end
 local function set(name)
     return function(_, group, button)
         local service = group.services[button.service]
-        if not service then return "there is no service " .. button.service end
+        if not service then return "unknown service " .. button.service end
         service[name] = button[name]
     end
 end
 ACTIONS.set_servers, ACTIONS.set_number_per_server = set "servers", set "number_per_server"
 
 function ACTIONS.force_version(role, group, button)
-    if not role.versions[button.to_version] then return "there is no version " .. button.to_version end
+    if not role.versions[button.to_version] then return "unknown version " .. button.to_version end
     group.last_deployed[group.version] = role.now
     group.version, group.update = button.to_version, nil
 end
@@ -138,7 +138,7 @@ end
 function ACTIONS.start_update(role, group, button) return begin(role, group, button.to_version, false) end
 
 function ACTIONS.update_action(role, group, button)
-    if not group.update then return "there is no update" end
+    if not group.update then return "no update is in progress" end
     local action = { action = button.update_action, step = button.step, error_message = button.error_message }
     group.update = update.tick(group.update, { action }, role.now, role.log)
     role.ticked[group] = true
@@ -146,13 +146,13 @@ end
 
 local function execute(role, button)
     if button.action == "create_group" then
-        if role.groups[button.group_name] then return "there is a group " .. button.group_name .. " already" end
-        if not role.versions[button.version] then return "there is no version " .. button.version end
+        if role.groups[button.group_name] then return "group " .. button.group_name .. " already exists" end
+        if not role.versions[button.version] then return "unknown version " .. button.version end
         role.groups[button.group_name] = {
             version = button.version, auto_update = false, last_deployed = json.object {}, services = json.object {},
         }
     elseif not role.groups[button.group] then
-        return "there is no group " .. button.group
+        return "unknown group " .. button.group
     elseif button.action == "delete_group" then
         role.groups[button.group] = nil
     else
@@ -187,7 +187,7 @@ local function advance(role, hooks)
                 group.version = state.target_ver
             end
             group.update = nil
-            role.log:change("Group", name, state.step == "done" and "is updated to" or "is back at", group.version)
+            role.log:change("Group", name, state.step == "done" and "was updated to" or "was rolled back to", group.version)
             local hook = hooks[state.step == "done" and "update_done" or "revert_done"]
             if hook then hook(role, name, group) end
         elseif state and not role.ticked[group] then

@@ -202,7 +202,7 @@ end
 function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon
-    if not tonumber(count) then error(name .. ": a number of instances is expected, not " .. tostring(count), 2) end
+    if not tonumber(count) then error(name .. ": expected a number of instances, got " .. tostring(count), 2) end
     count = math.floor(tonumber(count))
     room.check(options.needs or {})
     local hosts = self.hosts
@@ -240,7 +240,7 @@ function Plan:spread(role, daemon, count, settings, options)
         roles[role].daemons[daemon] = there
     end
     if missing > 0 then
-        local why = "no place for " .. missing .. " of " .. count .. " instances: " .. self:why_no_place(hosts, options)
+        local why = "cannot place " .. missing .. " of " .. count .. " instances: " .. self:why_no_place(hosts, options)
         print(name .. ": " .. why)
         self.problems[name] = why
     end
@@ -305,12 +305,12 @@ end
 -- What limits the instances of a daemon, which could use `hosts`.
 function Plan:why_no_place(hosts, options)
     local texts = { options.needs and "each needs " .. room.text(options.needs) }
-    if type(options.at_most) == "number" then texts[#texts + 1] = ("a machine may have %g"):format(options.at_most) end
-    texts[#texts + 1] = #hosts == 1 and "1 machine can be used" or #hosts .. " machines can be used"
+    if type(options.at_most) == "number" then texts[#texts + 1] = ("at most %g per node"):format(options.at_most) end
+    texts[#texts + 1] = #hosts == 1 and "1 node is available" or #hosts .. " nodes are available"
     local unused = {}
     self:meet()
     for _, host in ipairs(options.hosts or self.unused) do
-        local is = self.drained[host] and "drained" or not self.nodes[host] and (self.machines[host] and "silent" or "no machine of the cluster")
+        local is = self.drained[host] and "drained" or not self.nodes[host] and (self.machines[host] and "unreachable" or "not in the cluster")
         if is and #unused < 5 then unused[#unused + 1] = host .. " is " .. is end
     end
     return table.concat(func.array_extend(texts, unused), "; ")
@@ -328,7 +328,7 @@ function Plan:spread_freely(role, daemon, count, spread, before, hosts, grace)
         away = moves.away(self.state, known, math.max(missing, 0), grace)
         self.away[name] = func.dict_or_nil(away)
         for host in pairs(away) do
-            if not ((parent.away or {})[name] or {})[host] then self:change(role, daemon .. " waits for " .. host .. ", which is silent") end
+            if not ((parent.away or {})[name] or {})[host] then self:change(role, daemon .. " is waiting for " .. host .. ", which is unreachable") end
         end
     end
     local at, missing = spread(count - func.sum(away), known)
@@ -351,8 +351,8 @@ function Plan:tell_moves(role, daemon, before, placed)
     local left = more(before, placed, function(host) return host .. why(host) end)
     local taken = more(placed, before, function(host) return host end)
     if left == "" then return end
-    local asked = moves.is_balanced(self.state, role) and ", to balance the work" or ""
-    self:change(role, daemon .. " leaves " .. left .. (taken ~= "" and " for " .. taken or "") .. asked)
+    local asked = moves.is_balanced(self.state, role) and ", to rebalance the cluster" or ""
+    self:change(role, daemon .. " moves off " .. left .. (taken ~= "" and " to " .. taken or "") .. asked)
 end
 
 -- The same for what must not run twice: only where it runs now.
@@ -364,8 +364,8 @@ function Plan:spread_once(role, daemon, count, spread, off_after)
     self.once = self.once or {}
     self.once[name] = place
     local before = ((state.parents[1] or {}).once or {})[name] or {}
-    if place.waits then print(name .. " waits: " .. place.waits) end
-    if place.waits ~= before.waits then self:change(role, daemon .. (place.waits and " waits: " .. place.waits or " waits no longer")) end
+    if place.waits then print(name .. " is waiting: " .. place.waits) end
+    if place.waits ~= before.waits then self:change(role, daemon .. (place.waits and " is waiting: " .. place.waits or " is no longer waiting")) end
     return placed, missing
 end
 
@@ -454,7 +454,7 @@ function Plan:upgrade(role, versions, options)
     options, versions = options or {}, versions or {}
     local wanted, misnamed = options.version, nil
     if not wanted then wanted, misnamed = version.newest(releases.candidates(self.state, versions)) end
-    if misnamed then self.problems[role] = misnamed .. " is no name of a version, so it is not used: call it v" .. misnamed:gsub("^V", "") end
+    if misnamed then self.problems[role] = misnamed .. " is not a valid version name and is ignored: rename it to v" .. misnamed:gsub("^V", "") end
     local before, is_foreign = upgrade_before(self.state, role)
     -- The file of a new version may have taken the place of the one before it.
     local is_replaced = before and not versions[before.from] and version.compare(before.from, wanted)
@@ -468,7 +468,7 @@ function Plan:upgrade(role, versions, options)
     self.versions[role] = function() end
     if not wanted then return self:tell_no_version(role, versions) end
     if not versions[wanted] then
-        self.problems[role] = "there is no version " .. tostring(wanted) .. ", which the scheduler asks for"
+        self.problems[role] = "unknown version " .. tostring(wanted) .. ": the scheduler requests it, but it has not been deployed"
         wanted = before and before.to or wanted
     end
     local machines, silent = self:conditions(role)
@@ -479,7 +479,7 @@ function Plan:upgrade(role, versions, options)
     })
     now, change = self:watch_release(role, versions, options.watch or WATCH_PERIOD, before, now, change)
     if lacking and before.lacking ~= lacking then
-        self:change(role, before.to .. " stays, although " .. lacking .. ", which leads now, has no file of it")
+        self:change(role, before.to .. " stays active, although the new leader " .. lacking .. " has no runtime metadata for it")
     end
     if change then self:change(role, change) end
     now = func.copy(now)
@@ -506,7 +506,7 @@ function Plan:watch_release(role, versions, period, before, rollout, change)
     local host
     self.watched[role], host = watch.step(entry, self:conditions(role), self.state.now, period)
     if not host then return rollout, change end
-    local why = "its instances crash on " .. host
+    local why = "its instances are in a crash loop on " .. host
     return { from = entry.previous, to = entry.previous, failed = entry.version, why = why },
         ("%s is rolled back to %s: %s"):format(entry.version, entry.previous, why)
 end
@@ -515,7 +515,7 @@ end
 function Plan:tell_no_version(role, versions)
     for name in pairs(versions) do
         if tostring(name):find "^V?%d" then
-            self.problems[role] = name .. " is no name of a version, so the role runs nowhere: call it v" .. tostring(name):gsub("^V", "")
+            self.problems[role] = name .. " is not a valid version name, so the role is not scheduled: rename it to v" .. tostring(name):gsub("^V", "")
         end
     end
 end
@@ -550,12 +550,12 @@ function Plan:drains()
                     left[name] = "it stays with its persistent volume; after copying the data to another node, run: " .. move_command(name, host)
                     self.problems[name] = self.problems[name] or "its persistent volume is on " .. host .. ", which is drained"
                 elseif move and not move.waits then
-                    left[name] = "it goes"
+                    left[name] = "moving to another node"
                 elseif move then
-                    left[name] = "it goes when " .. (move.ready and move.waits .. " has applied the schedule" or "it is ready on " .. move.waits)
+                    left[name] = "will move when " .. (move.ready and move.waits .. " has applied the schedule" or "its replacement is ready on " .. move.waits)
                 else
-                    left[name] = "no other machine has a place for it"
-                    self.problems[name] = "it has no place but on " .. host .. ", which is drained"
+                    left[name] = "no other node has capacity for it"
+                    self.problems[name] = "no other node has capacity, so it stays on " .. host .. ", which is drained"
                 end
             end
         end

@@ -69,10 +69,10 @@ local function why_not(role, may, now, alive, silent)
     local texts = {}
     for host in pairs(may) do
         if not alive[host] then
-            local is = silent[host] and " is silent" or " is unknown here"
-            texts[#texts + 1] = host .. is .. " and may run it; if not: verwalter_ctl action " .. role .. " off host=" .. host
+            local is = silent[host] and " is unreachable" or " is unknown to the leader"
+            texts[#texts + 1] = host .. is .. " and may still be running it; if it is not, run: verwalter action " .. role .. " off host=" .. host
         elseif not now[host] then
-            texts[#texts + 1] = "it has not ended on " .. host
+            texts[#texts + 1] = "the previous instance has not exited on " .. host
         end
     end
     return texts[1] and table.concat(texts, ", ") or nil
@@ -121,7 +121,7 @@ function once.place(state, role, daemon, count, options)
     for host, number in pairs(now) do on[host] = math.max(number, on[host] or 0) end
     local waits = count > 0 and why_not(role, may, now, alive, silent) or nil
     if is_alone and not next(now) and count > 0 then
-        waits = "no other machine has answered yet, and it may run there; if there is none: start cantal-agent without --join"
+        waits = "no other node has been reachable yet, and one may be running it; if this is the only node, start the cantal agent without --join"
     end
     return now, missing, { on = func.dict_or_nil(on), at = func.dict_or_nil(func.merge_tables(at, away)), waits = waits }
 end

@@ -3,7 +3,7 @@ local room = {}
 room.__index = room
 
 -- What an instance can need, with its unit.
-local KINDS = { memory = "MiB of memory", cpus = "processors" }
+local KINDS = { memory = "MiB of memory", cpus = "CPUs" }
 
 -- `has` and `used` of each machine that answers, and `wanted`, what the daemons of this run need. `told(name)` is where the newest parent has a daemon, { host = number }; `reserve`, what each
 -- machine needs for itself.
@@ -45,7 +45,7 @@ end
 function room.check(needs)
     for kind, each in pairs(needs) do
         if not KINDS[kind] or type(each) ~= "number" or each < 0 then
-            error("needs = { " .. tostring(kind) .. " = " .. tostring(each) .. " }: memory (MiB) or cpus, and a number, are expected", 0)
+            error("needs = { " .. tostring(kind) .. " = " .. tostring(each) .. " }: expected memory (in MiB) or cpus, with a non-negative number", 0)
         end
     end
 end
@@ -82,7 +82,7 @@ function room:problems()
         for kind, number in pairs(used) do
             local has = self.has[host][kind]
             if has and number > has + 1e-6 then
-                result[host] = ("what runs there needs %g %s, it has %g: verwalter_ctl balance"):format(number, KINDS[kind], has)
+                result[host] = ("overcommitted: its instances need %g %s, but the node has %g; run `verwalter balance`"):format(number, KINDS[kind], has)
             end
         end
     end

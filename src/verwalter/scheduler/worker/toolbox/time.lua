@@ -68,7 +68,7 @@ local function read(zone)
         rule.begin, rule.ending = begin, ending
         if own and rule[2] and change(begin, 1970) and change(ending, 1970) then return rule end
     end
-    error(("%q is no rule of a time zone, such as CET-1CEST,M3.5.0,M10.5.0/3: tail -n 1 /usr/share/zoneinfo/Europe/Berlin prints one"):format(zone), 0)
+    error(("invalid time zone rule %q; expected a rule such as CET-1CEST,M3.5.0,M10.5.0/3, which `tail -n 1 /usr/share/zoneinfo/Europe/Berlin` prints"):format(zone), 0)
 end
 
 -- Seconds that the clock is ahead of UTC at a moment, in seconds.
@@ -96,7 +96,7 @@ function time.last(now, text, zone)
     local weekday, hour, minute = text:lower():match "^(%a*) ?(%d%d?):(%d%d)$"
     hour, minute = math.tointeger(hour), math.tointeger(minute)
     if not hour or hour > 23 or minute > 59 or weekday ~= "" and not DAYS[weekday] then
-        error(("%q is no time of day, such as 03:30 or sun 03:30"):format(text), 0)
+        error(("invalid time of day %q; expected a time such as 03:30 or sun 03:30"):format(text), 0)
     end
     local rule, at = read(zone), now // 1000
     local today = (at + ahead(rule, at)) // DAY

@@ -195,21 +195,21 @@ end
 function ACTIONS.skip(state, _, _, now) move(state, "forward", now) end
 
 function ACTIONS.proceed(state, _, stage, now, log)
-    if mode_of(state, stage) ~= "manual" then return log:error("Nothing waits for proceed in", state.step) end
+    if mode_of(state, stage) ~= "manual" then return log:error("Cannot proceed: no manual confirmation is pending in step", state.step) end
     move(state, "forward", now)
 end
 
 local ACK = { ack = true, ack_ignore_errors = true }
 
 function ACTIONS.ack(state, _, stage, now, log)
-    if not ACK[mode_of(state, stage)] then return log:error("Nothing waits for ack in", state.step) end
+    if not ACK[mode_of(state, stage)] then return log:error("Cannot acknowledge: no acknowledgement is pending in step", state.step) end
     move(state, "forward", now)
 end
 
 function ACTIONS.error(state, action, stage, now, log)
     local mode = mode_of(state, stage)
     if mode == "ack_ignore_errors" then return move(state, "forward", now) end
-    if mode ~= "ack" then return log:error("Nothing can fail in", state.step) end
+    if mode ~= "ack" then return log:error("Cannot report an error: no acknowledgement is pending in step", state.step) end
     state.direction, state.error_message, state.change_ts = "error", action.error_message, now
 end
 
@@ -244,9 +244,9 @@ function update.tick(state, actions, now, log)
         if not stage then return state end
         local act = ACTIONS[action.action]
         if not act then
-            log:error("There is no action", action.action)
+            log:error("Unknown action", action.action)
         elseif action.step and action.step ~= state.step then
-            log:error("Action", action.action, "is for", action.step, "but the update is in", state.step)
+            log:error("Action", action.action, "is for step", action.step, "but the update is in step", state.step)
         else
             act(state, action, stage, now, log)
         end

@@ -50,7 +50,7 @@ end
 local function waits(state, options, pause)
     local now, is_held = options.now, false
     for host in pairs(state.failing or {}) do
-        return true, options.silent[host] and host .. " is silent" or "more is wrong on " .. host .. " than before"
+        return true, options.silent[host] and host .. " is unreachable" or "new errors on " .. host .. " since the update"
     end
     for host in pairs(state.done) do
         local machine, well = options.machines[host], (state.well or {})[host]
@@ -63,7 +63,7 @@ local function waits(state, options, pause)
         end
         is_held = is_held or is_busy or there and (not well or now - well < options.healthy * 1000)
     end
-    if now - state.since < pause * 1000 then return true, ("there is a pause of %g s after each machine"):format(pause) end
+    if now - state.since < pause * 1000 then return true, ("pausing for %g s after each node"):format(pause) end
     return is_held
 end
 
@@ -89,16 +89,16 @@ local function go_back(state, host, options)
     if not options.silent[host] then
         local there = options.machines[host].instances
         local crashes = there and there.crashing > 0
-        result.why = crashes and "its instances crash on " .. host
-            or ("more was wrong on %s than before, see verwalter_ctl logs --node %s %s"):format(host, host, options.role)
-        return result, state.to .. " fails on " .. host .. ", back to " .. state.from .. (crashes and ": " .. result.why or "")
+        result.why = crashes and "its instances are in a crash loop on " .. host
+            or ("new errors appeared on %s; see `verwalter logs --node %s %s`"):format(host, host, options.role)
+        return result, state.to .. " failed on " .. host .. ", rolling back to " .. state.from .. (crashes and ": " .. result.why or "")
     end
-    result.why = host .. " was silent after it had got it"
+    result.why = host .. " became unreachable after the update"
     -- One machine may have died for another reason, two have not.
-    local text = host .. " is silent since it has " .. state.to .. ", back to " .. state.from
+    local text = host .. " became unreachable after the update to " .. state.to .. ", rolling back to " .. state.from
     if state.again then return result, text end
     result.missing = func.filter(function(name) return options.silent[name] end, func.keys(state.failing))
-    return result, text .. " until it answers"
+    return result, text .. " until the node is up again"
 end
 
 -- Whether all machines that a version seemed to have killed are well again, or no part of the cluster any more.
@@ -142,7 +142,7 @@ function upgrade.step(state, options)
         for host, since in pairs(state.failing or {}) do
             if now - since >= LASTING then return go_back(state, host, options) end
         end
-        if wanted == state.from then return { from = wanted, to = wanted }, "back to " .. wanted end
+        if wanted == state.from then return { from = wanted, to = wanted }, "rolling back to " .. wanted end
         local is_old, is_held = wanted ~= state.to, nil
         is_held, state.waits = waits(state, options, is_old and 0 or options.pause)
         -- What all machines have is about to prove itself as the version to go back to.
@@ -173,9 +173,9 @@ function upgrade.step(state, options)
         state.done = func.merge_tables(state.done, { [host] = (between[host] or machines[host]).errors })
         between[host] = nil
         state.at, state.since, state.between = func.merge_tables(state.at, { [host] = now }), now, func.dict_or_nil(between)
-        return state, state.to .. " on " .. host .. (state.again and ", once more" or "")
+        return state, state.to .. " on " .. host .. (state.again and ", second attempt" or "")
     end
-    return { from = state.to, to = state.to }, state.to .. " is on all machines"
+    return { from = state.to, to = state.to }, state.to .. " is on all nodes"
 end
 
 -- The version that a machine has.

@@ -98,7 +98,7 @@ function version.latest_version_button(actions, valid)
     for id, action in pairs(actions) do
         local chosen = type(action) == "table" and type(action.button) == "table" and action.button.version
         if chosen and not is_valid(chosen, valid) then
-            print("action " .. id .. ": there is no version " .. tostring(chosen))
+            print("action " .. id .. ": unknown version " .. tostring(chosen))
         elseif chosen and (not latest or id > latest.timestamp) then
             latest = { version = chosen, timestamp = id }
         end

@@ -40,7 +40,10 @@ impl Module {
     /// Errors: it is no module, wants functions that are not there, or does not export what it should.
     pub fn load(module: &[u8], limits: Limits) -> Result<Module, String> {
         if !module.starts_with(b"\0asm") {
-            return Err("this is no WebAssembly: compile it for the target wasm32-unknown-unknown".into());
+            return Err(
+                "not a WebAssembly module; compile the scheduler for the target wasm32-unknown-unknown"
+                    .into(),
+            );
         }
         let engine = Engine::new(Config::default().consume_fuel(true));
         let module = wasmi::Module::new(&engine, module).map_err(|e| e.to_string())?;
@@ -60,7 +63,7 @@ impl Module {
         let instance = instance.and_then(|instance| instance.start(&mut store));
         let instance = instance.map_err(|e| explain(&e, &mut store, limits))?;
         let memory = instance.get_memory(&store, "memory");
-        let memory = memory.ok_or("it does not export its memory under the name `memory`")?;
+        let memory = memory.ok_or("the module must export its memory as `memory`")?;
         Ok(Module {
             store,
             instance,
@@ -88,7 +91,7 @@ impl Module {
             }
             answers = answers_of(result.remove("actions").unwrap_or_default())?;
             let schedule = result.remove("schedule");
-            schedule_of(schedule.ok_or("the result of the scheduler has no `schedule`")?)
+            schedule_of(schedule.ok_or("the result of the scheduler has no `schedule` field")?)
         });
         Outcome {
             schedule,
@@ -102,7 +105,7 @@ impl Module {
         name: &str,
     ) -> Result<TypedFunc<P, R>, String> {
         let found = self.instance.get_typed_func(&self.store, name);
-        found.map_err(|e| format!("it exports no function `{name}` of the expected type: {e}"))
+        found.map_err(|e| format!("the module does not export a function `{name}` of the expected type: {e}"))
     }
 
     /// Hands a JSON text to a function and reads the one that it returns.
@@ -112,13 +115,14 @@ impl Module {
         let function = self.function::<(i32, i32), i32>(name)?;
         let store = &mut self.store;
         refuel(store, self.limits)?;
-        let length = i32::try_from(input.len()).map_err(|_| "the input is too long")?;
+        let length =
+            i32::try_from(input.len()).map_err(|_| "the scheduler input is too large for the module")?;
         let explain = |e: Error, store: &mut Store<Host>| explain(&e, store, self.limits);
         let at = alloc.call(&mut *store, length).map_err(|e| explain(e, store))?;
         let written = self
             .memory
             .write(&mut *store, at as u32 as usize, input.as_bytes());
-        written.map_err(|_| "`alloc` returned a place outside of the memory")?;
+        written.map_err(|_| "`alloc` returned an address outside the memory of the module")?;
         let result = function
             .call(&mut *store, (at, length))
             .map_err(|e| explain(e, store))?;
@@ -130,7 +134,7 @@ impl Module {
             .unwrap_or_default();
         let mut values = serde_json::Deserializer::from_slice(text).into_iter();
         let value = values.next().unwrap_or(Ok(Value::Null));
-        let value = value.map_err(|e| format!("`{name}` returned no JSON: {e}"))?;
+        let value = value.map_err(|e| format!("`{name}` returned invalid JSON: {e}"))?;
         dealloc.call(&mut *store, result).map_err(|e| explain(e, store))?;
         Ok(value)
     }
@@ -147,14 +151,16 @@ fn explain(error: &Error, store: &mut Store<Host>, limits: Limits) -> String {
         _ if said.is_some() => said.unwrap_or_default(),
         Some(TrapCode::OutOfFuel) => {
             let millions = limits.time.as_millis() as u64 * SPEED / 1_000_000;
-            format!("stopped after {millions} million instructions; is there a loop without end?")
+            format!(
+                "the module was stopped after {millions} million instructions; check for an infinite loop"
+            )
         }
         Some(TrapCode::GrowthOperationLimited) => {
             let limit = limits.memory >> 20;
-            format!("the scheduler needs more memory than the {limit} MiB it may have")
+            format!("the scheduler exceeded its memory limit of {limit} MiB")
         }
         Some(TrapCode::UnreachableCodeReached) => {
-            "the module gave up without a reason: it can tell one by `log_panic`".into()
+            "the module aborted without a message; call `log_panic` to report the reason".into()
         }
         _ => error.to_string(),
     }
