@@ -1,4 +1,4 @@
-# The web site and the proxy in front of it, one image for both. `vagga run` serves here; config/ says how lithos runs it on servers.
+# One image for the web site and its reverse proxy. `vagga run` serves the site locally; config/ defines how lithos runs it on servers.
 containers:
   site:
     setup:

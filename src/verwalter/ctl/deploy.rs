@@ -46,31 +46,31 @@ pub fn deploy(parsed: &Parsed<Opt>, path: &str) -> Result<i32, String> {
 
 /// Errors: the command line is wrong.
 fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
-    let needed = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is needed"));
+    let needed = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is required"));
     let of_images = [Opt::Application, Opt::Version, Opt::Set, Opt::SignKey];
     let application = match parsed.has(Opt::Configuration) {
         true if of_images.into_iter().any(|opt| parsed.has(opt)) => {
             return Err(
-                "--application, --version, --set and --sign-key are for images, not for --configuration"
+                "--application, --version, --set and --sign-key apply only to images and cannot be used \
+                 with --configuration"
                     .into(),
             )
         }
         true => CONFIGURATION,
-        false if parsed.has(Opt::DryRun) => return Err("--dry-run is for --configuration".into()),
-        false if parsed.has(Opt::Partial) => return Err("--partial is for --configuration".into()),
-        false => needed(Opt::Application, "--application NAME, or --configuration,")?,
+        false if parsed.has(Opt::DryRun) => return Err("--dry-run requires --configuration".into()),
+        false if parsed.has(Opt::Partial) => return Err("--partial requires --configuration".into()),
+        false => needed(Opt::Application, "--application NAME or --configuration")?,
     };
     if !is_application(application) && !parsed.has(Opt::Configuration) {
         return Err(format!(
-            "--application {application}: the name of a sandbox is expected: small letters, digits and _.-"
+            "--application {application}: expected the name of a sandbox, which consists of lowercase \
+             letters, digits and _.-"
         ));
     }
     needed(Opt::To, "--to ADDRESS")?;
     let mut variables = Map::new();
     for text in parsed.values(Opt::Set) {
-        set(&mut variables, &text).ok_or(format!(
-            "--set {text}: NAME=VALUE is expected, or NAME/NAME=VALUE"
-        ))?;
+        set(&mut variables, &text).ok_or(format!("--set {text}: expected NAME=VALUE or NAME/NAME=VALUE"))?;
     }
     let wait = parsed.last(Opt::Wait).map(|text| match text {
         "0" => Ok(Duration::ZERO),
@@ -79,7 +79,7 @@ fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
     let rate = parsed.last(Opt::Rate).map(|text| {
         let rate = number::parse(text).ok().filter(|rate| *rate >= SLOWEST);
         rate.map(i64::unsigned_abs).ok_or(format!(
-            "--rate {text}: bytes a second are expected, such as 2M, at least 10k"
+            "--rate {text}: expected bytes per second, such as 2M; the minimum is 10k"
         ))
     });
     Ok(Deployment {
@@ -122,7 +122,7 @@ pub fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
         .and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = with_port.unwrap_or((text.trim_matches(['[', ']']), PORT + PORT_AFTER));
     names::addresses(host, port)
-        .map_err(|e| format!("{text}: {e}: the name or address of a machine is expected"))
+        .map_err(|e| format!("{text}: {e}; expected the host name or IP address of a node"))
 }
 
 /// Images that were deployed, of one application or of all, and how much of them machines have.
@@ -161,11 +161,11 @@ pub fn images_text(images: &Value) -> String {
     }
     lines.sort_by_key(|[name, version, ..]| (application_of(name).map(String::from), version.clone()));
     if lines.is_empty() {
-        return "No machine that answers has an image that was deployed.\n".into();
+        return "No deployed images were found on the reachable nodes.\n".into();
     }
     lines.insert(
         0,
-        ["IMAGE", "VERSION", "BY", "ON", "KEPT HERE, SINCE"].map(String::from),
+        ["IMAGE", "VERSION", "DEPLOYED BY", "NODES", "RETAINED HERE"].map(String::from),
     );
     super::show::table(&lines)
 }

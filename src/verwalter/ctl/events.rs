@@ -34,7 +34,10 @@ pub fn lately(node: &mut Node, role: &str) -> String {
         .unwrap_or_default();
     match last.is_empty() {
         true => String::new(),
-        false => format!("Lately:\n{}", text(&last.iter().copied().cloned().collect())),
+        false => format!(
+            "Recent events:\n{}",
+            text(&last.iter().copied().cloned().collect())
+        ),
     }
 }
 

@@ -24,7 +24,7 @@ pub fn compare(node: &mut Node, is_json: bool) -> Result<i32, String> {
             .map(move |line| plain(&format!("{host}: {line}")) + "\n")
     });
     let text = match other.is_empty() {
-        true => "All machines have the files of the leader.\n".into(),
+        true => "All nodes have the same files as the leader.\n".into(),
         false => lines.collect::<String>(),
     };
     say(is_json, &json!(other), |_| text.clone())?;

@@ -57,99 +57,105 @@ pub enum Opt {
 const NODE: Flag<Opt> = Flag::new(
     Opt::Node,
     &["-n", "--node"],
-    "Which verwalter to ask: IP, IP:PORT, or the name of a machine that the local one knows (default 127.0.0.1:8379)",
+    "Node to query: IP, IP:PORT, or the name of a node in the local cluster (default 127.0.0.1:8379)",
 )
 .takes("NODE");
 const JSON: Flag<Opt> = Flag::new(Opt::Json, &["--json"], "Print JSON");
 const SECRET: Flag<Opt> = Flag::new(
     Opt::Secret,
     &["-k", "--cluster-key"],
-    "File with the key of the cluster, if it has one (default /etc/orchestration.key)",
+    "Cluster key file, if the cluster has a key (default /etc/orchestration.key)",
 )
 .takes("FILE");
-const FOLLOW: Flag<Opt> = Flag::new(Opt::Follow, &["-f", "--follow"], "Go on to print what is added");
+const FOLLOW: Flag<Opt> = Flag::new(
+    Opt::Follow,
+    &["-f", "--follow"],
+    "Keep printing new lines as they are written",
+);
 const DRY_RUN: Flag<Opt> = Flag::new(
     Opt::DryRun,
     &["--dry-run"],
-    "Print what it would change, and change nothing",
+    "Print what would change without changing anything",
 );
-const UNDO: Flag<Opt> = Flag::new(Opt::Undo, &["--undo"], "Give the machine work again");
-const AT_ONCE: Flag<Opt> = Flag::new(
-    Opt::AtOnce,
-    &["--no-wait"],
-    "Do not wait until the machine is empty",
+const UNDO: Flag<Opt> = Flag::new(
+    Opt::Undo,
+    &["--undo"],
+    "Make the node available for scheduling again",
 );
-const ALL: Flag<Opt> = Flag::new(Opt::All, &["--all"], "On all machines that have the role");
+const AT_ONCE: Flag<Opt> = Flag::new(Opt::AtOnce, &["--no-wait"], "Do not wait until the node is empty");
+const ALL: Flag<Opt> = Flag::new(Opt::All, &["--all"], "Apply to all nodes that have the role");
 
 const TO: Flag<Opt> = Flag::new(
     Opt::To,
     &["--to"],
-    "Any machine of the cluster: its name or address, and :PORT if that is not 8380. Repeated: the next one if that does not answer",
+    "Name or address of any node, with :PORT if it is not 8380. Repeat the option to add fallback nodes",
 )
 .takes("ADDRESS");
 const KEY: Flag<Opt> = Flag::new(
     Opt::Key,
     &["--key"],
-    "Private ed25519 key of OpenSSH that the machines know, without a passphrase",
+    "Private OpenSSH ed25519 key, without a passphrase, that is authorized on the nodes",
 )
 .takes("FILE");
 const APPLICATION: Flag<Opt> = Flag::new(
     Opt::Application,
     &["--application"],
-    "Whose image it is: the name of its sandbox",
+    "Application that the image belongs to, which is also the name of its sandbox",
 )
 .takes("NAME");
 const VERSION: Flag<Opt> = Flag::new(
     Opt::Version,
     &["--version"],
-    "Name of the version, v and a digit first (default v and the time, as in v20261224.103105)",
+    "Version name, starting with v and a digit (default: v and the current time, as in v20261224.103105)",
 )
 .takes("NAME");
 const SET: Flag<Opt> = Flag::new(
     Opt::Set,
     &["--set"],
-    "One more variable of the version for the scheduler; `image` is there anyway. NAME/NAME is one in a table",
+    "Set a variable of this version for the scheduler; `image` is set automatically. NAME/NAME sets a \
+     nested variable",
 )
 .takes("NAME=VALUE");
 
 const SIGN_KEY: Flag<Opt> = Flag::new(
     Opt::SignKey,
     &["--sign-key"],
-    "Another key for the image, where the sandbox has image-keys",
+    "Sign the image with this key, for a sandbox that has image-keys",
 )
 .takes("FILE");
 const WAIT: Flag<Opt> = Flag::new(
     Opt::Wait,
     &["--wait"],
-    "How long to follow it (default 15m); 0: until a second machine has the image",
+    "How long to wait for the rollout (default 15m). With 0, wait only until a second node has the image",
 )
 .takes("DURATION");
 const RATE: Flag<Opt> = Flag::new(
     Opt::Rate,
     &["--rate"],
-    "Send no more than so many bytes a second, such as 2M",
+    "Limit the upload to this many bytes per second, such as 2M",
 )
 .takes("SIZE");
 const CONFIGURATION: Flag<Opt> = Flag::new(
     Opt::Configuration,
     &["--configuration"],
-    "It is no image: the directories in it replace those of their names on all machines",
+    "Deploy configuration instead of an image. Each subdirectory of PATH replaces the directory of that \
+     name on all nodes",
 );
 const PARTIAL: Flag<Opt> = Flag::new(
     Opt::Partial,
     &["--partial"],
-    "With --configuration: directories are omitted on purpose, so keep the deploy keys although keys/ is missing",
+    "With --configuration, keep the existing deploy keys although PATH has no keys/ directory",
 );
 const OWNER: Flag<Opt> = Flag::new(
     Opt::Owner,
     &["--owner"],
-    "Public ed25519 key of OpenSSH whose owner may deploy everything; may be given several times",
+    "Public OpenSSH ed25519 key of an owner, who may deploy everything; may be repeated",
 )
 .takes("FILE");
 const ZONE: Flag<Opt> = Flag::new(
     Opt::Zone,
     &["--zone"],
-    "Place of this machine, such as a room or a data centre",
+    "Availability zone of this node, such as a rack or a data center",
 )
 .takes("NAME");
 const NETWORK: Flag<Opt> = Flag::new(
@@ -161,7 +167,7 @@ const NETWORK: Flag<Opt> = Flag::new(
 const NO_ACCEPT: Flag<Opt> = Flag::new(
     Opt::NoAccept,
     &["--no-accept"],
-    "Do not copy accept.yaml: this machine takes nothing, or has its own",
+    "Do not copy accept.yaml, because this node has its own or accepts no deployments",
 );
 
 const ROLE: Positional = Positional {
@@ -189,165 +195,171 @@ pub const TOOL: Tool<Opt> = Tool {
     commands: &[
         Command {
             name: "status",
-            about: "Say who leads, whether the schedule is in force, and what is wrong",
+            about: "Show the leader, the status of the schedule, and errors",
             flags: &[NODE, JSON, SECRET],
             positionals: &[],
         },
         Command {
             name: "roles",
-            about: "List roles with their versions and machines, and where they are not as they should be",
+            about: "List roles with their versions, nodes and problems",
             flags: &[NODE, JSON, SECRET],
             positionals: &[MAYBE_ROLE],
         },
         Command {
             name: "nodes",
-            about: "List machines, whether they answer, and their roles",
+            about: "List nodes with their status and roles",
             flags: &[NODE, JSON],
             positionals: &[],
         },
         Command {
             name: "images",
-            about: "List images that were deployed, which machine has how much of them, and why they are kept",
+            about: "List deployed images, the nodes that have them, and why they are retained",
             flags: &[NODE, JSON],
-            positionals: &[Positional { name: "APPLICATION", help: "Only those of this one", ..MAYBE_ROLE }],
+            positionals: &[Positional { name: "APPLICATION", help: "List only the images of this application", ..MAYBE_ROLE }],
         },
         Command {
             name: "deploy",
-            about: "Send an image or configuration to one machine, from which all others get it, and wait until it is in force",
+            about: "Upload an image or configuration to the cluster and wait for the rollout",
             flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, PARTIAL, DRY_RUN],
             positionals: &[Positional {
                 name: "PATH",
-                help: "The image: a directory, or a file with squashfs or erofs",
+                help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
                 offer: Offer::Files,
                 ..ROLE
             }],
         },
         Command {
             name: "init",
-            about: "Make this machine the first one of a cluster: write its key and options, and start the daemons",
+            about: "Create a cluster on this node: write the cluster key and options, and start the daemons",
             flags: &[OWNER, NETWORK, ZONE],
             positionals: &[],
         },
         Command {
             name: "join",
-            about: "Make this machine one of the cluster whose key it has in /etc/orchestration.key, and start the daemons",
+            about: "Join this node to the cluster whose key is in /etc/orchestration.key, and start the daemons",
             flags: &[NETWORK, ZONE, NO_ACCEPT],
-            positionals: &[Positional { name: "ADDRESS", help: "Any machine of it", ..ROLE }],
+            positionals: &[Positional { name: "ADDRESS", help: "Name or address of any node of the cluster", ..ROLE }],
         },
         Command {
             name: "events",
-            about: "Print what has happened in the cluster: who has led, what went wrong, was moved, released and asked for",
+            about: "Print the cluster history: leader changes, failures, moves, releases and operator actions",
             flags: &[NODE, JSON, SECRET],
             positionals: &[Positional {
                 name: "WORD",
-                help: "Only events with this word: a role, a machine",
+                help: "Print only events that contain this word, such as a role or node name",
                 ..MAYBE_ROLE
             }],
         },
         Command {
             name: "files",
-            about: "Say which machines have another scheduler, other templates or other metadata than the leader",
+            about: "List nodes whose scheduler, templates or runtime metadata differ from the leader's",
             flags: &[NODE, JSON, SECRET],
             positionals: &[],
         },
         Command {
             name: "logs",
-            about: "Print what happened to a role on one machine; without a role, what the scheduler has changed",
+            about: "Print the deployment log of a role on one node, or the scheduler's change log if no role is given",
             flags: &[NODE, FOLLOW, SECRET],
             positionals: &[MAYBE_ROLE],
         },
         Command {
             name: "action",
-            about: "Press a button of the scheduler, and print its answer",
+            about: "Send an action to the scheduler and print its response",
             flags: &[NODE, DRY_RUN, SECRET],
             positionals: &[
                 ROLE,
-                rest("ACTION", "Name of the action and more, KEY=VALUE; or all of it as JSON in place of the role"),
+                rest("ACTION", "Action name followed by KEY=VALUE parameters. Alternatively, pass the whole action as \
+                    JSON in place of ROLE"),
             ],
         },
         Command {
             name: "drain",
-            about: "Move everything away from a machine, and give it nothing new, until it is undone",
+            about: "Move all instances off a node and stop scheduling new ones on it",
             flags: &[NODE, UNDO, AT_ONCE, DRY_RUN, SECRET],
             positionals: &[Positional {
                 name: "HOST",
-                help: "Name of the machine, as `nodes` prints it",
+                help: "Node name, as printed by `verwalter nodes`",
                 ..ROLE
             }],
         },
         Command {
             name: "balance",
-            about: "Move instances so that each machine has its share; of one role, or of all",
+            about: "Spread the instances of one role, or of all roles, evenly across the nodes",
             flags: &[NODE, DRY_RUN, SECRET],
             positionals: &[MAYBE_ROLE],
         },
         Command {
             name: "retry",
-            about: "Try the version of a role again that was given up",
+            about: "Retry the version of a role that was rolled back",
             flags: &[NODE, SECRET],
             positionals: &[ROLE],
         },
         Command {
             name: "diff",
-            about: "Show what is different now from an earlier schedule, or between two",
+            about: "Compare an earlier schedule with the current one, or two earlier schedules",
             flags: &[NODE, JSON, SECRET],
-            positionals: &[rest("BACKUP", "Their names, as `diff list` prints them; by default the last one that differs")],
+            positionals: &[rest("BACKUP", "Backup names from `verwalter diff list` (default: the latest backup that differs)")],
         },
         Command {
             name: "rollback",
-            about: "Bring an earlier schedule into force again, from which the scheduler goes on",
+            about: "Restore an earlier schedule of the whole cluster; the scheduler continues from it",
             flags: &[NODE, SECRET],
             positionals: &[Positional {
                 name: "BACKUP",
-                help: "Its name, as `diff list` prints it for the leader",
+                help: "Backup name, as printed by `verwalter diff list` on the leader",
                 ..ROLE
             }],
         },
         Command {
             name: "render",
-            about: "Render a role once more, as the schedule wants it",
+            about: "Render a role again from the current schedule",
             flags: &[NODE, ALL, SECRET],
             positionals: &[ROLE],
         },
         Command {
             name: "restore",
-            about: "Put the last other state of a role back, until the schedule has a newer one",
+            about: "Restore the previous rendered state of a role until the schedule changes it",
             flags: &[NODE, ALL, SECRET],
             positionals: &[ROLE],
         },
         Command {
             name: "login",
-            about: "Print an address with which a browser may read logs and press buttons for 12 hours",
+            about: "Print a URL that logs a browser in to the web UI for 12 hours, for logs and actions",
             flags: &[NODE, SECRET],
             positionals: &[],
         },
         Command {
             name: "rotate-key",
-            about: "Make the next key of the cluster, and print the commands that bring it to all machines but those that are lost",
+            about: "Generate a new cluster key and print the commands that distribute it",
             flags: &[NODE, SECRET],
-            positionals: &[rest("LOST", "Names of machines that do not get it")],
+            positionals: &[rest("LOST", "Lost or compromised nodes that must not receive the new key")],
         },
     ],
     values: &[("FILE", Offer::Files)],
     manual: Manual {
         section: 1,
         description: &[
-            "Asks a verwalter, and has things done. Every machine of the cluster can be asked; what only the leader can do or knows is \
-             asked of the leader.",
-            "verwalter_ctl action shop quick_switch version=v1.5 sends {\"button\": {\"role\": \"shop\", \"action\": \"quick_switch\", \
-             \"version\": \"v1.5\"}}, as the button of the page does.",
+            "Queries and controls a verwalter cluster. You can use any node; requests that need the leader \
+             are sent to the leader.",
+            "For example, verwalter action shop quick_switch version=v1.5 sends {\"button\": {\"role\": \
+             \"shop\", \"action\": \"quick_switch\", \"version\": \"v1.5\"}}, like the corresponding \
+             button in the web UI.",
         ],
         lists: &[(
             "EXIT STATUS",
             &[
                 ("0", "Done."),
-                ("1", "No answer, or a refusal."),
-                ("2", "Wrong usage."),
-                ("10", "status: something is wrong. diff, files: something is different. --dry-run: something would change. drain: something has no other place. deploy: it went back to the former version."),
-                ("11", "deploy: the time is up, something is wrong and nothing has changed for a minute, or a newer version has taken its place. deploy --configuration: the scheduler or a role fails, or a node may still accept a revoked key."),
+                ("1", "The node is unreachable or rejected the request."),
+                ("2", "Invalid usage."),
+                ("10", "status: there are errors. diff, files: there are differences. --dry-run: something \
+                    would change. drain: some instances cannot be moved. deploy: the version was rolled \
+                    back."),
+                ("11", "deploy: the wait timed out, the rollout was stuck on an error for a minute, or a newer \
+                    version superseded this one. deploy --configuration: the scheduler or a role fails, or \
+                    a node may still accept a revoked key."),
             ],
         )],
         see_also: &["verwalter(8)", "verwalter_plan(1)"],
     },
-    ..Tool::new("verwalter_ctl", "shows what a cluster does, and tells it what to do")
+    ..Tool::new("verwalter_ctl", "queries and controls a verwalter cluster")
 };

@@ -47,7 +47,7 @@ fn part(node: &mut Node, path: &str, range: &str) -> Result<Option<(Vec<u8>, u64
         .remote
         .ask(vec![call])
         .pop()
-        .unwrap_or_else(|| Err("no answer".into()))?;
+        .unwrap_or_else(|| Err("no response".into()))?;
     let whole = answer
         .headers
         .get("content-range")

@@ -26,7 +26,7 @@ use crate::cluster::remote::{value, Remote};
 use crate::cluster::{pass, Key as ClusterKey, KEY_FILE};
 
 /// Said where nothing can be done without one.
-const NO_KEY: &str = "you have no key in /etc/orchestration.key: --cluster-key FILE is needed";
+const NO_KEY: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
 
 /// A machine to be asked.
 struct Node {
@@ -54,7 +54,9 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
         ["roles", ref role @ ..] => {
             let mut roles = show::roles(&node.schedule()?, &node.statuses()?, role.first().copied());
             if let ([role], Some([])) = (role, roles.as_array().map(Vec::as_slice)) {
-                complain(&format!("the schedule has no role {role:?}\n"));
+                complain(&format!(
+                    "the schedule has no role {role:?}; `verwalter roles` lists the roles\n"
+                ));
             }
             fares::add_logs(&mut node, &mut roles);
             let lately = match role {
@@ -100,7 +102,7 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
         ["login"] => login(&node, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut node, parsed, lost),
         [what, role] => tell(&mut node, what, role, parsed.has(Opt::All)),
-        _ => Err("a command is missing".into()),
+        _ => Err("no command given; see `verwalter --help`".into()),
     }
 }
 
@@ -129,7 +131,7 @@ impl Node {
         match status.get("leader") {
             Some(Value::Object(leader)) => match leader.get("addr") {
                 Some(Value::String(address)) => {
-                    remote::address(address).ok_or(format!("{address} is not an address"))
+                    remote::address(address).ok_or(format!("invalid node address {address}"))
                 }
                 _ => Ok(self.address),
             },
@@ -138,7 +140,7 @@ impl Node {
                     .as_str()
                     .or(status["warnings"]["election"].as_str());
                 let reason = reason.map_or("try again in a few seconds".into(), plain);
-                Err(format!("there is no leader now: {reason}"))
+                Err(format!("the cluster has no leader: {reason}"))
             }
         }
     }
@@ -194,7 +196,7 @@ fn key(parsed: &Parsed<Opt>) -> Result<Option<ClusterKey>, String> {
 fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketAddr, String> {
     let peers = remote.get(local, "/v1/peers");
     let peers = peers
-        .map_err(|e| format!("{name} is not an address, and the local verwalter does not answer: {e}"))?;
+        .map_err(|e| format!("cannot look up node {name}, because the local verwalter is unreachable; pass an IP address instead: {e}"))?;
     let is_it = |peer: &&Value| {
         [&peer["hostname"], &peer["name"]]
             .into_iter()
@@ -207,9 +209,7 @@ fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketA
     }
     match remote.get(local, "/v1/status")?["hostname"] == name {
         true => Ok(local),
-        false => Err(format!(
-            "{name}: the local verwalter knows no machine of this name"
-        )),
+        false => Err(format!("unknown node {name}; `verwalter nodes` lists the nodes")),
     }
 }
 
@@ -232,24 +232,25 @@ fn status(node: &mut Node, is_json: bool) -> Result<i32, String> {
 
 fn data(schedule: &Value) -> Result<Map<String, Value>, String> {
     let data = schedule.get("data").and_then(Value::as_object);
-    data.cloned().ok_or_else(|| "this is not a schedule".into())
+    data.cloned()
+        .ok_or_else(|| "the response is not a valid schedule".into())
 }
 
 fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> {
     let action = match words {
         [text] => serde_json::from_str(text)
-            .map_err(|_| "ROLE ACTION, or the action as JSON, is expected".to_string())?,
+            .map_err(|_| "expected ROLE ACTION, or the action as JSON".to_string())?,
         [role, action, more @ ..] => {
             let mut button = json!({ "role": role, "action": action });
             for word in more {
                 let (name, text) = word
                     .split_once('=')
-                    .ok_or(format!("{word}: KEY=VALUE is expected"))?;
+                    .ok_or(format!("{word}: expected KEY=VALUE"))?;
                 button[name] = serde_json::from_str(text).unwrap_or_else(|_| text.into());
             }
             json!({ "button": button })
         }
-        [] => return Err("ROLE ACTION is expected".into()),
+        [] => return Err("expected ROLE ACTION".into()),
     };
     let leader = node.leader()?;
     if is_dry {
@@ -290,11 +291,7 @@ fn try_action(node: &mut Node, leader: SocketAddr, action: &Value) -> Result<i32
         .filter_map(Value::as_str)
         .map(|note| plain(note) + "\n")
         .collect();
-    let nothing = if found.is_empty() {
-        "Nothing changes now.\n"
-    } else {
-        ""
-    };
+    let nothing = if found.is_empty() { "No changes.\n" } else { "" };
     print(&format!("{notes}{}{nothing}", text(&found))).map_err(|e| e.to_string())?;
     Ok(if found.is_empty() { 0 } else { NOT_ALL_WELL })
 }
@@ -351,7 +348,7 @@ fn tell(node: &mut Node, what: &str, role: &str, on_all: bool) -> Result<i32, St
             continue;
         }
         let address = machine["primary_addr"].as_str().and_then(remote::address);
-        let told = address.ok_or("has no address".to_string());
+        let told = address.ok_or("the address of this node is unknown".to_string());
         if let Err(e) = told.and_then(|address| node.remote.post(address, &path, &Value::Null)) {
             failed.push(format!("{name}: {e}"));
         }

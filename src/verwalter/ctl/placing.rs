@@ -35,9 +35,7 @@ impl Drain<'_> {
     pub fn run(&self, node: &mut Node) -> Result<i32, String> {
         let host = self.host;
         if !node.machines()?.iter().any(|machine| machine["hostname"] == host) {
-            return Err(format!(
-                "{host}: no machine has this name: verwalter_ctl nodes lists them"
-            ));
+            return Err(format!("unknown node {host}; `verwalter nodes` lists the nodes"));
         }
         let mut button = json!({ "action": "drain", "host": host });
         if self.is_undone {
@@ -50,12 +48,12 @@ impl Drain<'_> {
         let is_drained = Left::of(node, host)?.is_some();
         match (self.is_undone, is_drained) {
             (true, true) | (false, false) => Err(
-                "the scheduler does not know what that means: it has to use plan:spread of toolbox/cluster"
+                "the scheduler does not support this command; it must use plan:spread of toolbox/cluster"
                     .into(),
             ),
             (true, false) => {
                 say(&format!(
-                    "{host} gets work again; its share of what runs: verwalter_ctl balance"
+                    "{host} is available for scheduling again; to move instances to it, run `verwalter balance`"
                 ))?;
                 Ok(0)
             }
@@ -70,7 +68,7 @@ impl Drain<'_> {
         let mut polls_with_errors = 0;
         loop {
             match Left::of(node, self.host) {
-                Ok(None) => return Err(format!("{} gets work again", self.host)),
+                Ok(None) => return Err(format!("the drain of {} was cancelled", self.host)),
                 Ok(Some(left)) => {
                     let text = left.text(self.host);
                     if text != said {
@@ -178,7 +176,7 @@ impl Left {
             let all = self.going.iter();
             let lines = all.map(|(name, why)| {
                 format!(
-                    "{host} has {}: {}",
+                    "{host} still runs {}: {}",
                     plain(name),
                     plain(why.as_str().unwrap_or_default())
                 )
@@ -186,10 +184,10 @@ impl Left {
             return lines.collect::<Vec<_>>().join("\n");
         }
         match (self.is_settled, self.roles.is_empty()) {
-            (false, _) => format!("{host}: waiting for the end of what ran there"),
+            (false, _) => format!("{host}: waiting for its instances to exit"),
             (true, true) => format!("{host} is empty"),
             (true, false) => format!(
-                "{host} has only what the scheduler wants there all the same: {}",
+                "{host} is drained, except for roles that the scheduler assigns to it explicitly: {}",
                 plain(&self.roles.join(", "))
             ),
         }
@@ -204,9 +202,7 @@ pub fn balance(node: &mut Node, role: Option<&str>, is_dry: bool) -> Result<i32,
         let schedule = node.remote.get(leader, "/v1/schedule")?;
         let names = schedule["data"].as_object().map(crate::verwalter::roles::names);
         if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
-            return Err(format!(
-                "{role}: no role has this name: verwalter_ctl roles lists them"
-            ));
+            return Err(format!("unknown role {role}; `verwalter roles` lists the roles"));
         }
         button["role"] = role.into();
     }
@@ -222,7 +218,9 @@ pub fn retry(node: &mut Node, role: &str) -> Result<i32, String> {
         None => None,
     };
     let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {
-        return Err(format!("{role} has no version that was given up"));
+        return Err(format!(
+            "nothing to retry: {role} has no version that was rolled back"
+        ));
     };
     let button = json!({ "role": role, "action": "retry", "version": failed });
     press(node, &json!({ "button": button }), false)

@@ -29,7 +29,8 @@ pub fn run(node: &mut Node, parsed: &Parsed<Opt>, lost: &[&str]) -> Result<i32, 
     let is_plain_path = file.to_str().is_some_and(|path| is_plain(path, "/-_.+@"));
     if !is_plain_path {
         return Err(format!(
-            "{}: the commands need a path of letters, digits and -_.+@",
+            "{}: the path of the key file may contain only letters, digits and -_.+@, because it is used \
+             in shell commands",
             file.display()
         ));
     }
@@ -47,7 +48,7 @@ fn divide(peers: &[Value], names: &[&str]) -> Result<(Vec<Machine>, Vec<Machine>
         .find(|name| !peers.iter().any(|peer| is_called(peer, name)))
     {
         return Err(format!(
-            "{name}: the verwalter here knows no other machine of this name"
+            "{name} is not another node of this cluster; `verwalter nodes` lists the nodes"
         ));
     }
     let is_lost = |peer: &&Value| names.iter().any(|name| is_called(peer, name));
@@ -67,7 +68,7 @@ fn machine(of: &Value) -> Result<Machine, String> {
     match is_plain(&host, "-_.") && !host.starts_with('-') && is_plain(&id, "") {
         true => Ok(Machine { host, id }),
         false => Err(format!(
-            "{host:?} is no host name that ssh can be given: see --hostname of verwalter"
+            "node name {host:?} is not a valid host name for ssh; change it with verwalter's --hostname option"
         )),
     }
 }
@@ -84,8 +85,8 @@ fn commands(file: &Path, own: &str, others: &[Machine], lost: &[Machine]) -> Str
     let file = file.display();
     let hosts = || std::iter::once(own).chain(others.iter().map(|machine| &*machine.host));
     let mut text = format!(
-        "# {file}.new on {own} is the next key. Save these lines where you may log in as root on all machines, and run them with sh -ex.\n\
-         # Every machine accepts it, besides the present one.\n"
+        "# The new key is {file}.new on {own}. Save this script on a host with root SSH access to all nodes, and run it with sh -ex.\n\
+         # Make every node accept the new key in addition to the current one.\n"
     );
     for Machine { host, .. } in others {
         let _ = writeln!(
@@ -94,19 +95,21 @@ fn commands(file: &Path, own: &str, others: &[Machine], lost: &[Machine]) -> Str
              mv {file}.next {file}.new'"
         );
     }
-    text.push_str("sleep 15\n# One after the other signs with it.\n");
+    text.push_str("sleep 15\n# Switch the nodes to the new key, one at a time.\n");
     for host in hosts() {
         let _ = writeln!(
             text,
             "ssh root@{host} 'ln -f {file} {file}.old && mv {file}.new {file}'"
         );
     }
-    text.push_str("sleep 15\n# The former key counts no more, nor do logins that were made with it.\n");
+    text.push_str("sleep 15\n# Revoke the old key and the logins that were made with it.\n");
     for host in hosts() {
         let _ = writeln!(text, "ssh root@{host} rm {file}.old");
     }
     if !lost.is_empty() {
-        text.push_str("sleep 45\n# What is lost has no vote.\n");
+        text.push_str(
+            "sleep 45\n# Remove the lost nodes, so that they no longer count towards the quorum.\n",
+        );
     }
     let option = match file.to_string() == KEY_FILE {
         true => String::new(),

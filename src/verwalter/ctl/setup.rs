@@ -49,7 +49,9 @@ type File = (&'static str, String, u32);
 /// The first machine.
 pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
     if !parsed.has(Opt::Owner) {
-        return Ok(TOOL.wrong("--owner FILE is needed: a .pub file, made with ssh-keygen -t ed25519"));
+        return Ok(TOOL.wrong(
+            "--owner FILE is required; pass the .pub file of a key made with `ssh-keygen -t ed25519`",
+        ));
     }
     let mut rules = String::from("# What this machine takes, and from whom.\nowners:\n");
     for path in parsed.values(Opt::Owner) {
@@ -68,12 +70,12 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
     )?;
     files.push((ACCEPT, rules + TAKES, 0o644));
     if !Path::new(KEY_FILE).exists() {
-        let secret = random::bytes::<32>().map_err(|e| format!("random numbers: {e}"))?;
+        let secret = random::bytes::<32>().map_err(|e| format!("cannot generate random numbers: {e}"))?;
         files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
     }
     if install(&files)? {
         let mut remote = Remote::new(None, PATIENCE)?;
-        wait("verwalter does not answer", || {
+        wait("verwalter is not responding", || {
             remote.get(local(), "/v1/status").ok()
         })?;
     }
@@ -82,7 +84,7 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
     }
     let own = own.map_or("ADDRESS".into(), |ip| ip.to_string());
     say(&format!(
-        "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter_ctl join {own}"
+        "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {own}"
     ))?;
     Ok(0)
 }
@@ -91,7 +93,7 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
 pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     if !Path::new(KEY_FILE).exists() {
         return Err(format!(
-            "{KEY_FILE} is missing: copy it from {other}, with its mode 0600"
+            "{KEY_FILE} is missing; copy it from {other} and keep its mode 0600"
         ));
     }
     let key = Key::read(KEY_FILE.as_ref())?;
@@ -99,7 +101,7 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     let requested = Subnet::parse_options(&parsed.values(Opt::Network))?;
     let mut candidates = addresses(other)?;
     candidates.sort_by_key(|address| is_public(address.ip()));
-    let mut found = Err(format!("{other} has no address"));
+    let mut found = Err(format!("cannot resolve {other} to an address"));
     for address in candidates {
         found = found.or_else(|_| contact(&mut remote, &key, address, &requested));
     }
@@ -118,10 +120,10 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
         requested
     };
     let agent = SocketAddr::new(carrier.ip(), CANTAL);
-    let cluster = word("the name of the cluster", &cluster_name)?;
+    let cluster = word("the cluster name", &cluster_name)?;
     let named = match &*welcome.cluster {
         "" => String::new(),
-        name => format!(" --cluster-name {}", word("the name of the cluster", name)?),
+        name => format!(" --cluster-name {}", word("the cluster name", name)?),
     };
     let mut files = options(
         parsed,
@@ -130,7 +132,7 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
         &format!("--cluster-name {cluster} --join {agent}"),
         &named,
     )?;
-    say(&format!("{} has the same key", welcome.machine))?;
+    say(&format!("{} has the same cluster key", welcome.machine))?;
     if !networks.is_empty() {
         say(&format!("cluster network: {}", Subnet::list(&networks)))?;
     }
@@ -139,17 +141,16 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     }
     if !parsed.has(Opt::NoAccept) {
         let lines = welcome.accept.lines().filter(|line| !line.starts_with('#'));
-        say(
-            &lines.fold("As it does, this machine will take:".to_string(), |all, line| {
-                all + "\n  " + line
-            }),
-        )?;
+        say(&lines.fold(
+            "Copying its accept.yaml, so this node will accept:".to_string(),
+            |all, line| all + "\n  " + line,
+        ))?;
         files.push((ACCEPT, welcome.accept, 0o644));
     }
     if install(&files)? {
         let there = SocketAddr::new(carrier.ip(), carrier.port().saturating_sub(PORT_AFTER));
         let names = wait(
-            "the machines do not find each other (are 22682 and 8379 open, TCP and UDP?)",
+            "the nodes cannot reach each other (check that TCP and UDP ports 22682 and 8379 are open)",
             || {
                 let own = remote
                     .get(local(), "/v1/status")
@@ -167,7 +168,7 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
             },
         )?;
         say(&format!(
-            "{} machines: {}",
+            "{} nodes: {}",
             names.len(),
             Vec::from_iter(names).join(", ")
         ))?;
@@ -230,17 +231,18 @@ fn welcome(remote: &mut Remote, key: &Key, carrier: SocketAddr) -> Result<Welcom
     let answer = remote
         .ask(vec![remote.question(carrier, path)])
         .pop()
-        .ok_or("no answer")?;
+        .ok_or("no response")?;
     let answer = answer.map_err(|why| {
         format!(
-            "{why}: a machine with verwalter and an accept.yaml is expected, as verwalter_ctl init leaves it"
+            "{why}; check that this address is a running node with an accept.yaml, as set up by `verwalter init`"
         )
     })?;
     if answer.status != 200 {
         return Err(format!("{carrier}: {}", refusal(&answer)));
     }
     let body = pass::open(std::slice::from_ref(key), path, &answer.body);
-    let body = body.ok_or_else(|| format!("{carrier}: its answer is not made with the key in {KEY_FILE}"))?;
+    let body = body
+        .ok_or_else(|| format!("{carrier} uses a different cluster key; copy {KEY_FILE} from that node"))?;
     serde_json::from_slice(body).map_err(|e| format!("{carrier}: {e}"))
 }
 
@@ -253,7 +255,7 @@ fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
     {
         true => Ok(text),
         false => Err(format!(
-            "{what}, {text:?}, can have only letters, digits and ._- here"
+            "{what} {text:?} may contain only letters, digits and ._-"
         )),
     }
 }
@@ -268,7 +270,7 @@ fn options(
 ) -> Result<Vec<File>, String> {
     let zone = match parsed.last(Opt::Zone) {
         Some(zone) if zone.len() > LONGEST_ZONE => {
-            return Err(format!("--zone has more than {LONGEST_ZONE} bytes"))
+            return Err(format!("--zone is longer than {LONGEST_ZONE} bytes"))
         }
         Some(zone) => format!(" --zone {}", word("--zone", zone)?),
         None => String::new(),
@@ -304,7 +306,8 @@ fn write(files: &[File]) -> Result<bool, String> {
             Ok(there) if there == text.as_bytes() => {}
             Ok(_) => {
                 return Err(format!(
-                "{path} is there and says something else: remove it, if it is of no use. Nothing was changed"
+                "{path} already exists with different content, so nothing was changed; remove the file if \
+                 you no longer need it, then repeat this command"
             ))
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => missing.push(file),
@@ -314,7 +317,7 @@ fn write(files: &[File]) -> Result<bool, String> {
     for (path, text, mode) in &missing {
         let made = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
         let written = made.and_then(|()| replace(path.as_ref(), text.as_bytes(), *mode));
-        written.map_err(|e| format!("{path}: {e}: root has to do this"))?;
+        written.map_err(|e| format!("cannot write {path}: {e}; run this command as root"))?;
         say(&format!("wrote {path}"))?;
     }
     Ok(!missing.is_empty())
@@ -336,7 +339,7 @@ fn wait<T>(otherwise: &str, mut ask: impl FnMut() -> Option<T>) -> Result<T, Str
         std::thread::sleep(Duration::from_millis(200));
     }
     Err(format!(
-        "after a minute {otherwise}: see journalctl -u cantal -u verwalter"
+        "timed out after a minute: {otherwise}; see `journalctl -u cantal -u verwalter`"
     ))
 }
 

@@ -20,9 +20,9 @@ pub fn status_text(status: &Value) -> String {
     let mut lines = vec![["Leader".to_string(), text(&status["leader"]["hostname"])]];
     let machines = match &status["partition"] {
         Value::Null => format!("{} known", status["peers"].as_u64().unwrap_or_default() + 1),
-        part => format!("{} of {} answer", part["reachable"], part["known"]),
+        part => format!("{} of {} up", part["reachable"], part["known"]),
     };
-    lines.push(["Machines".into(), machines]);
+    lines.push(["Nodes".into(), machines]);
     let hash: String = text(&status["schedule_id"]).chars().take(8).collect();
     lines.push([
         "Schedule".into(),
@@ -70,13 +70,13 @@ fn state(role: &Value) -> String {
         .map(plain)
         .collect();
     if !drift.is_empty() {
-        let _ = write!(text, "; changed by hand: {}", drift.join(", "));
+        let _ = write!(text, "; modified outside verwalter: {}", drift.join(", "));
     }
     if let Some(image) = role["awaits_image"].as_str() {
-        let _ = write!(text, "; waits for image {}", plain(image));
+        let _ = write!(text, "; waiting for image {}", plain(image));
     }
     if role["is_held"] == true {
-        text.push_str("; an earlier state holds");
+        text.push_str("; restored to an earlier state");
     }
     text
 }
@@ -155,20 +155,20 @@ fn given_up(rollout: &RolloutState, role: &str) -> Option<String> {
     let why = rollout.failure_reason.as_ref().map(|why| format!(": {why}"));
     let why = why.unwrap_or_default();
     Some(format!(
-        "{version} was given up{why}; to try it again: verwalter_ctl retry {role}"
+        "{version} was rolled back{why}; to try it again, run `verwalter retry {role}`"
     ))
 }
 
 /// An upgrade that waits, and for what.
 fn on_its_way(rollout: &RolloutState) -> Option<String> {
     let (version, waits) = (&rollout.to, rollout.wait_reason.as_ref()?);
-    Some(format!("the upgrade to {version} waits: {waits}"))
+    Some(format!("the rolling update to {version} is waiting: {waits}"))
 }
 
 fn there(statuses: &Statuses, node: &str, role: &str) -> Value {
     let status = statuses.iter().find(|(name, _)| name == node);
     match status.map(|(_, status)| status) {
-        None => json!({ "state": "unknown", "error": "the machine is not known" }),
+        None => json!({ "state": "unknown", "error": "the node is not in the cluster" }),
         Some(Err(e)) => json!({ "state": "unknown", "error": e }),
         Some(Ok(status)) => {
             let own = list(&status["own_roles"]).find(|own| own["role"] == role);
@@ -198,7 +198,7 @@ pub fn roles_text(roles: &Value) -> String {
     let mut lines = vec![[
         "ROLE".into(),
         "VERSION".into(),
-        both(["APPLIED", if is_told { "RUN" } else { "" }]),
+        both(["APPLIED", if is_told { "READY" } else { "" }]),
     ]];
     for (role, [applied, ready]) in list(roles).zip(&counts) {
         let name = role["role"].as_str().map_or(String::new(), plain);
@@ -251,11 +251,11 @@ pub fn nodes(schedule: &Map<String, Value>, machines: &[Value]) -> Value {
 pub fn nodes_text(nodes: &Value) -> String {
     let mut lines = vec![["NODE", "STATE", "ERRORS", "ROLES"].map(String::from)];
     for node in list(nodes) {
-        let leads = if node["leads"] == true { ", leads" } else { "" };
+        let leads = if node["leads"] == true { ", leader" } else { "" };
         let state = if node["alive"] == true {
-            "answers"
+            "up"
         } else {
-            "silent"
+            "unreachable"
         };
         let drained = if node["drained"] == true { ", drained" } else { "" };
         let roles: Vec<String> = list(&node["roles"])

@@ -47,7 +47,7 @@ const QUOTING: [ErrorSubject; 4] = [
     ErrorSubject::SchedulerLoad,
 ];
 /// What stands in their place.
-const CLOSED: &str = "why is told to those with the key of the cluster (in a browser: verwalter_ctl login)";
+const CLOSED: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
 
 /// Whether the answer to a call can have secrets in it as a whole; a schedule can be shown without them.
 fn has_secrets(call: Call) -> bool {
@@ -134,7 +134,7 @@ pub fn fetches(
     match request.headers.get(pass::FETCH) {
         Some(_) => Err(Response::error(
             409,
-            "there is another schedule by now, or the machines have different keys",
+            "the schedule has changed in the meantime, or the nodes have different cluster keys",
         )),
         None => Ok(false),
     }
@@ -164,7 +164,7 @@ pub fn shown(schedule: &Schedule) -> Value {
         "hash": stamp.hash,
         "origin": stamp.origin,
         "data": data(schedule),
-        "hidden": "variables are told to those with the key of the cluster, and to root on this machine",
+        "hidden": "variables are shown only with the cluster key, or to root on this node",
     })
 }
 
@@ -198,11 +198,14 @@ pub fn forgotten(daemon: &Daemon) -> Option<String> {
     let own = !daemon.options.keys.all().is_empty();
     match (own, daemon.network.agent_has_key()?) {
         (true, false) => Some(format!(
-            "cantal-agent at {} has no key: whoever reaches it can add machines, until no leader is elected; both read /etc/orchestration.key, or are started with the same --cluster-key",
+            "the cantal agent at {} has no cluster key, so anyone who can reach it can add nodes and block \
+             elections; give cantal and verwalter the same key, in /etc/orchestration.key or with \
+             --cluster-key",
             daemon.options.cantal
         )),
         (false, true) => Some(format!(
-            "cantal-agent has a key, and verwalter has none: whoever reaches {} can tell the cluster what to do; both read /etc/orchestration.key, or are started with the same --cluster-key",
+            "the cantal agent has a cluster key but verwalter does not, so anyone who can reach {} can \
+             control the cluster; give both the same key, in /etc/orchestration.key or with --cluster-key",
             daemon.options.address
         )),
         _ => None,

@@ -161,7 +161,7 @@ fn roll_back(daemon: &mut Daemon, name: &str, now: Now) -> Result<(), Response> 
     let earlier = backup::read(&daemon.options.storage, name).map_err(|why| missing(&why))?;
     let done = daemon.roll_back(&earlier, now);
     done.map_err(|why| Response::error(503, why))?;
-    let text = format!("an operator rolls back to {name}");
+    let text = format!("an operator rolled the schedule back to {name}");
     daemon.history.add(now.wall, &text);
     Ok(())
 }
@@ -172,7 +172,7 @@ fn source(stream: &str) -> Result<Source<'static>, Response> {
         "global" => Ok(Source::Global),
         "changes" => Ok(Source::Changes),
         _ => Err(missing(
-            "there are the logs index, global, changes, and role/ROLE",
+            "unknown log; the logs are index, global, changes and role/ROLE",
         )),
     }
 }
@@ -195,7 +195,9 @@ fn value(daemon: &Daemon, call: Call, now: Now) -> Result<Option<Value>, Respons
         Call::Election => status::election(&daemon.network.status(), now),
         Call::Input => {
             let input = scheduler.input();
-            parsed(input.ok_or_else(|| missing("the scheduler has not run here: ask the leader"))?)
+            parsed(input.ok_or_else(|| {
+                missing("the scheduler has not run on this node; send the request to the leader")
+            })?)
         }
         Call::Pending => {
             let all = scheduler.actions().pending();
@@ -226,7 +228,7 @@ fn last(daemon: &Daemon) -> Result<&Rc<Schedule>, Response> {
 fn old_schedule(daemon: &Daemon, name: &str, request: &Request) -> Result<Response, Response> {
     let path = backup::path(&daemon.options.storage, name);
     let file = path.and_then(|path| std::fs::File::open(path).ok());
-    let file = file.ok_or_else(|| missing("there is no such backup"))?;
+    let file = file.ok_or_else(|| missing("no such schedule backup; `verwalter diff list` lists them"))?;
     // Clients that say nothing take every coding (RFC 9110, 12.5.3).
     if request.headers.get("accept-encoding") == Some("identity") {
         let text = std::io::read_to_string(flate2::read::GzDecoder::new(file));
@@ -244,7 +246,7 @@ fn module(daemon: &Daemon, name: &str) -> Result<Response, Response> {
     let file = root
         .filter(|_| is_known)
         .and_then(|root| root.open_read(name).ok());
-    let file = file.ok_or_else(|| missing("there is no such module"))?;
+    let file = file.ok_or_else(|| missing("no such WebAssembly module"))?;
     Response::file("application/wasm", file).map_err(|e| Response::error(500, &e.to_string()))
 }
 
@@ -261,7 +263,7 @@ fn register(daemon: &mut Daemon, client: Option<Id>, request: &Request, now: Now
     id.ok_or_else(|| {
         Response::error(
             429,
-            "too many actions wait for the scheduler: see its error in the status",
+            "too many actions are pending; check `verwalter status` for a scheduler error",
         )
     })
 }
@@ -272,8 +274,10 @@ fn must_lead(daemon: &Daemon) -> Result<(), Response> {
         return Ok(());
     }
     let leader = status.leader.map(|id| daemon.name_of(id));
-    let leader = leader.map_or("there is none now".into(), |name| format!("that is {name}"));
-    let why = format!("only the leader takes actions: {leader}");
+    let leader = leader.map_or("there is currently no leader".into(), |name| {
+        format!("the leader is {name}")
+    });
+    let why = format!("only the leader accepts actions; {leader}");
     Err(Response::error(503, &why))
 }
 
@@ -281,7 +285,7 @@ fn preview(daemon: &mut Daemon, client: Id, request: &Request) -> Result<(), Res
     let action: Value = request.json()?;
     must_lead(daemon)?;
     if daemon.network.exchange().stable().is_none() {
-        let why = "the scheduler has made no schedule yet: try again in some seconds";
+        let why = "the scheduler has not produced a schedule yet; try again in a few seconds";
         return Err(Response::error(503, why));
     }
     match daemon.scheduling.preview(action, client) {
@@ -309,22 +313,23 @@ fn peer(daemon: &Daemon, hostname: &str) -> Result<SocketAddr, Response> {
     let mut peers = daemon.network.peers().iter();
     let known = peers.find(|(_, peer)| peer.hostname == hostname);
     let address = known.and_then(|(id, _)| daemon.network.address(*id));
-    address.ok_or_else(|| missing("no other machine has this name"))
+    address.ok_or_else(|| missing("no peer has this name; `verwalter nodes` lists the nodes"))
 }
 
 fn busy() -> Response {
-    Response::error(429, "too many others ask: try again in some seconds")
+    Response::error(429, "too many concurrent requests; try again in a few seconds")
 }
 
 fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Response> {
     let none = match source {
         Source::Changes => {
-            "there is no such log: the scheduler has told of no changes; verwalter_ctl events has the history"
+            "no such log: the scheduler has not reported any changes; `verwalter events` shows the cluster \
+             history"
         }
         Source::Role(_) => {
-            "there is no such log: this machine has not had the role; verwalter_ctl roles tells where it is"
+            "no such log: the role has never run on this node; `verwalter roles` shows where it runs"
         }
-        _ => "there is no such log (yet)",
+        _ => "no such log; it may not have been written yet",
     };
     let file = reader::open(&daemon.options.logs, source, name);
     let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
@@ -338,7 +343,7 @@ fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Resp
 fn containers(role: &str) -> Result<Response, Response> {
     let file = Root::open(instances::log::DIR).and_then(|root| root.open_read(format!("{role}.log")));
     let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
-    answer.map_err(|_| missing("there is no such log in /var/log/lithos/stderr"))
+    answer.map_err(|_| missing("no such log in /var/log/lithos/stderr"))
 }
 
 fn external(daemon: &Daemon, name: &str, path: &str) -> Result<Response, Response> {
@@ -348,9 +353,9 @@ fn external(daemon: &Daemon, name: &str, path: &str) -> Result<Response, Respons
     answer.map_err(|e| match e.kind() {
         ErrorKind::PermissionDenied => Response::error(
             403,
-            "no log-dirs in sandbox/ have this name, or the file cannot be read",
+            "this name is not in any log-dirs in sandbox/, or the file is unreadable",
         ),
-        _ => missing("there is no such log (yet)"),
+        _ => missing("no such log; it may not have been written yet"),
     })
 }
 
@@ -362,7 +367,7 @@ fn leader(daemon: &Daemon) -> Result<Response, Response> {
         None => {
             return Err(Response::error(
                 503,
-                "there is no leader now: try again in some seconds",
+                "the cluster has no leader; try again in a few seconds",
             ))
         }
     };

@@ -116,9 +116,14 @@ impl Carrier {
         self.error = match rules {
             Err(why) => Some(why),
             Ok(_) if options.keys.all().is_empty() => Some(
-                "accept.yaml: images are taken only in a cluster with a key (/etc/orchestration.key)".into(),
+                "accept.yaml: accepting images requires a cluster key; create /etc/orchestration.key or \
+                 pass --cluster-key"
+                    .into(),
             ),
-            Ok(_) if now >= self.start_at => self.start(options).err().map(|e| format!("the carrier: {e}")),
+            Ok(_) if now >= self.start_at => self
+                .start(options)
+                .err()
+                .map(|e| format!("cannot start the image distribution process: {e}")),
             Ok(_) => self.error.take(),
         };
     }
@@ -171,7 +176,9 @@ impl Carrier {
                     self.running = None;
                     self.start_at = now + (AGAIN.0 << self.failures.min(6)).min(AGAIN.1);
                     self.failures += 1;
-                    self.error = Some("the carrier has ended: its reason is in the log of verwalter".into());
+                    self.error = Some(
+                        "the image distribution process exited; see the verwalter log for the reason".into(),
+                    );
                     return false;
                 }
             }

@@ -28,7 +28,7 @@ pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
         for path in files.iter().map(|file| format!("{name}/{file}")) {
             if all.len() >= MOST || bytes > LARGEST {
                 return Err(format!(
-                    "more than {MOST} files or 32 MiB: compare them with rsync --dry-run --checksum"
+                    "cannot compare more than {MOST} files or 32 MiB; use `rsync --dry-run --checksum` instead"
                 ));
             }
             let digest = read_limited(&config.join(&path)).map(|text| {

@@ -60,72 +60,78 @@ pub enum Opt {
 /// The tool.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
-        Flag::new(Opt::Config, &["--config-dir"], "Scheduler, templates and metadata (default /etc/verwalter)").takes("dir"),
-        Flag::new(Opt::Storage, &["--storage-dir"], "What has to survive a restart (default /var/lib/verwalter)").takes("dir"),
-        Flag::new(Opt::Logs, &["--log-dir"], "Logs of deployments (default /var/log/verwalter)").takes("dir"),
-        Flag::new(Opt::Host, &["--host"], "Address to listen at (default 127.0.0.1)").takes("ip"),
-        Flag::new(Opt::Port, &["--port"], "Port of HTTP (TCP) and of the election (UDP), the same on all machines (default 8379)")
+        Flag::new(Opt::Config, &["--config-dir"], "Directory with the scheduler, templates and runtime metadata (default /etc/verwalter)").takes("dir"),
+        Flag::new(Opt::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("dir"),
+        Flag::new(Opt::Logs, &["--log-dir"], "Directory for deployment logs (default /var/log/verwalter)").takes("dir"),
+        Flag::new(Opt::Host, &["--host"], "Address to listen on (default 127.0.0.1)").takes("ip"),
+        Flag::new(Opt::Port, &["--port"], "Port for HTTP (TCP) and elections (UDP); must be the same on all nodes (default 8379)")
             .takes("port"),
-        Flag::new(Opt::Hostname, &["--hostname"], "Name of this machine in schedules (default its host name)").takes("name"),
-        Flag::new(Opt::Name, &["--name"], "Name by which browsers reach this machine (default that of --hostname); may be given several times, the last one is shown").takes("name"),
-        Flag::new(Opt::ProxyPath, &["--proxy-path"], "Path below which a proxy shows the pages, if its requests still have it")
+        Flag::new(Opt::Hostname, &["--hostname"], "Name of this node in schedules (default: the host name)").takes("name"),
+        Flag::new(Opt::Name, &["--name"], "DNS name under which browsers reach this node (default: the value of --hostname); if repeated, \
+            the last one is used in links").takes("name"),
+        Flag::new(Opt::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, if a reverse proxy does not strip it")
             .takes("path"),
-        Flag::new(Opt::Zone, &["--zone"], "Place of this machine, such as a room or a data centre: instances are spread over zones, then over machines")
+        Flag::new(Opt::Zone, &["--zone"], "Availability zone of this node, such as a rack or a data center. Instances are spread across \
+            zones, then across nodes")
             .takes("name"),
-        Flag::new(Opt::Cantal, &["--cantal"], "Where cantal-agent of this machine answers (default 127.0.0.1:22682)")
+        Flag::new(Opt::Cantal, &["--cantal"], "Address of the cantal agent on this node (default 127.0.0.1:22682)")
             .takes("ip:port"),
-        Flag::new(Opt::Lithos, &["--lithos"], "Metric files of lithos on this machine, which tell how services fare, without their ending (default /run/lithos/metrics)")
+        Flag::new(Opt::Lithos, &["--lithos"], "Path of the lithos metric files, without the extension; they provide the health of instances \
+            (default /run/lithos/metrics)")
             .takes("path"),
-        Flag::new(Opt::Limit, &["--time-limit"], "Longest time for all commands of a role together (default 180)").takes("seconds"),
-        Flag::new(Opt::Cluster, &["--cluster-name"], "Ignore machines with another cluster name").takes("name"),
-        Flag::new(Opt::Secret, &["--cluster-key"], "File with the secret of the cluster; packets without it are ignored, requests that change something refused (default /etc/orchestration.key, if it is there)")
+        Flag::new(Opt::Limit, &["--time-limit"], "Timeout for all commands of a role together (default 180)").takes("seconds"),
+        Flag::new(Opt::Cluster, &["--cluster-name"], "Ignore nodes with a different cluster name").takes("name"),
+        Flag::new(Opt::Secret, &["--cluster-key"], "Cluster key file. Packets and modifying requests without this key are rejected (default \
+            /etc/orchestration.key, if it exists)")
             .takes("file"),
-        Flag::new(Opt::MachineId, &["--override-machine-id"], "Identity instead of that in /etc/machine-id, for tests")
+        Flag::new(Opt::MachineId, &["--override-machine-id"], "Use this ID instead of /etc/machine-id, for tests")
             .takes("hex"),
-        Flag::new(Opt::Frontend, &["--default-frontend"], "Page of yours to show first: a directory below frontend/ of the configuration")
+        Flag::new(Opt::Frontend, &["--default-frontend"], "Custom web UI to show by default: a directory under frontend/ in the configuration")
             .takes("name"),
-        Flag::new(Opt::TryScheduler, &["--try-scheduler"], "Run the scheduler once with a saved state (what /v1/scheduler_input answers; - for standard input), print what it returns, and end")
+        Flag::new(Opt::TryScheduler, &["--try-scheduler"], "Run the scheduler once on input saved from /v1/scheduler_input (- for standard input), print \
+            the result and exit")
             .takes("file"),
-        Flag::new(Opt::DryRun, &["-n", "--dry-run"], "Print what would be rendered and executed, and change nothing"),
+        Flag::new(Opt::DryRun, &["-n", "--dry-run"], "Print what would be rendered and executed, without changing anything"),
         Flag::new(Opt::Sudo, &["--use-sudo"], "Start verwalter_render through sudo"),
-        Flag::new(Opt::ForceLeader, &["--debug-force-leader"], "Lead without being elected"),
-        Flag::new(Opt::Minority, &["--allow-minority-cluster"], "Elect a leader also when most machines do not answer"),
+        Flag::new(Opt::ForceLeader, &["--debug-force-leader"], "Act as the leader without an election"),
+        Flag::new(Opt::Minority, &["--allow-minority-cluster"], "Elect a leader even without a quorum"),
     ],
     manual: Manual {
         section: 8,
         description: &[
-            "Elects a leader among the machines that cantal-agent has found. The leader runs the scheduler, a function in Lua, \
-             whenever something has changed; its result says what runs where. Every machine takes its part of it, renders \
-             templates and runs the commands beside them.",
-            "The page at http://HOST:8379/ shows machines, roles and what is wrong. Programs find the same below /v1/.",
+            "Elects a leader among the nodes that the cantal agent has discovered. Whenever something \
+             changes, the leader runs the scheduler, a Lua function that returns which roles run on which \
+             nodes. Each node then renders the templates of its roles and runs their commands.",
+            "The web UI at http://HOST:8379/ shows nodes, roles and errors. The HTTP API under /v1/ \
+             provides the same data.",
         ],
         lists: &[
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "Ended by SIGTERM or SIGINT."),
-                    ("1", "The system does not let it work."),
-                    ("2", "Wrong usage."),
-                    ("3", "No machine id, a missing directory, or the address for UDP is taken."),
-                    ("81", "The address for HTTP is taken."),
+                    ("0", "Stopped by SIGTERM or SIGINT."),
+                    ("1", "A system error occurred."),
+                    ("2", "Invalid usage."),
+                    ("3", "The machine ID or a directory is missing, or the UDP address is in use."),
+                    ("81", "The HTTP address is in use."),
                 ],
             ),
             (
                 "FILES",
                 &[
-                    ("/etc/orchestration.key", "The secret of the cluster, for all its daemons and tools."),
+                    ("/etc/orchestration.key", "The cluster key, shared by all daemons and tools."),
                     ("/etc/verwalter/scheduler/v1/main.lua", "The scheduler."),
-                    ("/etc/verwalter/templates/", "What is rendered, and the commands that follow."),
-                    ("/etc/verwalter/runtime/", "What build tools write about versions."),
-                    ("/var/lib/verwalter/schedule/schedule.json", "The last schedule."),
-                    ("/var/lib/verwalter/election.json", "The last vote."),
+                    ("/etc/verwalter/templates/", "Templates, and the commands that apply them."),
+                    ("/etc/verwalter/runtime/", "Runtime metadata about the available versions."),
+                    ("/var/lib/verwalter/schedule/schedule.json", "The latest schedule."),
+                    ("/var/lib/verwalter/election.json", "The latest election vote of this node."),
                 ],
             ),
-            ("ENVIRONMENT", &[("RUST_LOG", "error, warn (default), info or debug."), ("CANTAL_PATH", "Where metrics about the daemon are written for cantal: a path without its ending.")]),
+            ("ENVIRONMENT", &[("RUST_LOG", "Log level: error, warn (default), info or debug."), ("CANTAL_PATH", "Path, without the extension, of the files in which the daemon writes its metrics for cantal.")]),
         ],
         see_also: &["verwalter_render(1)", "cantal-agent(8)", "lithos_switch(8)"],
     },
-    ..Tool::new("verwalter", "decides what runs where in a cluster")
+    ..Tool::new("verwalter", "schedules services across the nodes of a cluster")
 };
 
 /// What the command line asks for.
@@ -183,27 +189,26 @@ impl Options {
         let usage = |text: String| (TOOL.usage_exit, text);
         let host: IpAddr = last(Opt::Host)
             .map_or(Ok([127, 0, 0, 1].into()), |text| {
-                let wrong = format!("--host {text}: an IP address is expected, such as 127.0.0.1 or 0.0.0.0");
+                let wrong = format!("--host {text}: expected an IP address, such as 127.0.0.1 or 0.0.0.0");
                 text.parse().map_err(|_| wrong)
             })
             .map_err(usage)?;
         let port = last(Opt::Port)
             .map_or(Ok(8379), |text| {
                 let port: Option<u16> = text.parse().ok().filter(|port| *port > 0);
-                port.ok_or(format!("--port {text}: a number from 1 to 65535 is expected"))
+                port.ok_or(format!("--port {text}: expected a number from 1 to 65535"))
             })
             .map_err(usage)?;
         let cantal = last(Opt::Cantal)
             .map_or(Ok(([127, 0, 0, 1], 22682).into()), |text| {
-                let wrong =
-                    format!("--cantal {text}: address and port are expected, such as 127.0.0.1:22682");
+                let wrong = format!("--cantal {text}: expected an address and port, such as 127.0.0.1:22682");
                 text.parse().map_err(|_| wrong)
             })
             .map_err(usage)?;
         let cluster = last(Opt::Cluster).unwrap_or_default();
         if cluster.len() > LONGEST_NAME {
             return Err(usage(format!(
-                "--cluster-name has more than {LONGEST_NAME} bytes"
+                "--cluster-name is longer than {LONGEST_NAME} bytes"
             )));
         }
         let zone = zone(last(Opt::Zone).unwrap_or_default()).map_err(usage)?;
@@ -248,7 +253,7 @@ impl Options {
 fn zone(text: String) -> Result<String, String> {
     match text.len() > LONGEST_ZONE || text.chars().any(char::is_control) {
         true => Err(format!(
-            "--zone: one line of at most {LONGEST_ZONE} bytes is expected"
+            "--zone: expected one line of at most {LONGEST_ZONE} bytes"
         )),
         false => Ok(text),
     }
@@ -258,7 +263,7 @@ fn limit(text: String) -> Result<u64, String> {
     match text.parse::<u64>() {
         Ok(seconds @ 1..=86_400) => Ok(seconds * 1000),
         _ => Err(format!(
-            "--time-limit {text}: a number of seconds from 1 to 86400 is expected"
+            "--time-limit {text}: expected a number of seconds from 1 to 86400"
         )),
     }
 }

@@ -85,13 +85,13 @@ impl History {
                     .is_some_and(|since| now.steady >= since + ELECTION);
                 if was_lost || self.leader.as_deref() != Some(name) {
                     self.leader = Some(name.into());
-                    self.add(now.wall, &format!("{name} leads"));
+                    self.add(now.wall, &format!("{name} became the leader"));
                 }
             }
             None => {
                 let since = *self.lost.get_or_insert(now.steady);
                 if now.steady >= since + ELECTION && self.leader.take().is_some() {
-                    self.add(now.date(since), "no machine leads");
+                    self.add(now.date(since), "the cluster has no leader");
                 }
             }
         }
@@ -119,8 +119,8 @@ impl History {
             // Nothing is known of what runs on a machine that is silent or was removed.
             let is_silent = present.get(node).is_some_and(|(_, text)| text == SILENT);
             match is_known(node) && !is_silent {
-                true if text == SILENT => self.add(now.wall, &format!("{subject} answers again")),
-                true => self.add(now.wall, &format!("{subject} is well again")),
+                true if text == SILENT => self.add(now.wall, &format!("{subject} is up again")),
+                true => self.add(now.wall, &format!("{subject} is healthy again")),
                 false => {}
             }
         }
@@ -130,7 +130,7 @@ impl History {
 /// An action of an operator in one line: `shop retry version=v2`.
 pub fn asked(action: &Value) -> String {
     let Some(button) = action.get("button").and_then(Value::as_object) else {
-        return format!("an operator asks for {action}");
+        return format!("an operator requested {action}");
     };
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), String::from);
     let first = ["role", "action"]
@@ -143,7 +143,7 @@ pub fn asked(action: &Value) -> String {
     let words: Vec<String> = first
         .chain(rest.map(|(key, value)| format!("{key}={}", text(value))))
         .collect();
-    format!("an operator asks for {}", words.join(" "))
+    format!("an operator requested {}", words.join(" "))
 }
 
 #[cfg(test)]

@@ -354,7 +354,9 @@ impl Instances {
 
     /// Why nothing is known of the containers that run here.
     pub fn unseen(&self) -> Option<String> {
-        let why = "is older than 0.10 and does not tell how containers fare: crashes here are not noticed, and stop no upgrade";
+        let why =
+            "the running lithos is older than 0.10 and does not report instance health, so crashes on this \
+            node are not detected and do not stop a rolling update; upgrade lithos";
         self.lithos.is_old().then(|| why.into())
     }
 
@@ -419,7 +421,8 @@ impl Instances {
 /// What there is to say of a machine that the leader does not hear. If one of that name is `living`, it was installed anew.
 fn silent(node: &str, living: &BTreeSet<&str>) -> Trouble {
     let (kind, text) = match living.contains(node) {
-        true => (Kind::Other, format!("has a new id, and its former one still counts in elections: say on another machine \"cantal remove-host {node}\"")),
+        true => (Kind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
+            {node}\" on another node")),
         false => (Kind::Silent, instances::SILENT.into()),
     };
     Trouble {
@@ -433,7 +436,7 @@ fn silent(node: &str, living: &BTreeSet<&str>) -> Trouble {
 fn ailing(node: &str) -> Trouble {
     Trouble {
         node: node.into(),
-        text: format!("has errors, which its status tells: verwalter_ctl status --node {node}"),
+        text: format!("has errors, see `verwalter status --node {node}`"),
         kind: Kind::Errors,
         ..Trouble::default()
     }

@@ -41,7 +41,12 @@ impl LastVote {
 
     /// Durably, unless there is an [`error`](LastVote::error) afterwards.
     pub fn store(&mut self, durable: Durable) {
-        let why = |e| format!("{}: {e}: this machine cannot vote", self.file.display());
+        let why = |e| {
+            format!(
+                "cannot write {}: {e}; this node cannot vote in elections until that is fixed",
+                self.file.display()
+            )
+        };
         self.unsaved = self.write(durable).err().map(|e| (durable, why(e)));
     }
 

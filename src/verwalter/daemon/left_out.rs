@@ -78,12 +78,14 @@ fn reason(status: &Status, other: SocketAddr, own: Option<IpAddr>) -> Option<Str
     let is_of_us = |trouble: &&Trouble| own.is_some() && trouble.address == own;
     if let Some(Trouble { node, .. }) = status.troubles.iter().find(is_of_us) {
         return Some(format!(
-            "this machine is a copy of {node:.64}, with the same id, and takes no part: give it its own /etc/machine-id, and restart it"
+            "this node has the same machine ID as {node:.64} and is excluded from the cluster; give it its \
+             own /etc/machine-id and restart it"
         ));
     }
     status.leader.is_object().then(|| {
         format!(
-            "{} has a leader, but no packets come from there: open UDP port {} both ways, and compare /etc/orchestration.key and the names of the clusters",
+            "{} has a leader, but no election packets arrive from that node; open UDP port {} in both \
+             directions, and check that /etc/orchestration.key and the cluster name match",
             other.ip(),
             other.port()
         )

@@ -174,7 +174,8 @@ impl Daemon {
             .map_err(|e| fail(format!("signals: {e}")))?;
         if options.keys.all().is_empty() && !options.address.ip().is_loopback() {
             log::warn!(
-                "there is no --cluster-key, nor /etc/orchestration.key: whoever reaches {} can tell the cluster what to do",
+                "no cluster key is set, so anyone who can reach {} can control the cluster; create \
+                 /etc/orchestration.key or pass --cluster-key",
                 options.address
             );
         }
@@ -194,7 +195,10 @@ impl Daemon {
         server.listen(address).map_err(|e| {
             (
                 NO_HTTP,
-                format!("{address}: {e} (another verwalter? --host and --port choose where to listen)"),
+                format!(
+                    "cannot listen on {address}: {e}; stop the other verwalter if one is running, or change \
+                    --host or --port"
+                ),
             )
         })?;
         Ok(Daemon {
@@ -214,9 +218,10 @@ impl Daemon {
             in_force,
             instances,
             ask_at: now.steady,
-            cantal: Err("has not answered yet".into()),
+            cantal: Err("no response yet".into()),
             key_error: None,
-            challenges: Challenges::new().map_err(|e| fail(format!("random numbers: {e}")))?,
+            challenges: Challenges::new()
+                .map_err(|e| fail(format!("cannot generate random numbers: {e}")))?,
             own_metrics: OwnMetrics::open(),
             started: now,
             served: api::Served::default(),
@@ -344,7 +349,7 @@ impl Daemon {
         if let (false, Err(why)) = (begins, &self.cantal) {
             errors.insert(
                 ErrorSubject::Cantal,
-                format!("cantal-agent at {}: {why}", self.options.cantal),
+                format!("cannot query the cantal agent at {}: {why}", self.options.cantal),
             );
         }
         errors.extend(
@@ -457,8 +462,10 @@ impl Daemon {
             .scheduling
             .set_epoch(status.is_leader.then_some(status.epoch))
         {
-            let answer =
-                http::Response::error(503, "this machine does not lead any more: ask the new leader");
+            let answer = http::Response::error(
+                503,
+                "this node is no longer the leader; send the request to the new leader",
+            );
             self.server.answer(id, answer);
         }
     }
@@ -505,10 +512,12 @@ impl Daemon {
             .stable()
             .filter(|_| self.network.status().is_leader);
         let Some(present) = present else {
-            return Err("only the leader can do this, when it has made a schedule of its own");
+            return Err(
+                "only the leader can roll back the schedule, and only after its scheduler has produced one",
+            );
         };
         if self.scheduling.scheduler().is_running() {
-            return Err("the scheduler is running: try again in a second");
+            return Err("the scheduler is running; try again in a second");
         }
         let data = rollback::data(earlier.data(), present.data());
         let schedule = Schedule::new(data, now.wall, self.options.id);

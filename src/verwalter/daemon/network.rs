@@ -100,10 +100,10 @@ impl Network {
         poller.add(&socket, token, Interest::Read).map_err(taken)?;
         let last_vote = LastVote::new(&options.storage);
         let durable = last_vote.load().unwrap_or_else(|e| {
-            log::error!("{e}: starting as one that has never voted");
+            log::error!("{e}; starting without the saved election vote");
             Durable::default()
         });
-        let seed = random::bytes().map_err(|e| format!("random numbers: {e}"))?;
+        let seed = random::bytes().map_err(|e| format!("cannot generate random numbers: {e}"))?;
         let mut random = Random::new(u64::from_ne_bytes(seed));
         let codec = Codec {
             cluster: options.cluster.clone(),
@@ -188,7 +188,8 @@ impl Network {
         let twins = self.gate.twins(now).filter_map(|twins| {
             let (copy, resident) = (twins.copy, twins.resident);
             let text = format!(
-                "has a copy at {copy}, which has the same id and takes no part while {resident} answers: give it its own /etc/machine-id"
+                "has a clone at {copy}, which has the same machine ID and is excluded while {resident} is \
+                 up; give the clone its own /etc/machine-id"
             );
             Some(Trouble {
                 node: self.peers().get(&twins.id)?.hostname.clone(),
@@ -231,7 +232,7 @@ impl Network {
         let since = self.lost.filter(|since| now < since + ELECTION)?;
         let known = self.election.known();
         let quorum = known / 2 + 1;
-        let mut text = format!("no leader has been elected yet; a majority is {quorum} of {known} nodes");
+        let mut text = format!("no leader has been elected yet; the quorum is {quorum} of {known} nodes");
         let is_silent = |id: &MachineId| self.heard_at.get(id).is_none_or(|at| *at < since);
         let silent = self.peers().iter().filter(|(id, _)| is_silent(id));
         let silent: Vec<&str> = silent.map(|(_, peer)| &*peer.hostname).collect();
@@ -249,14 +250,20 @@ impl Network {
         let before = self.election.known() as usize;
         if before > known && 2 * answer <= before {
             return Some(format!(
-                "no machine leads: {answer} of the {before} that there were before the start of verwalter answer, more than half are needed. If the others are gone for good, and not only cut off: remove {}, and restart verwalter",
+                "no quorum: {answer} of the {before} nodes known before verwalter started are up, and \
+                 electing a leader needs more than half. If the others are permanently gone and not just \
+                 partitioned, delete {} and restart verwalter",
                 self.last_vote.file().display()
             ));
         }
         Some(match 2 * answer > known {
-            true => "no machine has been elected: nothing is decided, what runs goes on. The status of each machine tells if it cannot vote".into(),
+            true => "no leader has been elected, so scheduling is paused while running instances continue; \
+                check `verwalter status` on each node for voting errors"
+                .into(),
             false => format!(
-                "no machine leads: {answer} of {known} answer, more than half are needed. Silent: {}. What is gone for good, and not only cut off, is removed with \"cantal remove-host NAME\"",
+                "no quorum: {answer} of {known} nodes are up, and electing a leader needs more than half. \
+                 Unreachable: {}. If a node is permanently gone and not just partitioned, remove it with \
+                 \"cantal remove-host NAME\"",
                 silent.join(", ")
             ),
         })

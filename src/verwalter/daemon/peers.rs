@@ -94,8 +94,14 @@ impl Peers {
         (self.unanswered() > 0).then(|| {
             let addresses = self.unanswered.join(", ");
             match leads() {
-                true => format!("this machine decides alone: no cantal-agent answers at {addresses}, where --join says that there are others; if there are none, start it without"),
-                false => format!("no cantal-agent answers at {addresses}; \"cantal add-host IP:PORT\" tells a new address, \"cantal remove-host IP:PORT\" forgets one"),
+                true => format!(
+                    "this node is scheduling alone, because the cantal agents at {addresses} (from --join) \
+                    are unreachable; if there are no other nodes, start the cantal agent without --join"
+                ),
+                false => format!(
+                    "no cantal agent is reachable at {addresses}; add a new address with \"cantal add-host \
+                    IP:PORT\", or remove an old one with \"cantal remove-host IP:PORT\""
+                ),
             }
         })
     }
@@ -136,7 +142,7 @@ pub fn one_name(peers: &BTreeMap<MachineId, Peer>, own: (&str, SocketAddr), now:
             let show =
                 |address: Option<SocketAddr>| address.map_or("?".into(), |address| address.to_string());
             return Some(format!(
-                "two machines are called {}, {} and {}: each does the work of both; give one of them another name (--hostname)",
+                "two nodes are named {} ({} and {}), so both run the same instances; rename one with --hostname",
                 peer.hostname,
                 show(first),
                 show(peer.address)
@@ -188,7 +194,7 @@ struct Entry {
 ///
 /// Errors: it is no such list at all.
 pub fn read(answer: &[u8], me: MachineId, port: u16) -> Result<List, String> {
-    let reply: Reply = serde_json::from_slice(answer).map_err(|e| format!("its list of peers: {e}"))?;
+    let reply: Reply = serde_json::from_slice(answer).map_err(|e| format!("invalid peer list: {e}"))?;
     let entries = reply
         .peers
         .into_iter()

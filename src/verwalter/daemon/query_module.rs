@@ -108,11 +108,11 @@ impl QueryModule {
         if !self.is_there() {
             return Err(Response::error(
                 500,
-                "there is no scheduler/v1/query.wasm to answer this",
+                "this request needs scheduler/v1/query.wasm, which does not exist",
             ));
         }
         if self.queries.all().count() >= MOST {
-            let why = format!("{MOST} questions are at work: try again in a second");
+            let why = format!("{MOST} queries are already running; try again in a second");
             return Err(Response::error(503, &why));
         }
         let question = self.question(schedule, "query", json!({ "path": path, "body": body }));

@@ -103,7 +103,7 @@ impl Daemon {
             Some(Question::Schedule(from)) => {
                 let schedule = answer.and_then(|body| Schedule::read(&body));
                 if let Err(e) = &schedule {
-                    log::warn!("schedule of {}: {e}", self.name_of(from));
+                    log::warn!("cannot fetch the schedule from {}: {e}", self.name_of(from));
                 }
                 self.network.fetched(from, schedule.ok().map(Rc::new), now.steady);
             }
@@ -152,7 +152,7 @@ fn unpacked(answer: Answer) -> Result<Vec<u8>, String> {
     let mut packed = GzDecoder::new(&*answer.body).take(MAX_SIZE as u64 + 1);
     let size = packed.read_to_end(&mut body).map_err(|e| e.to_string())?;
     match size > MAX_SIZE {
-        true => Err("the answer is too long".into()),
+        true => Err("the response is too large".into()),
         false => Ok(body),
     }
 }

@@ -184,7 +184,11 @@ impl Scheduling {
                     }
                 }
                 Event::SetAside(action) => {
-                    log::warn!("action {} was set aside: {}", action.id, action.error);
+                    log::warn!(
+                        "skipped action {} because the scheduler failed on it: {}",
+                        action.id,
+                        action.error
+                    );
                     let answer = Response::error(500, &action.error);
                     decided
                         .answers

@@ -132,7 +132,7 @@ fn silent_zones(daemon: &Daemon, now: Now) -> Vec<(String, String)> {
         (
             format!("zone {zone}"),
             format!(
-                "all its {} machines are silent: the link to it may be cut",
+                "all {} nodes in this zone are unreachable; check the network link to the zone",
                 all.len()
             ),
         )

@@ -79,7 +79,7 @@ pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
 /// A backup. Errors: there is none of this name, or it is broken.
 pub fn read(storage: &Path, name: &str) -> Result<Schedule, String> {
     let file = path(storage, name).and_then(|path| std::fs::File::open(path).ok());
-    let file = file.ok_or("no such schedule backup; `verwalter backups` lists them")?;
+    let file = file.ok_or("no such schedule backup; `verwalter diff list` lists them")?;
     let mut text = Vec::new();
     let unpacked = GzDecoder::new(file)
         .take(MAX_SIZE as u64 + 1)

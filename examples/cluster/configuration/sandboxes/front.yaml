@@ -1,4 +1,4 @@
-# The proxy has an address of its own, which goes with it from machine to machine.
+# The proxy has a floating IP address, which moves with it between nodes.
 image-dir: /var/lib/lithos/images/front
 allow-users: [1]
 allow-groups: [0]

@@ -1,4 +1,4 @@
-# What the site may do on a machine: no more than this, whatever verwalter says.
+# Limits for the site on each node. The schedule cannot override them.
 image-dir: /var/lib/lithos/images/site
 allow-users: [1]
 allow-groups: [0]

@@ -4,5 +4,5 @@ user-id: 1
 volumes:
   /tmp: !Tmpfs {}
   /backends: !Readonly /backends
-# Backends are names of machines.
+# Backends are listed by node name.
 hosts-file: {copy-from-host: true}

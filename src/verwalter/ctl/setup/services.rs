@@ -33,7 +33,10 @@ pub fn prepare_lithos() -> Result<(), String> {
         .any(|line| line.starts_with("devfs") && !line.contains(LITHOS_DEVICES));
     if !has_own_devices && !Path::new(LITHOS_DEVICES).join("null").exists() {
         create_devices().map_err(|reason| {
-            format!("cannot create the devices that lithos needs: {reason}; run \"lithos_mkdev {LITHOS_DEVICES}\" as root, then repeat this command")
+            format!(
+                "cannot create the devices that lithos needs: {reason}; run \"lithos mkdev \
+                {LITHOS_DEVICES}\" as root, then repeat this command"
+            )
         })?;
         say(&format!("created {LITHOS_DEVICES}"))?;
     }

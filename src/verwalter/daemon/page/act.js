@@ -38,7 +38,7 @@ export function ask(title, question, what) {
   const dialog = el("dialog", { "aria-label": title, onclose: () => { closed.abort(); dialog.remove(); } },
     el("h2", {}, title), question ? el("p", {}, question) : null, more,
     // The key that has opened this does not do it as well when it is held down.
-    el("p", { class: "buttons" }, el("button", { class: "primary", onclick: go }, "Do it"),
+    el("p", { class: "buttons" }, el("button", { class: "primary", onclick: go }, "Confirm"),
       el("button", { autofocus: true, onclick: () => dialog.close() }, "Cancel")));
   document.body.append(dialog);
   dialog.showModal();
@@ -50,7 +50,7 @@ export async function press(title, button, question) {
   const action = { button };
   // The scheduler may take its time to answer, so there is no time limit; the page can be used meanwhile.
   const { more, signal } = ask(title, question, () => post("/v1/wait_action", action, new AbortController().signal));
-  show(more, el("p", { class: "quiet" }, "What does it change?"));
+  show(more, el("p", { class: "quiet" }, "Previewing changes…"));
   try {
     show(more, difference(await post("/v1/try_action", action, signal)));
   } catch (error) {
@@ -75,9 +75,9 @@ function difference({ changes, notes, answer, log }) {
   const groups = together(list(changes));
   return [
     list(notes).map(note => el("p", {}, brief(note))),
-    answer === null ? null : el("p", {}, `Its answer: ${brief(answer)}`),
-    groups.length ? el("ul", { class: "changes" }, groups.map(change)) : el("p", {}, "Nothing changes on any machine now."),
-    log ? el("details", {}, el("summary", {}, "What the scheduler prints"), el("pre", {}, log)) : null,
+    answer === null ? null : el("p", {}, `Scheduler response: ${brief(answer)}`),
+    groups.length ? el("ul", { class: "changes" }, groups.map(change)) : el("p", {}, "No changes on any node."),
+    log ? el("details", {}, el("summary", {}, "Scheduler output"), el("pre", {}, log)) : null,
   ];
 }
 

@@ -4,7 +4,7 @@ import { plot } from "./plot.js";
 import { list, object } from "./schedule.js";
 
 /** Units of what is always asked for, and their names. All else is named by the schedule. */
-const KNOWN = { cpu: { label: "Processor time", unit: "%", scale: 1e-4 }, memory: { label: "Memory", unit: "B", scale: 1 } };
+const KNOWN = { cpu: { label: "CPU usage", unit: "%", scale: 1e-4 }, memory: { label: "Memory", unit: "B", scale: 1 } };
 /** Curves in a plot; those with the greatest values stay. */
 const MOST = 16;
 const STEP = 5000;
@@ -47,12 +47,12 @@ function draw(place, role, answer) {
     const scaled = series.map(({ name, values }) => ({ name, values: values.map(value => value === null ? null : value * scale) }));
     return plot({ label, unit, times, series: scaled });
   });
-  show(place, plots.length ? [el("h2", {}, "The last ten minutes"), el("div", { class: "plots" }, plots)] : null);
+  show(place, plots.length ? [el("h2", {}, "Metrics of the last 10 minutes"), el("div", { class: "plots" }, plots)] : null);
 }
 
 /** Draws into an element, again and again. */
 export function charts(place, role) {
   // Without cantal the rest of the page is as true as before.
   const ask = () => get(`/v1/role_metrics/${encodeURIComponent(role)}`).catch(error => ({ error }));
-  live(ask, 10, answer => answer.error ? show(place, el("p", { class: "quiet" }, `No measurements: ${answer.error.message}`)) : draw(place, role, answer));
+  live(ask, 10, answer => answer.error ? show(place, el("p", { class: "quiet" }, `Cannot load metrics: ${answer.error.message}`)) : draw(place, role, answer));
 }

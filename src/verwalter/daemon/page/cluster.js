@@ -27,14 +27,14 @@ function machines(status, peers) {
 
 function condition(node, data, now) {
   const drained = object(data.drained)[node.hostname], [first] = node.troubles;
-  if (node.alive === false) return ["bad", `silent${since(now, node.since)}`];
+  if (node.alive === false) return ["bad", `unreachable${since(now, node.since)}`];
   if (node.ails) return ["bad", "has errors"];
   if (first) return ["bad", `${first.role} ${String(first.text).split(/[:,]| at /)[0]}`.trim()];
-  if (drained) return ["warn", Object.keys(object(drained.left)).length ? "being drained" : `drained${since(now, drained.since)}`];
-  if (node.alive && !node.applied) return ["warn", "being changed"];
-  if (node.alive) return ["good", `answers${since(now, node.since)}`];
+  if (drained) return ["warn", Object.keys(object(drained.left)).length ? "draining" : `drained${since(now, drained.since)}`];
+  if (node.alive && !node.applied) return ["warn", "applying changes"];
+  if (node.alive) return ["good", `up${since(now, node.since)}`];
   const heard = node.last_report_direct;
-  return heard ? ["quiet", `heard ${duration((now - heard) / 1000)} ago`] : ["quiet", "the leader knows more"];
+  return heard ? ["quiet", `last seen ${duration((now - heard) / 1000)} ago`] : ["quiet", "see the leader for status"];
 }
 
 /** Tiles; of many machines only for those that need a look. */
@@ -52,7 +52,7 @@ function machine(node, data, now) {
   const number = roles.flatMap(daemons).reduce((sum, [, daemon]) => sum + instances(daemon), 0);
   const [mark, state] = condition(node, data, now);
   return el("a", { class: `tile machine ${mark}`, href: node.here ? "/" : home(node.name) },
-    el("b", {}, node.hostname, node.leads ? el("span", { class: "leads" }, "leads") : null),
+    el("b", {}, node.hostname, node.leads ? el("span", { class: "leads" }, "leader") : null),
     el("span", { class: mark }, state),
     el("span", { class: "quiet" }, `${count(roles.length, "role")}${number ? `, ${count(number, "instance")}` : ""}${node.zone ? `, ${node.zone}` : ""}`),
     numbers(object(object(data.nodes)[node.hostname]).shortinfo));
@@ -68,10 +68,10 @@ function alike(all, key) {
 /** What an operator has to know at once, the worst first. `others`: what machines with errors say. */
 function problems(status, others, all, data, now) {
   const found = { bad: [], warn: [] }, add = (mark, ...what) => found[mark].push(el("li", { class: mark }, what));
-  const part = status.partition, few = part ? `${part.reachable} of ${part.known} machines answer` : "most machines do not answer";
-  if (!status.leader) add("bad", "No machine leads: nothing is decided, what runs goes on.");
-  if (status.minority) add("bad", `This is a minority: ${few}.`);
-  for (const node of all.filter(node => node.alive === false)) add("bad", `${node.hostname} does not answer${since(now, node.since)}.`);
+  const part = status.partition, few = part ? `${part.reachable} of ${part.known} nodes are up` : "most nodes are unreachable";
+  if (!status.leader) add("bad", "The cluster has no leader. Scheduling is paused, and running instances continue.");
+  if (status.minority) add("bad", `This partition has no quorum: ${few}.`);
+  for (const node of all.filter(node => node.alive === false)) add("bad", `${node.hostname} is unreachable${since(now, node.since)}.`);
   for (const [name, why] of Object.entries(object(status.problems))) add("bad", `${name}: ${why}`);
   for (const node of all.filter(node => node.alive !== false)) {
     const said = node.here ? status : others.get(node.hostname);
@@ -80,7 +80,7 @@ function problems(status, others, all, data, now) {
   }
   const told = all.flatMap(node => node.troubles.map(one => [one, node])).filter(([{ kind }]) => kind !== "errors" && kind !== "silent");
   for (const [[one, node], ...same] of alike(told, ([{ node, role, daemon, text }]) => role ? `${role}/${daemon} ${String(text).split(",")[0]}` : node)) {
-    add("bad", trouble(one, node), same.length ? `; likewise on ${count(same.length, "other machine")}` : null);
+    add("bad", trouble(one, node), same.length ? `; also on ${count(same.length, "other node")}` : null);
   }
   // Only the leader knows a machine by the name that it has from --hostname.
   for (const one of wrong(status).filter(one => !all.some(node => node.hostname === one.node))) add("bad", trouble(one));
@@ -88,12 +88,12 @@ function problems(status, others, all, data, now) {
     if (object(data.upgrades[name]).failed) add("warn", el("a", { href: address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
   }
   if (!status.has_key && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname)) {
-    add("warn", "The cluster has no key: whoever sees this page can press its buttons.");
+    add("warn", "No cluster key is set, so anyone who can open this page can control the cluster.");
   }
   for (const why of Object.values(object(status.warnings))) add("warn", why);
   const both = [...found.bad, ...found.warn];
   return [
-    found.bad.length ? el("h1", { class: "bad" }, count(found.bad.length, "problem")) : el("h1", { class: "good" }, both.length ? "Nothing fails." : "All is well."),
+    found.bad.length ? el("h1", { class: "bad" }, count(found.bad.length, "problem")) : el("h1", { class: "good" }, both.length ? "Healthy, with warnings" : "Healthy"),
     both.length ? el("div", { class: "problems" }, some(both, MOST, items => el("ul", {}, items))) : null,
   ];
 }
@@ -110,8 +110,8 @@ function troubles(status, node, add) {
     add("bad", link(role), `${same.length ? ` and ${count(same.length, "other role")}` : ""} failed on ${where}: ${first(role.error)}`);
   }
   for (const role of status.own_roles) {
-    if (role.drift.length) add("warn", link(role), `: files were changed by hand on ${where}: ${role.drift.join(", ")}`);
-    if (role.is_held) add("warn", link(role), `: an earlier state holds on ${where}.`);
+    if (role.drift.length) add("warn", link(role), `: files were modified outside verwalter on ${where}: ${role.drift.join(", ")}`);
+    if (role.is_held) add("warn", link(role), `: restored to an earlier state on ${where}.`);
   }
 }
 
@@ -119,10 +119,10 @@ function troubles(status, node, add) {
 function fares(name, data, status, statuses) {
   const sick = wrong(status).filter(one => one.role === name);
   const failed = statuses.filter(([, said]) => said.failed_roles.includes(name)).map(([host]) => host);
-  const hosts = new Set([...sick.map(one => one.node), ...failed]), where = hosts.size > 1 ? count(hosts.size, "machine") : [...hosts][0];
+  const hosts = new Set([...sick.map(one => one.node), ...failed]), where = hosts.size > 1 ? count(hosts.size, "node") : [...hosts][0];
   const problem = Object.entries(object(status.problems)).find(([about]) => about.split("/")[0] === name);
-  if (hosts.size) return [["bad", `${sick.length ? String(sick[0].text).split(":")[0] : "fails"} on ${where}`], hosts];
-  return [problem ? ["bad", String(problem[1]).split(":")[0]] : upgrade(data, name) ?? (status.leader ? ["good", "well"] : ["quiet", "unknown"]), hosts];
+  if (hosts.size) return [["bad", `${sick.length ? String(sick[0].text).split(":")[0] : "failed"} on ${where}`], hosts];
+  return [problem ? ["bad", String(problem[1]).split(":")[0]] : upgrade(data, name) ?? (status.leader ? ["good", "healthy"] : ["quiet", "unknown"]), hosts];
 }
 
 function role(name, data, silent, [[mark, state], sick]) {
@@ -130,9 +130,9 @@ function role(name, data, silent, [[mark, state], sick]) {
   const isBad = ([host]) => silent.has(host) || sick.has(host), number = running => running.reduce((sum, [, daemon]) => sum + instances(daemon), 0);
   const place = ([host, running]) =>
     el("span", { class: `place ${isBad([host]) ? "bad" : ""}` }, host, running.length ? el("b", {}, ` ${number(running)}`) : null);
-  const where = all.length <= MOST ? all.map(place) : [`${count(all.length, "machine")} `, all.filter(isBad).slice(0, MOST).map(place)];
+  const where = all.length <= MOST ? all.map(place) : [`${count(all.length, "node")} `, all.filter(isBad).slice(0, MOST).map(place)];
   return el("tr", {}, el("td", {}, el("a", { href: address(name) }, title), badge ? el("span", { class: "badge" }, badge) : null),
-    el("td", {}, version ?? "–"), el("td", { class: mark }, state), el("td", {}, all.length ? where : el("span", { class: "quiet" }, "nowhere")),
+    el("td", {}, version ?? "–"), el("td", { class: mark }, state), el("td", {}, all.length ? where : el("span", { class: "quiet" }, "not scheduled")),
     el("td", { class: "wide" }, numbers(shortinfo)));
 }
 
@@ -140,17 +140,17 @@ async function draw(status) {
   const { peers, data, pending } = await more(status), others = await troubled(peers), waiting = pending.length;
   const all = machines(status, peers), names = roleNames(data), now = status.peers_timestamp ?? Date.now();
   const silent = new Set(all.filter(node => node.alive === false).map(node => node.hostname)), statuses = [...others, [status.hostname, status]];
-  const again = () => ask("Render everything on this machine again", "", () => post("/v1/force_render_all", null));
+  const again = () => ask("Reapply all roles on this node", "", () => post("/v1/force_render_all", null));
   show(main,
     problems(status, others, all, data, now),
-    waiting ? el("p", {}, `${count(waiting, "action")} wait${waiting === 1 ? "s" : ""} for the scheduler.`) : null,
+    waiting ? el("p", {}, `${count(waiting, "action")} ${waiting === 1 ? "is" : "are"} waiting for the scheduler.`) : null,
     el("h2", {}, count(names.length, "role")),
-    names.length ? table(["Role", "Version", "State", "Runs on", ""], names.map(name => role(name, data, silent, fares(name, data, status, statuses))))
+    names.length ? table(["Role", "Version", "State", "Nodes", ""], names.map(name => role(name, data, silent, fares(name, data, status, statuses))))
       : el("p", { class: "quiet" }, "The schedule has no roles yet."),
-    el("h2", {}, `${count(all.length, "machine")}${silent.size ? `, ${silent.size} silent` : ""}`),
+    el("h2", {}, `${count(all.length, "node")}${silent.size ? `, ${silent.size} unreachable` : ""}`),
     tiles(all, data, now),
-    el("h2", {}, `This machine: ${status.hostname}`),
-    el("p", { class: "buttons" }, orders(status, data), el("button", { onclick: again }, "Render everything on this machine again"), measurements(status, "/")));
+    el("h2", {}, `This node: ${status.hostname}`),
+    el("p", { class: "buttons" }, orders(status, data), el("button", { onclick: again }, "Reapply all roles on this node"), measurements(status, "/")));
 }
 
 document.addEventListener("acted", live("/v1/status", 2, draw));

@@ -5,7 +5,7 @@ import { table } from "./view.js";
 
 const main = document.querySelector("main");
 const MOST = 500;
-const find = el("input", { type: "search", placeholder: "Role, machine …", "aria-label": "Search" });
+const find = el("input", { type: "search", placeholder: "Filter by role or node", "aria-label": "Search" });
 const rows = el("div");
 let events = [];
 
@@ -17,13 +17,13 @@ export function found(events, words) {
 
 function draw() {
   const some = found(events, find.value).slice(0, MOST);
-  show(rows, some.length ? table(["Time", "What"], some.map(({ time, text }) => {
+  show(rows, some.length ? table(["Time", "Event"], some.map(({ time, text }) => {
     const date = new Date(Number(time) || 0);
     return el("tr", {}, el("td", {}, el("time", { datetime: date.toISOString() }, date.toLocaleString())), el("td", {}, text));
-  })) : el("p", { class: "quiet" }, "Nothing has happened."));
+  })) : el("p", { class: "quiet" }, "No events."));
 }
 
 show(main);
-main.append(el("h1", {}, "History of the cluster"), el("p", {}, find), rows);
+main.append(el("h1", {}, "Cluster history"), el("p", {}, find), rows);
 find.addEventListener("input", draw);
 live("/v1/events", 5, said => { events = said; draw(); });

@@ -52,9 +52,9 @@ export function follow(url, from) {
           [end, rest, decoder] = [0, "", new TextDecoder()];
         }
       }
-      note.textContent = lines.firstChild ? "" : "Nothing is written there yet.";
+      note.textContent = lines.firstChild ? "" : "The log is empty.";
     } catch (error) {
-      note.textContent = `The log cannot be read: ${error.message}`;
+      note.textContent = `Cannot read the log: ${error.message}`;
     }
     setTimeout(turn, PAUSE);
   }

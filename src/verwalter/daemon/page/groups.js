@@ -33,9 +33,9 @@ function section(tools, group, state) {
   const others = about.versions.filter(version => version !== state.version);
   const way = version => object(object(info[version]).group_pipelines)[group];
   const rows = others.map(version => el("tr", {}, el("td", {}, version), el("td", {}, stages(way(version))), el("td", {},
-    button(`Update ${group} to ${version}`, { action: "start_update", group, to_version: version }, "Stage by stage."),
-    button(`Switch ${group} to ${version} at once`, { action: "force_version", group, to_version: version },
-      "Without any stage, all instances at the same time."))));
+    button(`Update ${group} to ${version}`, { action: "start_update", group, to_version: version }, "The update runs stage by stage."),
+    button(`Switch ${group} to ${version} immediately`, { action: "force_version", group, to_version: version },
+      "All instances are replaced at the same time, without update stages."))));
   return el("section", { class: "tile group" },
     el("b", {}, group, el("span", { class: "quiet" }, ` ${text(state.version) ?? "–"}`)),
     state.update ? update(tools, group, object(state.update)) : null,
@@ -43,7 +43,7 @@ function section(tools, group, state) {
     services(tools, group, state),
     el("p", { class: "buttons" },
       state.auto_update ? button(`Stop automatic updates of ${group}`, { action: "disable_auto_update", group })
-        : button(`Update ${group} automatically`, { action: "enable_auto_update", group }, "Each new version is rolled out by itself."),
+        : button(`Update ${group} automatically`, { action: "enable_auto_update", group }, "Each new version is rolled out automatically."),
       button(`Delete ${group}`, { action: "delete_group", group }, `Delete the group ${group} with all of its services?`, "bad")));
 }
 
@@ -56,7 +56,7 @@ function update(tools, group, state) {
     tools.button(title, { action: "update_action", group, update_action, step: state.step }, question);
   const back = state.direction === "backward", stands = ["pause", "error"].includes(state.direction);
   const mode = back ? stage.backward_mode : stage.forward_mode;
-  const how = { __proto__: null, pause: "paused", error: "failed", backward: "goes back" }[state.direction];
+  const how = { __proto__: null, pause: "paused", error: "failed", backward: "rolling back" }[state.direction];
   return el("div", {},
     el("p", {}, `${text(state.source_ver)} → ${text(state.target_ver)}`,
       how ? el("span", { class: "warn" }, ` ${how}`) : null),
@@ -66,9 +66,9 @@ function update(tools, group, state) {
     })),
     el("p", { class: "buttons" },
       mode === "manual" && !stands ? act("Proceed", "proceed") : null,
-      String(mode).startsWith("ack") && !stands ? [act("It is done", "ack"), act("It failed", "error")] : null,
-      stands ? act("Go on", "resume") : act("Pause", "pause"),
-      back ? null : act("Go back", "revert", `Back to ${text(state.source_ver)}, stage by stage.`),
+      String(mode).startsWith("ack") && !stands ? [act("Mark as done", "ack"), act("Mark as failed", "error")] : null,
+      stands ? act("Resume", "resume") : act("Pause", "pause"),
+      back ? null : act("Roll back", "revert", `Roll back to ${text(state.source_ver)}, stage by stage.`),
       act("Skip this stage", "skip")));
 }
 
@@ -76,22 +76,22 @@ function services(tools, group, { services, version }) {
   const { all, button, form, tell } = tools;
   const hosts = [...new Set([...Object.keys(object(all.data.nodes)), ...all.peers.map(peer => peer.hostname)])].sort();
   const box = (host, checked) => el("label", {}, el("input", { type: "checkbox", name: "servers", value: host, checked }), ` ${host}`);
-  const machines = chosen => el("fieldset", {}, el("legend", { class: "quiet" }, "Machines"),
+  const machines = chosen => el("fieldset", {}, el("legend", { class: "quiet" }, "Nodes"),
     hosts.map(host => box(host, chosen.includes(host))));
-  const number = value => field("On each", el("input", { name: "number", type: "number", min: 0, required: true, value }));
+  const number = value => field("Instances per node", el("input", { name: "number", type: "number", min: 0, required: true, value }));
   const rows = Object.entries(object(services)).map(([service, state]) => {
     const servers = list(object(state).servers).map(String), each = Number(object(state).number_per_server) || 0;
     const kind = service === state.service ? null : el("span", { class: "quiet" }, ` ${text(state.service)}`);
     return el("tr", {}, el("td", {}, service, kind),
       el("td", { class: "number" }, each), el("td", {}, servers.join(", ") || "–"),
       el("td", {}, el("details", {}, el("summary", {}, "Change"),
-        form("Set number", data => {
+        form("Set instances", data => {
           const number_per_server = Number(data.get("number"));
-          tell(`${service}: ${number_per_server} on each machine`,
+          tell(`${service}: ${number_per_server} per node`,
             { action: "set_number_per_server", group, service, number_per_server });
         }, number(each)),
-        form("Set machines", data => {
-          tell(`${service}: other machines`, { action: "set_servers", group, service, servers: data.getAll("servers") });
+        form("Set nodes", data => {
+          tell(`${service}: set nodes`, { action: "set_servers", group, service, servers: data.getAll("servers") });
         }, machines(servers)),
         button(`Delete ${service}`, { action: "delete_daemon", group, name: service }, `Delete the service ${service}?`, "bad"))));
   });
@@ -101,7 +101,7 @@ function services(tools, group, { services, version }) {
   });
   const known = Object.keys(object(object(object(all.about.role.version_info)[version]).daemons));
   return [
-    rows.length ? table(["Service", "On each", "Machines", ""], rows) : el("p", { class: "quiet" }, "It has no services."),
+    rows.length ? table(["Service", "Instances per node", "Nodes", ""], rows) : el("p", { class: "quiet" }, "This group has no services."),
     el("details", {}, el("summary", {}, "New service"), form("Add", add, field("Name", el("input", { name: "name", required: true })),
       field("Daemon", choice("service", known)), number(1), machines([]))),
   ];

@@ -8,7 +8,7 @@ export function rows(answer) {
   return Object.entries(object(answer)).flatMap(([name, image]) => {
     const parts = Object.entries(object(object(image).machines)), whole = parts.filter(([, part]) => part >= 1).map(([host]) => host);
     const coming = parts.filter(([, part]) => part < 1).slice(0, 8).map(([host, part]) => `${host} (${Math.floor(part * 100)} %)`);
-    const where = [...whole.length > 8 ? [count(whole.length, "machine")] : whole, ...coming].join(", ");
+    const where = [...whole.length > 8 ? [count(whole.length, "node")] : whole, ...coming].join(", ");
     return parts.length ? [[name, text(image.version) ?? "–", text(image.by) ?? "–", where]] : [];
   }).sort((a, b) => byName(a[0].replace(/\.[^.]*$/, ""), b[0].replace(/\.[^.]*$/, "")) || byName(b[1], a[1]));
 }
@@ -17,6 +17,6 @@ export function rows(answer) {
 export function images(place) {
   live("/v1/images", 5, answer => {
     const all = rows(answer).map(row => el("tr", {}, row.map(cell => el("td", {}, cell))));
-    show(place, all.length ? [el("h2", {}, count(all.length, "image")), some(all, 20, part => table(["Image", "Version", "By", "On"], part))] : null);
+    show(place, all.length ? [el("h2", {}, count(all.length, "image")), some(all, 20, part => table(["Image", "Version", "Deployed by", "Nodes"], part))] : null);
   });
 }

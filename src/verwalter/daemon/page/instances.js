@@ -31,11 +31,11 @@ export async function instancesOf(role, hosts, status, peers) {
 export function fares({ state, since: at, restarts, cause, crashes }, now) {
   const past = [cause, restarts ? count(restarts, "restart") : null].filter(Boolean).join(", ");
   const mark = crashes || state === "not ready" ? "bad" : state === "ready" ? "good" : "warn";
-  return [mark, crashes ? "crashes" : `${state}${since(now, at)}`, past];
+  return [mark, crashes ? "crash loop" : `${state}${since(now, at)}`, past];
 }
 
 export function instance(one, now) {
   const [mark, state, past] = fares(one, now);
-  return el("div", {}, el("span", { class: "quiet" }, `${one.number} `), el("span", { class: mark }, state),
+  return el("div", {}, el("span", { class: "quiet" }, `#${one.number} `), el("span", { class: mark }, state),
     past ? el("span", { class: "quiet" }, ` ${past}`) : null);
 }

@@ -56,8 +56,8 @@ async function draw(status) {
   const all = deployments(status.own_roles.length ? await records() : []);
   // Most schedules change nothing here.
   const some = all.filter(({ notes, roles }) => notes || roles.size).slice(0, MOST);
-  show(list, el("h1", {}, "Deployments on this machine today"),
-    some.length ? table(["Time", "Roles", ""], some.map(row)) : el("p", { class: "quiet" }, "Nothing was rendered today."));
+  show(list, el("h1", {}, "Roles applied on this node today"),
+    some.length ? table(["Time", "Roles", ""], some.map(row)) : el("p", { class: "quiet" }, "No roles were applied today."));
 }
 
 /** The log that the address names: `#role=web&file=20310405060708&from=1402`. */
@@ -66,9 +66,9 @@ function open() {
   if (!place.has("file")) return show(log);
   const parts = [...role === null ? [place.get("log")] : ["role", role], place.get("file")];
   const url = `/v1/log/${parts.map(encodeURIComponent).join("/")}`;
-  const title = role === null ? "What the scheduler has changed" : ["Log of ", el("a", { href: address(role) }, role)];
+  const title = role === null ? "Scheduler changes" : ["Log of ", el("a", { href: address(role) }, role)];
   log.replaceChildren(el("h2", {}, title),
-    el("p", { class: "quiet" }, file(url, "The whole file"), " · ", el("a", { href: "#" }, "Close")), follow(url, from));
+    el("p", { class: "quiet" }, file(url, "Full log"), " · ", el("a", { href: "#" }, "Close")), follow(url, from));
   log.scrollIntoView({ block: "start" });
 }
 

@@ -58,7 +58,8 @@ pub fn at(path: &str) -> Response {
     static READY: OnceLock<[Ready; 5]> = OnceLock::new();
     let [cluster, role, events, logs, api] = READY.get_or_init(|| {
         let waits =
-            "<p class=\"quiet\">Loading … If this stays behind a proxy, add a slash to the address.</p>";
+            "<p class=\"quiet\">Loading… If this page does not load behind a proxy, add a trailing slash \
+             to the URL.</p>";
         [
             FRAME.page("/", "/cluster.js", waits),
             FRAME.page("/role/", "/role.js", waits),

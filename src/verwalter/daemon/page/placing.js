@@ -7,9 +7,9 @@ import { home } from "./view.js";
 
 const ORDERS = {
   __proto__: null,
-  drain: host => [`Drain ${host}`, { action: "drain", host }, `Everything moves away from ${host}, and it gets nothing new until that is undone.`],
-  undrain: host => [`Use ${host} again`, { action: "drain", host, undo: true }, `${host} gets work again.`],
-  balance: () => ["Balance the work", { action: "balance" }, "Instances move so that each machine has its share."],
+  drain: host => [`Drain ${host}`, { action: "drain", host }, `All instances move off ${host}, and no new ones are scheduled there until you undo the drain.`],
+  undrain: host => [`Undo drain of ${host}`, { action: "drain", host, undo: true }, `${host} becomes available for scheduling again.`],
+  balance: () => ["Rebalance instances", { action: "balance" }, "Instances move so that they are spread evenly across the nodes."],
 };
 
 /** What can be done on the page of a machine. */

@@ -37,7 +37,7 @@ const buttons = (all, described, values = {}, action = {}) => list(described).ma
 /** A version that was given up is tried when an operator asks for it. */
 function again(all) {
   const version = text(object(object(all.data.upgrades)[name]).failed);
-  const retry = { id: "retry", title: "Try {version} again", description: "It was given up." };
+  const retry = { id: "retry", title: "Retry {version}", description: "This version was rolled back." };
   return version ? button(all, retry, { version }, { version }) : null;
 }
 
@@ -47,7 +47,7 @@ const KINDS = { __proto__: null, version: versions, migration, api: groups };
 function versions(all) {
   const { frontend, versions, version } = all.about;
   const usual = [{ id: "quick_switch", title: "Switch to {version}", confirm: `Switch ${name} to {version}?` }];
-  const rows = versions.map(one => el("tr", {}, el("td", {}, one), el("td", {}, one === version ? el("b", { class: "good" }, "runs")
+  const rows = versions.map(one => el("tr", {}, el("td", {}, one), el("td", {}, one === version ? el("b", { class: "good" }, "running")
     : buttons(all, frontend.version_buttons ?? usual, { version: one }, { version: one }))));
   return rows.length ? [el("h2", {}, "Versions"), table(["Version", ""], rows)] : null;
 }
@@ -67,7 +67,7 @@ function migration(all) {
       el("b", {}, text(now.status_title) ?? "Migration", ` ${text(now.original) ?? "?"} → ${text(now.target) ?? "?"}`),
       el("progress", { max: 100, value: percent, "aria-label": "Progress" }), ` ${Math.round(percent)} %`,
       now.mode && now.mode !== "forward" ? el("span", { class: "warn" }, ` ${brief(now.mode)}`) : null,
-      el("div", { class: "quiet" }, now.start_time ? `begun ${date(now.start_time)} ago` : null,
+      el("div", { class: "quiet" }, now.start_time ? `started ${date(now.start_time)} ago` : null,
         now.timestamp ? `, last step ${date(now.timestamp)} ago` : null),
       el("p", { class: "buttons" }, own)),
     text(all.about.frontend.bottom_text) ? el("p", {}, all.about.frontend.bottom_text) : null,
@@ -83,14 +83,14 @@ function here(own, status) {
     return el("button", { onclick }, title);
   };
   return [
-    el("h2", { id: "here" }, "On this machine: ",
+    el("h2", { id: "here" }, "On this node: ",
       el("span", { class: own.error ? "bad" : own.state === "applied" ? "good" : "warn" }, own.is_leaving ? "being removed" : own.state)),
     own.error ? el("pre", { class: "bad" }, own.error) : null,
-    own.retry_at ? el("div", {}, `Failed ${own.failures} times; the next try is at ${clock(own.retry_at)}.`) : null,
-    own.drift.length ? el("div", { class: "warn" }, `Changed by hand: ${own.drift.join(", ")}`) : null,
-    own.is_held ? el("div", { class: "warn" }, "An earlier state holds until the schedule has a newer one, or it is rendered again.") : null,
-    own.is_leaving ? null : el("p", { class: "buttons" }, order("Render again", "render", "As the schedule wants it, on this machine."),
-      order("Put back", "restore", `Put the state back that ${name} had on this machine before?`),
+    own.retry_at ? el("div", {}, `Failed ${own.failures} times; the next attempt is at ${clock(own.retry_at)}.`) : null,
+    own.drift.length ? el("div", { class: "warn" }, `Modified outside verwalter: ${own.drift.join(", ")}`) : null,
+    own.is_held ? el("div", { class: "warn" }, "An earlier state was restored. It stays active until the schedule changes the role or you reapply it.") : null,
+    own.is_leaving ? null : el("p", { class: "buttons" }, order("Reapply", "render", "Render the role from the current schedule and run its commands on this node."),
+      order("Restore previous state", "restore", `Restore the previous state of ${name} on this node?`),
       measurements(status, `/groups?${new URLSearchParams({ "groups.find": `lithos.${name}:` })}`)),
   ];
 }
@@ -99,7 +99,7 @@ function here(own, status) {
 function running(all) {
   const rows = all.places.flatMap(([host, daemons]) => {
     const node = all.peers.find(peer => peer.hostname === host);
-    const wrong = node?.alive === false ? `silent${since(Date.now(), node.since)}` : all.failed.includes(host) ? "failed" : null;
+    const wrong = node?.alive === false ? `unreachable${since(Date.now(), node.since)}` : all.failed.includes(host) ? "failed" : null;
     const where = () => [node ? el("a", { href: home(node.name, address(name)) }, host) : host,
       wrong ? el("span", { class: "bad" }, ` ${wrong}`) : null];
     const each = daemons.length ? daemons : [[null, {}]];
@@ -109,14 +109,14 @@ function running(all) {
       el("td", {}, list(object(all.fares.get(host))[daemon]).map(one => instance(object(one), Date.now()))),
       el("td", {}, daemon === null ? null : buttons(all, all.about.frontend.daemon_actions, { daemon, host }, { host, daemon }))));
   });
-  return rows.length ? some(rows, 20, part => table(["Machine", "Daemon", "Instances", "State", ""], part)) : el("p", { class: "quiet" }, "It runs nowhere.");
+  return rows.length ? some(rows, 20, part => table(["Node", "Daemon", "Instances", "State", ""], part)) : el("p", { class: "quiet" }, "This role is not scheduled on any node.");
 }
 
 /** Only the leader takes actions. */
 function elsewhere(leader) {
-  if (!leader) return el("p", { class: "warn" }, "No machine leads: buttons wait for an election.");
-  const there = el("a", { href: home(leader.name, address(name)) }, `on the page of ${leader.hostname}`);
-  return el("p", { class: "quiet" }, "The scheduler's buttons work ", there, ", which leads.");
+  if (!leader) return el("p", { class: "warn" }, "The cluster has no leader. Actions are disabled until one is elected.");
+  const there = el("a", { href: home(leader.name, address(name)) }, `in the web UI of ${leader.hostname}`);
+  return el("p", { class: "quiet" }, "Scheduler actions are available ", there, ", the leader.");
 }
 
 async function draw(status) {
@@ -139,17 +139,17 @@ async function draw(status) {
     problems.map(([about, why]) => el("p", { class: "bad" }, `${about}: ${why}`)),
     some(sick, 5, part => part.map(one => el("p", { class: "bad" }, trouble(one, peers.find(peer => peer.hostname === one.node))))),
     progress ? el("p", { class: progress[0] }, progress[1]) : null,
-    known?.error ? el("p", { class: "bad" }, el("a", { href: "#here" }, "Failed on this machine"),
+    known?.error ? el("p", { class: "bad" }, el("a", { href: "#here" }, "Failed on this node"),
       `: ${known.error.split("\n")[0]}`) : null,
     said.shortinfo.length ? el("p", {}, numbers(said.shortinfo)) : null,
     said.info.length ? table([], said.info.map(([key, value]) =>
       el("tr", {}, el("td", { class: "quiet" }, brief(key)), el("td", {}, brief(value))))) : null,
     el("p", { class: "buttons" }, buttons(all, said.frontend.global_actions), again(all)),
     (KINDS[said.kind] ?? versions)(all),
-    el("h2", {}, "Where it runs"), running(all));
+    el("h2", {}, "Instances"), running(all));
   show(own, known ? here(known, status) : null);
   if (Object.hasOwn(object(status.instances), name) && !output.firstChild) {
-    output.append(el("h2", {}, `What its containers write on ${status.hostname}`), follow(`/v1/log/containers/${encodeURIComponent(name)}`));
+    output.append(el("h2", {}, `Container output on ${status.hostname}`), follow(`/v1/log/containers/${encodeURIComponent(name)}`));
   }
   if (known && !log.firstChild) log.append(follow(`/v1/log/role/${encodeURIComponent(name)}/latest`));
 }

@@ -37,7 +37,7 @@ export async function troubled(peers) {
 /** A link to a page of this machine's cantal, which then has one that leads back. */
 export function measurements(status, path) {
   const back = new URLSearchParams({ verwalter: `${location.port}${location.pathname}` });
-  return el("a", { href: `${location.protocol}//${location.hostname}:${Number(status.cantal_port)}${path}#${back}` }, "Measurements");
+  return el("a", { href: `${location.protocol}//${location.hostname}:${Number(status.cantal_port)}${path}#${back}` }, "Metrics");
 }
 
 /** The first of many things, and the others behind a line that opens. */

@@ -3,7 +3,7 @@ commands:
 - !Cmd [mkdir, -p, /srv/backends]
 - !Copy {src: "{{ files.backends }}", dest: /srv/backends/site.conf, mode: 0o644}
 - !RootCommand [lithos_switch, "{{ role }}", "{{ files.processes }}"]
-# The proxy reads its list again, if it runs here: it is the child of the process that lithos has written down.
+# Reload the proxy if it runs on this node. It is the child of the process whose PID lithos records.
 - !Sh "pkill -HUP -P $(grep -o '\"pid\":[0-9]*' /run/lithos/knots/front/proxy.0.json | cut -d: -f2) || true"
 on-remove:
 - !RootCommand [lithos_switch, "{{ role }}", "{{ files.processes }}"]
