@@ -209,7 +209,7 @@ def page():
         first = browser.open("about:blank")
         first.ask("Performance.enable", timeDomain="threadTicks")
         first.ask("Page.navigate", url=f"http://{LEADER}:{PORT}/")
-        first.wait("h2", f"{MACHINES} machines")
+        first.wait("h2", f"{MACHINES} nodes")
         line("the first page is drawn", first.run("performance.now()"), "ms", "1000")
         spent = {metric["name"]: metric["value"] for metric in first.ask("Performance.getMetrics")["metrics"]}
         line("processor time of its thread", spent["TaskDuration"] * 1000, "ms")

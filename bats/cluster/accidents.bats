@@ -41,13 +41,13 @@ off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
     done
     before=$(status "$LEADER" schedule_id)
     machine_start delta epsilon
-    took 40 says "Error: $FOLLOWER has a copy at 10.77.0.14, .* own /etc/machine-id"
-    took 40 says "Error: $LEADER has a copy at 10.77.0.15, " "$FOLLOWER"
-    took 40 says "this machine is a copy of $FOLLOWER, .* own /etc/machine-id" delta
+    took 40 says "Error: $FOLLOWER has a clone at 10.77.0.14, .* own /etc/machine-id"
+    took 40 says "Error: $LEADER has a clone at 10.77.0.15, " "$FOLLOWER"
+    took 40 says "this node has the same machine ID as $FOLLOWER and .* own /etc/machine-id" delta
     [ "$(leader "${NAMES[@]}")" = "$LEADER" ]
     [ "$(status "$LEADER" schedule_id)" = "$before" ]
     [ "$(instances delta epsilon)" = 0 ]
-    run ! event "$LEADER" 'does not answer'
+    run ! event "$LEADER" 'is unreachable'
     machine_kill delta epsilon
     printf '%032x\n' 4 > "$CLUSTER/delta/etc/machine-id"
     machine_start delta
@@ -57,7 +57,7 @@ off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
 
 @test "instances whose lithos was killed are unknown; other files and a full disk are known on all machines" {
     off "$FOLLOWER" lithos
-    took 15 says "Error: site/web on $FOLLOWER is unknown: lithos_tree does not run"
+    took 15 says "Error: site/web on $FOLLOWER has an unknown status: lithos_tree is not running"
     on "$LEADER" verwalter_ctl roles | grep -E '^site .* 4 of 6$'
     on "$FOLLOWER" rm /run/off
     took 30 well

@@ -40,20 +40,20 @@ is_over() { ! grep -lsa "DEMO_LOG=$PWD/demo[.]log" /proc/[0-9]*/environ; }
 @test "the demonstration waits for Enter, and all that it prints stays on this machine" {
     person <<'PY'
 from browser import Browser
-expect("3. the site and its proxy are deployed", 600)
+expect("3. deploy the site and its reverse proxy", 600)
 send("\n")  # too early
 waits_for(4)
 with Browser() as browser:
     for url in re.findall(r"http://\S+", state["seen"].partition("in your browser")[2]):
         page = browser.open(url)
-        page.wait("body", "Hello from" if ":8010" in url else "ll is well" if ":8379" in url else "Busiest")
+        page.wait("body", "Hello from" if ":8010" in url else "Healthy" if ":8379" in url else "Busiest")
         links = page.run("[...document.links].map(a => a.hostname)")
         assert all(re.fullmatch(r"127\.0\.0\.\d+|\w+\.localhost", host) for host in links), links
         page.errors.clear()  # logs need the login
         page.ask("Page.navigate", url="about:blank")
     page = browser.open("http://127.0.0.11:8379")
     page.click(".machine", "beta")
-    page.wait("h2", "This machine: beta")
+    page.wait("h2", "This node: beta")
     page.errors.clear()
 assert "alpha" in in_shell("beta", "verwalter_ctl nodes")
 in_shell("you", re.search(r"you\$ (verwalter_ctl deploy .*ops)", state["seen"])[1])
@@ -66,10 +66,10 @@ send("\x04")  # the end of input goes on, too
 expect("requests during both", 300)
 waits_for(6)
 send("\n")
-expect("the site answered again", 300)
+expect("the site was reachable again", 300)
 waits_for(7)
 send("\n")
-expect("Ctrl-C ends everything", 400)
+expect("press Ctrl-C to stop the demo", 400)
 assert "10.77." not in state["seen"]
 send("\x03")
 PY
@@ -82,7 +82,7 @@ for step in 4, 5, 6:
     send("\n")
 time.sleep(1)
 send("\x03")
-expect("ending everything", 30)
+expect("stopping the cluster", 30)
 time.sleep(0.2)
 send("\x03")
 PY
@@ -102,6 +102,6 @@ waits_for(4)
 send("\n")
 expect("built in", 120)
 send("\x03")
-expect("ending everything", 30)
+expect("stopping the cluster", 30)
 PY
 }

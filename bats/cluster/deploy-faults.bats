@@ -26,7 +26,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     head -c 12M /dev/urandom > image/srv/more
     on alpha tc qdisc add dev eth0 root tbf rate 16mbit burst 32k latency 50ms
     deploy image --version v2 > said &
-    waits() { on alpha verwalter_ctl roles | grep -q 'waits for image shop'; }
+    waits() { on alpha verwalter_ctl roles | grep -q 'waiting for image shop'; }
     took 60 waits
     runs "v1 $first" beta
     RANDOM=$SEED
@@ -55,15 +55,15 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     with_us nsenter --target "$(cat "$CLUSTER/network")" --net "$CLUSTER/bin/verwalter_ctl" deploy image --application shop --to 10.77.0.11 --key ops --rate 1M
     took 60 begun alpha 2500
     end_process "$!"
-    took 30 says beta 'the rest is on no machine that answers: deploy it again'
+    took 30 says beta 'no reachable node has the rest; deploy it again'
     deploy image --rate 1M > said 2>&1 &
     took 60 begun beta 5000
     machine_kill alpha
     wait "$!"
     cat said
-    grep -E ' [1-6]\.[0-9] MB of it not on alpha yet' said
+    grep -E ' uploading [1-6]\.[0-9] MB to alpha' said
     grep 'going on with 10.77.0.12' said
-    grep 'runs on 2 of 2 machines' said
+    grep 'is running on 2 of 2 nodes' said
     run ! says beta carrier
 }
 
@@ -76,7 +76,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     second=$(image_of "$output")
     took 60 begun beta 500
     machine_kill alpha
-    took 30 says beta "$second is [0-9]* % here, the rest is on no machine that answers: deploy it again, or bring back alpha"
+    took 30 says beta "only [0-9]* % of $second is on this node, and no reachable node has the rest; deploy it again, or bring back alpha"
     runs "v1 $first" beta gamma
     machine_start alpha
     took 60 runs "v2 $second" "${NAMES[@]}"
@@ -88,7 +88,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     head -c 300k /dev/urandom > "$CLUSTER/alpha/srv/images/$first/srv/data"
     machine_kill beta
     machine_start gamma
-    took 60 says gamma 'alpha has sent something wrong and is not asked for 10 minutes'
+    took 60 says gamma 'alpha sent corrupt data and is ignored for 10 minutes'
     run ! has "$first" gamma
     machine_start beta
     took 60 runs "v1 $first" gamma
@@ -107,12 +107,12 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     head -c 4M /dev/urandom > image/srv/more
     on alpha sh -c 'head -c 4M /dev/zero > /srv/images/.other'
     spread image --version v2 > said 2>&1
-    grep '^alpha: no room for shop.*: 4.2 MB are needed, .* free above the reserve of 1.0 MB: going on with' said
+    grep '^alpha: not enough disk space for shop.*: it needs 4.2 MB, .* free above the reserve of 1.0 MB; .*; trying' said
     second=$(image_of "$(cat said)")
     took 60 runs "v2 $second" beta gamma
     runs "v1 $first" alpha
     ENTRY=10.77.0.12 run -11 deploy image --version v2 --wait 2s
-    [[ $output == *"alpha has 0 %: no room for $second"* ]]
+    [[ $output == *"alpha has received 0 %: not enough disk space for $second"* ]]
     waits() { on beta verwalter_ctl roles | grep "$second.*alpha"; }
     took 20 waits
 
@@ -136,8 +136,8 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     running alpha beta
     touch image/bad
     run -10 deploy image --version v2
-    [[ $output == *'v2 fails on '*$'\nalpha: '* || $output == *'v2 fails on '*$'\nbeta: '* ]]
-    [ "${lines[-1]}" = 'shop v2 went back to v1, which runs on 2 of 2 machines' ]
+    [[ $output == *'v2 failed on '*$'\nalpha: '* || $output == *'v2 failed on '*$'\nbeta: '* ]]
+    [ "${lines[-1]}" = 'shop v2 was rolled back to v1, which is running on 2 of 2 nodes' ]
     rm image/bad
     cp -a image other
     echo 3 > image/bin/tool
@@ -149,7 +149,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     code=0
     wait "$!" || code=$?
     [ "$code" = 11 ]
-    grep 'v4 has taken its place' older
+    grep 'was superseded by v4' older
     took 60 has "$(image_of "$(cat older)")" alpha
 }
 
@@ -157,7 +157,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     carriers_new "${NAMES[@]}"
     running "${NAMES[@]}"
     cluster_split alpha "beta gamma"
-    took 60 says alpha 'no machine leads'
+    took 60 says alpha 'no quorum'
     echo 2 > image/bin/tool
     run -11 deploy image --version v2 --wait 1s
     earlier=$(image_of "$output")
@@ -169,5 +169,5 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     later=$(image_of "$output")
     cluster_heal
     took 90 runs "v2 $earlier" "${NAMES[@]}"
-    says beta "shop v2 was deployed twice: .* deploy $later again with another --version"
+    says beta "shop v2 was deployed twice, .* deploy $later again with another --version"
 }

@@ -54,7 +54,7 @@ alike() {
     accept alpha 'configuration: {all: /etc/verwalter}'
     run -0 spread image
     took 20 errors
-    [[ $(errors) == *'accept.yaml:3:'*'/etc/verwalter cannot be replaced without /etc/verwalter/accept.yaml'* ]]
+    [[ $(errors) == *'accept.yaml:3:'*'cannot replace /etc/verwalter because that would also replace /etc/verwalter/accept.yaml'* ]]
 }
 
 @test "a deploy key may do what its file says until that is removed" {
@@ -70,17 +70,17 @@ alike() {
         [[ $output == *"$words"* ]]
         [ -z "$(find "$CLUSTER"/alpha/{lib/verwalter/carry,srv} -type f ! -name revoked.json)" ]
     }
-    refused 'this is the public key' --key ops.pub
+    refused 'is a public key' --key ops.pub
     refused 'an owner adds it' --key stranger
     refused 'ci may deploy blog, not shop' --key ci
     sed -i 's/blog/shop/' "$key"
-    refused 'not possible with a deploy key' --key ci --set 'note=$(id)'
+    refused 'not allowed with a deploy key' --key ci --set 'note=$(id)'
     refused 'cannot set variable "template" with a deploy key' --key ci --set template=proxy/v1
     refused 'web/image must name a deployed image of shop' --key ci --set daemons/web/image=bank.v1
-    refused 'not the name of a version' --key ci --version 'v1$(id)'
+    refused 'invalid version name' --key ci --version 'v1$(id)'
     configuration_new etc
     run -1 configure --key ci
-    [[ $output == *'configuration needs the key of an owner' ]]
+    [[ $output == *'only an owner key may deploy the configuration' ]]
     echo 'image-keys: [/etc/release.pub]' >> "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
     cp stranger.pub "$CLUSTER/alpha/etc/release.pub"
     refused 'use --sign-key'
@@ -97,7 +97,7 @@ alike() {
     done
     echo 'until: 2020-02-03' >> "$key"
     run -1 spread image --key ci
-    [[ $output == *'ci was taken back at 2020-02-03'* ]]
+    [[ $output == *'ci expired at 2020-02-03'* ]]
     rm "$key"
     run -1 spread image --key ci
     [[ $output == *'an owner adds it'* ]]
@@ -113,13 +113,13 @@ alike() {
     mkdir etc/.git etc/other
     echo 'for people' > etc/README.md
     run -1 configure
-    [[ $output == *'etc/other: alpha takes only keys, sandboxes, scheduler, templates (accept.yaml)' ]]
+    [[ $output == *'etc/other: alpha accepts only keys, sandboxes, scheduler, templates; see `configuration` in its accept.yaml' ]]
     rmdir etc/other
     run -0 configure --dry-run
     [ "$output" = $'keys: new\nsandboxes: new\nscheduler: new\ntemplates: new' ]
     [ ! -e "$CLUSTER/alpha/etc/verwalter/keys" ]
     run -0 configure
-    [ "${lines[-1]}" = 'in force on 2 of 2 machines' ]
+    [ "${lines[-1]}" = 'applied on 2 of 2 nodes' ]
     alike alpha
     alike beta
     [ "$(cd "$CLUSTER/beta/etc/verwalter" && stat -c '%u %a' keys keys/ci.yaml templates/shop/v1/run.trm | xargs)" = '0 755 0 644 0 700' ]
@@ -132,7 +132,7 @@ alike() {
     rm etc/keys/ci.yaml
     mv etc/scheduler .
     run -0 configure
-    [ "$output" = $'keys: ci.yaml gone\nsandboxes: as it is\ntemplates: shop/v1/run.trm changed\nscheduler: not sent, keeping v1 (an empty scheduler/ would remove everything)\nin force on 2 of 2 machines' ]
+    [ "$output" = $'keys: ci.yaml removed\nsandboxes: unchanged\ntemplates: shop/v1/run.trm changed\nscheduler: not sent, keeping v1 (an empty scheduler/ would remove everything)\napplied on 2 of 2 nodes' ]
     mv scheduler etc/
     [ -e "$CLUSTER/beta/etc/verwalter/.keys.former/ci.yaml" ]
     ENTRY=10.77.0.12 run -1 spread image --key ci --version v2
@@ -167,7 +167,7 @@ alike() {
     # A broken accept.yaml keeps the former rules, but not the former keys.
     accept beta 'free: much'
     run -11 configure --wait 0
-    [[ $output == 'keys: ci.yaml gone'*'gamma is unreachable and may still accept the revoked key ci'* ]]
+    [[ $output == 'keys: ci.yaml removed'*'gamma is unreachable and may still accept the revoked key ci'* ]]
     for entry in 10.77.0.11 10.77.0.12; do
         ENTRY=$entry run -1 spread image --key ci
         [[ $output == *'an owner adds it'* ]]
@@ -197,7 +197,7 @@ alike() {
     echo 'return { scheduler = function() return {} end }' > etc/scheduler/v1/main.lua
     rm -r etc/sandboxes/shop.yaml etc/templates/shop
     run -0 configure
-    [ "${lines[-1]}" = 'in force on 1 of 1 machines' ]
+    [ "${lines[-1]}" = 'applied on 1 of 1 nodes' ]
     [ ! -e "$CLUSTER/alpha/srv/runs" ]
     run ! says alpha 'Role shop'
 }
@@ -227,10 +227,10 @@ alike() {
     configure
     echo 'allow-root: true' >> etc/sandboxes/shop.yaml
     ENTRY=10.77.0.12 run -11 configure --key stranger --wait 3s
-    [[ $output == *'alpha has 0 %: configuration v'*' is refused: key SHA256:'* ]]
+    [[ $output == *'alpha has received 0 %: rejected configuration v'*': key SHA256:'* ]]
     alike beta
     run ! grep allow-root "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
-    took 20 says alpha 'is that of no owner'
+    took 20 says alpha 'is not listed under `owners`'
     sed -i /allow-root/d etc/sandboxes/shop.yaml
     configure
     alike beta
@@ -250,7 +250,7 @@ alike() {
     run -0 on alpha verwalter_ctl init --owner /srv/ops.pub
     [[ $output != *wrote* && $(cat "$CLUSTER/alpha/etc/orchestration.key") == "$key" ]]
     run -1 on alpha verwalter_ctl init --owner /srv/ops.pub --zone east
-    [[ $output == *'/etc/default/verwalter is there and says something else'* ]]
+    [[ $output == *'/etc/default/verwalter already exists with different content'* ]]
 
     run -1 on beta verwalter_ctl join alpha
     [[ $output == *'/etc/orchestration.key is missing: copy it from alpha'* ]]
@@ -259,7 +259,7 @@ alike() {
     [[ $output == *'different cluster key'* && ! -e $CLUSTER/beta/etc/default/cantal ]]
     echo "$key" > "$CLUSTER/beta/etc/orchestration.key"
     run -0 on beta verwalter_ctl join alpha --zone west
-    [ "${lines[-1]}" = '2 machines: alpha, beta' ]
+    [ "${lines[-1]}" = '2 nodes: alpha, beta' ]
     cmp "$CLUSTER"/{alpha,beta}/etc/verwalter/accept.yaml
     on beta verwalter_ctl status --json | grep '"zone": "west"'
 }

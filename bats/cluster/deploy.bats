@@ -13,22 +13,22 @@ teardown() { carriers_end; }
     carriers_new "${NAMES[@]}"
     carriers_start "${NAMES[@]}"
     run -0 deploy image
-    [[ ${lines[-1]} == 'shop v2'*' runs on 3 of 3 machines, after '* && $output == *' on gamma'* ]]
+    [[ ${lines[-1]} == 'shop v2'*' is running on 3 of 3 nodes after '* && $output == *' on gamma'* ]]
     first=$(image_of "$output")
     for name in "${NAMES[@]}"; do [ "$(content "$CLUSTER/$name/srv/images/$first")" = "$(content image)" ]; done
-    on beta verwalter_ctl images | grep -E "^$first +v2[0-9.]+ +ops +alpha, beta, gamma +a role needs it\$"
+    on beta verwalter_ctl images | grep -E "^$first +v2[0-9.]+ +ops +alpha, beta, gamma +used by a role\$"
 
     # The same again is the same version, and nothing moves. Another content under one name is refused.
     run -0 spread image
-    [[ $output == *' 0 B of it not on alpha yet'*'shop v2'*' is there already'* ]]
+    [[ $output == *' uploading 0 B to alpha'*'shop v2'*' is already uploaded'* ]]
     run -0 spread image --version v30000000
     echo y > image/bin/tool
     run -1 spread image --version v30000000
-    [[ $output == *'v30000000 is there with other content, signed by ops at '* ]]
+    [[ $output == *'v30000000 already exists with different content (signed by ops at '* ]]
 
     # What has not changed is there once.
     run -0 spread image --version v40000000
-    [[ $output == *' 2 B of it not on alpha yet'* ]]
+    [[ $output == *' uploading 2 B to alpha'* ]]
     second=$(image_of "$output")
     took 60 runs "v40000000 $second" "${NAMES[@]}"
     for name in "${NAMES[@]}"; do
@@ -88,12 +88,12 @@ teardown() { carriers_end; }
     carriers_start alpha beta
     passed_on() { spread image --version v1 > said 2>&1; }
     took 20 passed_on
-    [[ $(cat said) == 'alpha does not take shop: shop has no sandbox '*': going on with 10.77.0.12:8380'* ]]
+    [[ $(cat said) == 'alpha does not accept shop: shop has no sandbox '*'; trying 10.77.0.12:8380'* ]]
     has "$(image_of "$(cat said)")" beta
     knows_it() { on alpha verwalter_ctl images shop | grep 'v1 .* beta'; }
     took 20 knows_it
     run -1 spread image --application blog
-    [[ $output == *'alpha does not take blog: blog has no sandbox'*'vagga _to_lithos writes one' ]]
+    [[ $output == *'alpha does not accept blog: blog has no sandbox'*'generate one with `vagga _to_lithos` and deploy the configuration' ]]
 }
 
 @test "owners are made for the sandbox, and a machine with another map refuses the image" {
@@ -134,7 +134,7 @@ SH
     run outside "$VAGGA_BATS/as" ranges sh -ec "$(cat script)" < ops
     echo "$output"
     [ "$status" = 0 ]
-    [[ $output == *'--to ADDRESS is needed'*'code 122'* && $output != *.deploy* ]]
+    [[ $output == *'--to ADDRESS is required'*'code 122'* && $output != *.deploy* ]]
     [ "$(stat -c '%u:%g %a' "$CLUSTER/alpha/srv/images/$(image_of "$output")"/{own,bin/busybox} | xargs)" = '310005:310006 600 310000:310000 755' ]
     grep -F "\"commit\":\"${lines[0]}\",\"daemons\":{\"run-web\":{\"config\":\"/config/run-web.yaml\"}}" "$CLUSTER"/alpha/lib/verwalter/carry/versions/shop/*
 }
@@ -145,7 +145,7 @@ SH
     for number in $(seq 8); do head -c 1M /dev/urandom > "image/srv/$number"; done
     mkfs.erofs --quiet -T 0 one.erofs image
     run -1 spread one.erofs
-    [[ $output == *'it needs image-files: true' ]]
+    [[ $output == *'set `image-files: true` in the sandbox' ]]
     for name in alpha beta; do echo 'image-files: true' >> "$CLUSTER/$name/etc/lithos/sandboxes/shop.yaml"; done
     run -0 spread one.erofs --version v1
     took 60 runs "v1 $(image_of "$output")" alpha beta
@@ -153,7 +153,7 @@ SH
     head -c 100k /dev/urandom > image/bin/new
     mkfs.erofs --quiet -T 0 two.erofs image
     run -0 spread two.erofs --version v2
-    [[ $output =~ \ 1[0-9]{2}\ kB\ of\ it\ not\ on\ alpha ]]
+    [[ $output =~ uploading\ 1[0-9]{2}\ kB\ to\ alpha ]]
     second=$(image_of "$output")
     took 60 has "$second" beta
     cmp two.erofs "$CLUSTER/beta/srv/images/$second"
@@ -179,7 +179,7 @@ SH
     took 60 few
     has "$good" alpha
     for name in "${newest[@]:28}" by.0123456789ab; do has "$name" alpha; done
-    on alpha verwalter_ctl images | grep "^$good .*it ran well"
+    on alpha verwalter_ctl images | grep "^$good .*last known good"
     [ "$(ls "$CLUSTER/alpha/lib/verwalter/carry/versions/shop" | wc -l)" -le 23 ]
 
     # By hand, in a sandbox in which lithos has run something.
@@ -218,10 +218,10 @@ SH
 
     took 60 runs "v2 $second" "${east[@]}" "${west[@]}"
     outside ip link set dev out down
-    took 60 says e1 'zone west.* 3 machines'
+    took 60 says e1 'zone west.* 3 nodes'
     echo y > image/bin/tool
     run -11 deploy image --version v3 --wait 2s
-    [[ ${lines[-1]} == 'shop v3 waits: no machine leads'* ]]
+    [[ ${lines[-1]} == 'shop v3 is waiting: no quorum'* ]]
     third=$(image_of "$output")
     took 60 has "$third" "${east[@]}"
     runs "v2 $second" "${east[@]}" "${west[@]}"

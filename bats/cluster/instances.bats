@@ -36,10 +36,10 @@ teardown() {
     well
     on beta sh -c 'touch /run/kills; while [ -e /run/kills ]; do pkill -KILL -fx "/bin/sleep 100000"; sleep 0.2; done' 3>&- &
     killer=$!
-    time=$(took 10 says 'Error: site/web on beta crashes: signal 9, [0-9]+ restarts')
+    time=$(took 10 says 'Error: site/web on beta is in a crash loop: signal 9, [0-9]+ restarts')
     echo "after $time ms" >&3
     [ "$time" -lt 5000 ]
-    on gamma verwalter_ctl roles | grep -E '^  beta +web crashes: signal 9'
+    on gamma verwalter_ctl roles | grep -E '^  beta +web is in a crash loop: signal 9'
     on gamma verwalter_ctl roles | grep -E '^  beta +[|] its last words'
     on gamma verwalter_ctl roles | grep -E '^site .* [45] of 6$'
     took 20 on beta sh -c 'cantal alerts | grep -E "^critical: crash-loop: site/web crashes: signal 9, [0-9]+ restarts"'
@@ -47,9 +47,9 @@ teardown() {
     wait "$killer"
     took 30 well
     for name in "${NAMES[@]}"; do
-        took 10 event "$name" 'site/web on beta crashes: signal 9'
-        took 10 event "$name" 'site/web on beta is well again'
-        took 10 event "$name" 'leads$'
+        took 10 event "$name" 'site/web on beta is in a crash loop: signal 9'
+        took 10 event "$name" 'site/web on beta is healthy again'
+        took 10 event "$name" 'became the leader$'
     done
 }
 
@@ -74,14 +74,14 @@ LUA
     took 60 complete "${NAMES[@]}"
     IMAGE=bad announce v2
     took 30 event gamma 'site: v2 on alpha'
-    took 40 event gamma 'site: v2 fails on alpha, back to v1: its instances crash on alpha'
+    took 40 event gamma 'site: v2 failed on alpha, rolling back to v1: its instances are in a crash loop on alpha'
     took 20 complete "${NAMES[@]}"
     took 20 well
     run ! event gamma 'site: v2 on beta'
-    on beta verwalter_ctl roles | grep 'v2 was given up: its instances crash on alpha; to try it again: verwalter_ctl retry site'
+    on beta verwalter_ctl roles | grep 'v2 was rolled back: its instances are in a crash loop on alpha; to try it again, run `verwalter retry site`'
     # The next one is fine, and reaches all machines one after the other.
     IMAGE=plain announce v3
-    took 90 event gamma 'site: v3 is on all machines'
+    took 90 event gamma 'site: v3 is on all nodes'
 }
 
 @test "an instance that is not ready in its time is an alert, and an error in the status" {

@@ -59,7 +59,7 @@ logs() { on "$1" verwalter_ctl logs | grep -q "$2"; }
     took 60 runs beta
     machine_kill beta
     belongs_to gamma
-    took 30 logs alpha 'server waits: beta is silent'
+    took 30 logs alpha 'server is waiting: beta is unreachable'
     sleep 2
     runs beta
     # Somebody has looked, and whatever it had on the disk is gone with it.

@@ -40,7 +40,7 @@ teardown() {
     truncate -s 0 "$CLUSTER/$ONE"/etc/lithos/processes/*
     printf '%032x\n' 7 > "$CLUSTER/$ONE/etc/machine-id"
     machine_start "$ONE"
-    took 40 says "Error: $ONE has a new id, .*cantal remove-host $ONE" "${FOLLOWERS[1]}"
+    took 40 says "Error: $ONE has a new machine ID, .*cantal remove-host $ONE" "${FOLLOWERS[1]}"
     took 40 on "$LEADER" cantal remove-host "$ONE"
     took 40 well
     acquainted "${NAMES[@]}"
@@ -52,9 +52,9 @@ teardown() {
     took 30 complete "$LEADER" "${FOLLOWERS[1]}"
     truncate -s 0 "$CLUSTER/$ONE"/lib/verwalter/roles/*
     machine_start "$ONE"
-    took 40 says 'site.json is damaged .* remove that file' "$ONE"
+    took 40 says 'site.json is corrupt .* delete that file' "$ONE"
     rm "$CLUSTER/$ONE"/lib/verwalter/roles/*
-    took 90 says 'site/web runs here, but the schedule has it only on other machines; to end it, give "lithos_switch site" an empty' "$ONE"
+    took 90 says 'site/web is running on this node, but is scheduled only on other nodes; to stop it, run `lithos switch site` with an empty' "$ONE"
     took 10 says "Error: $ONE has errors" "$LEADER"
     on "$ONE" sh -ec ': > /run/empty; lithos_switch site /run/empty; lithos_switch front /run/empty'
     took 30 well
@@ -65,9 +65,9 @@ teardown() {
 @test "a machine whose packets are dropped, in one direction or both, says so" {
     rule() { on "$2" ip rule "$1" to "$3" ipproto udp dport 8379 blackhole; }
     rule add "$ONE" all
-    took 20 says "Error: $ONE does not answer"
+    took 20 says "Error: $ONE is unreachable"
     for name in "$LEADER" "${FOLLOWERS[1]}"; do rule add "$name" "$(machine_address "$ONE")"; done
-    took 40 says 'has a leader, but no packets come from there: open UDP port 8379' "$ONE"
+    took 40 says 'has a leader, but no election packets arrive from that node; open UDP port 8379' "$ONE"
     rule del "$ONE" all
     for name in "$LEADER" "${FOLLOWERS[1]}"; do rule del "$name" "$(machine_address "$ONE")"; done
     took 30 well
@@ -77,7 +77,7 @@ teardown() {
 @test "the only survivor, restarted meanwhile, tells how it can lead, and does" {
     machine_kill "${NAMES[@]}"
     machine_start "$ONE"
-    took 40 says '1 of the 3 that there were .* remove /var/lib/verwalter/election.json, and restart verwalter' "$ONE"
+    took 40 says '1 of the 3 nodes known before .* delete /var/lib/verwalter/election.json and restart verwalter' "$ONE"
     # shellcheck disable=SC2016
     on "$ONE" sh -ec 'rm /var/lib/verwalter/election.json; kill "$(pgrep -xo verwalter)"'
     took 40 complete "$ONE"

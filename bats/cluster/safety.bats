@@ -84,7 +84,7 @@ has_logged() { on "$1" verwalter_ctl logs | grep -q "$2"; }
     machine_kill "$home"
     took 30 says "$second" "its persistent volume is on $home, which is unreachable"
     on "$second" verwalter_ctl action db off "host=$home"
-    took 30 has_logged "$second" 'main waits no longer'
+    took 30 has_logged "$second" 'main is no longer waiting'
     # An instance that the scheduler had placed elsewhere would start within this time.
     sleep 7
     [ ! -e "$CLUSTER/$second/srv/data/db" ]
@@ -111,7 +111,7 @@ has_logged() { on "$1" verwalter_ctl logs | grep -q "$2"; }
     took 60 starts_are 2
 
     machine_kill "$home"
-    took 30 has_logged "$second" "main waits: $home"
+    took 30 has_logged "$second" "main is waiting: $home"
     on "$second" verwalter_ctl action shop off "host=$home"
     took 60 node_of shop "$second" "$third"
     machine_start "$home"
@@ -124,7 +124,7 @@ has_logged() { on "$1" verwalter_ctl logs | grep -q "$2"; }
     release shop 'exec sleep 999' --version v1 --wait 0
     took 60 is_running shop alpha
     run -10 release shop 'sleep 10; echo NameError; exit 1' --version v2 --wait 120s
-    [[ $output == *NameError* && ${lines[-1]} == 'shop v2 '*' to v1, which runs on 1 of 1 '* ]]
+    [[ $output == *NameError* && ${lines[-1]} == 'shop v2 '*' to v1, which is running on 1 of 1 '* ]]
     has_logged alpha 'v2 is rolled back to v1'
 }
 

@@ -80,6 +80,6 @@ code() { [ "$(ask "$2" -o answer -w '%{http_code}' "${@:3}")" = "$1" ] || { echo
     agent 1
     daemon
     eventually code 200 /v1/schedule
-    grep -q 'runtime/shop.yaml:2:1: the key "image" stands twice' verwalter.log
+    grep -q 'runtime/shop.yaml:2:1: duplicate key "image"' verwalter.log
     ask /v1/status | grep -q '"errors":{}'
 }

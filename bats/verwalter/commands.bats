@@ -86,11 +86,11 @@ names_in() { (shopt -s dotglob; cd "$1" && echo *); }
     echo '{{ rol }}' > $t/a.tera
     render
     [ "$status" -eq 10 ]
-    [[ "$stderr" == *"a.tera:1: a variable is not there"* ]]
+    [[ "$stderr" == *"a.tera:1: undefined variable"* ]]
     recipe 'templates: {a: a.hbs}'
     render
     [ "$status" -eq 10 ]
-    [[ "$stderr" == *"Handlebars is not supported: write it as a Jinja template, .j2"* ]]
+    [[ "$stderr" == *"Handlebars is not supported; use a Jinja (.j2)"* ]]
 }
 
 @test "a report tells which files were written, as they are in the end" {

@@ -51,11 +51,11 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     daemon
     eventually ctl status
     run -0 ctl status
-    [[ "$output" == *'Leader '*' n1'*'Machines '*'1 of 1 answer'*'Role a '*' applied'* ]]
+    [[ "$output" == *'Leader '*' n1'*'Nodes '*'1 of 1 up'*'Role a '*' applied'* ]]
     run -0 ctl roles
     [ "${lines[1]}" = 'a     v1       1 of 1' ]
     run -0 ctl nodes
-    [ "${lines[1]}" = 'n1    answers, leads  0       a' ]
+    [ "${lines[1]}" = 'n1    up, leader  0       a' ]
     [ "$(ctl roles --json | python3 -c 'import json, sys; print(json.load(sys.stdin)[0]["nodes"]["n1"]["state"])')" = applied ]
     run -0 ctl action a write text=two
     [[ "$output" == *'"was": "one"'* ]]
@@ -118,7 +118,7 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     run -1 ctl logs nope
     [[ "$output" == *'no such log'* ]]
     run -1 ctl balance nope
-    [[ "$output" == *'no role has this name'* ]]
+    [[ "$output" == *'unknown role'* ]]
     run -2 bin/verwalter_ctl destroy
     run -1 ctl action a
     [[ "$output" == *'ROLE ACTION'* ]]
@@ -233,7 +233,7 @@ for route in json.load(sys.stdin):
     within 30 has 'own_roles.*error'
     echo 'return { scheduler = function() error("sesame") end }' > conf/scheduler/v1/main.lua
     within 30 has errors.scheduler
-    [[ "$(other status)" == *'"state":"failed"'* && "$(other status)" == *'"scheduler":"why is told to'* && "$(other status)" != *sesame* ]]
+    [[ "$(other status)" == *'"state":"failed"'* && "$(other status)" == *'"scheduler":"the details require the cluster key'* && "$(other status)" != *sesame* ]]
     run ctl status --cluster-key key
     [[ "$output" == *sesame* ]]
     [ -z "$(find lib* log* -type f -perm /o+r ! -name '*.log' -exec grep -l sesame {} +)" ]

@@ -55,7 +55,7 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
     daemon 1 --time-limit 1
     within 30 says 1 status 'own_roles\[0\]\.error = .*may take 1s.*'
     script 'return { nodes = { n1 = { rolls = { a = {} } } } }'
-    within 30 says 1 status 'errors\.schedule = "nodes.n1 has rolls, and no roles.*'
+    within 30 says 1 status 'errors\.schedule = "nodes.n1 has rolls instead of roles.*'
 }
 
 @test "actions reach the scheduler, and one that breaks it is set aside" {
@@ -108,12 +108,12 @@ versions() {
     daemon 1
     eventually grep -qx 'n1 one web' note.a
     printf 'text: one\n  more: x\n' > conf/runtime/app/v1.yaml
-    eventually says 1 status 'errors\.runtime = "runtime/app/v1\.yaml:2:.*what was read before stays in force"'
+    eventually says 1 status 'errors\.runtime = "runtime/app/v1\.yaml:2:.*the previous content stays active"'
     # Others do not wait for it.
     echo 'text: two' > conf/runtime/app/v2.yaml
     eventually grep -qx 'n1 two web' note.a
     mv conf/runtime conf/away
-    eventually says 1 status 'errors\.runtime = "runtime: there are no files any more.* for 30 s"'
+    eventually says 1 status 'errors\.runtime = "runtime: all files have disappeared.* for 30 s"'
     kill -KILL "${DAEMONS[0]}"
     wait "${DAEMONS[0]}" || true
     daemon 1
@@ -169,7 +169,7 @@ versions() {
     head -c 1M /dev/zero > "/proc/${DAEMONS[0]}/cwd/log.1/filler" 2>/dev/null || true
     echo "{text: two, more: $(head -c 6000 /dev/zero | tr '\0' x)}" > conf/runtime/app/v2.yaml
     eventually grep -qx 'n1 two web' note.a
-    says 1 status 'errors\.logs = "the deployment logs cannot be written: No space left.*'
+    says 1 status 'errors\.logs = "cannot write the deployment logs: No space left.*'
     eventually says 1 schedule 'data\.upgrades\.a\.from = "v2"'
     # A role that is new has not even a folder there; one that is gone is stopped.
     script 'return { nodes = { n1 = { roles = { b = { template = "note/v1", text = "new", daemons = {} } } } } }'
@@ -228,7 +228,7 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     # On the command line any of them will do.
     mkdir bin
     cp "$(command -v verwalter)" bin/verwalter_ctl
-    for n in 1 2 3; do [ "$(bin/verwalter_ctl nodes --node "$NET.$n" | grep -c answers)" = 3 ]; done
+    for n in 1 2 3; do [ "$(bin/verwalter_ctl nodes --node "$NET.$n" | grep -cw up)" = 3 ]; done
     run -1 bin/verwalter_ctl action a press --node "$NET.$((leader % 3 + 1))"
     [[ $output == *'the scheduler handles no actions'* ]]
     bin/verwalter_ctl render a --all --node "$NET.$((leader % 3 + 1))"
@@ -292,7 +292,7 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     # It would count instead, but this build has no such schedulers.
     printf '\0asm' > draft/scheduler/v1/scheduler.wasm
     run -1 bin/verwalter_plan --config-dir draft state.json
-    [[ "$output" == *'scheduler.wasm: this verwalter was built without WebAssembly: build it with `make WASM=yes`'* ]]
+    [[ "$output" == *'scheduler.wasm: this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`'* ]]
 }
 
 # bats test_tags=root

@@ -35,7 +35,7 @@ from browser import Browser
 with Browser() as browser:
     page = browser.open(os.environ["URL"])
     page.wait(".machine", "n1")
-    page.wait(".machine.good", "leads")
+    page.wait(".machine.good", "leader")
     page.click("td a", "The shop")
     page.wait("h1", "v2")
     page.wait(".log", 'Role "shop" is applied')
@@ -51,7 +51,7 @@ with Browser() as browser:
     page.press("Enter")
     page.wait("dialog .changes")
     assert page.run("document.activeElement.textContent") == "Cancel"
-    page.click("dialog button", "Do it")
+    page.click("dialog button", "Confirm")
     page.wait(".message", "done")
     page.wait("h1", "v1")
     page.wait("button", "Switch to v2")
@@ -117,15 +117,15 @@ from browser import Browser
 
 with Browser() as browser:
     page = browser.open(os.environ["URL"], width=360)
-    page.wait(".problems", "<i>/<img src=x> on n1 crashes: exit code 1, 27 restarts")
-    page.wait("td.bad", "crashes on n1")
-    page.wait(".machine.bad", "<i> crashes")
+    page.wait(".problems", "<i>/<img src=x> on n1 is in a crash loop: exit code 1, 27 restarts")
+    page.wait("td.bad", "is in a crash loop on n1")
+    page.wait(".machine.bad", "<i> is in a crash loop")
     assert page.run("[document.querySelector('main img, main i'), document.documentElement.scrollWidth <= innerWidth]") == [None, True]
-    page.click("a", "Measurements")
+    page.click("a", "Metrics")
     page.wait(".brand", "cantal")
     page.click("nav a", "Back to verwalter")
     page.click("nav a", "History")
-    page.wait("td", "<i>/<img src=x> on n1 crashes")
+    page.wait("td", "<i>/<img src=x> on n1 is in a crash loop")
 PY
 }
 
@@ -148,11 +148,11 @@ with Browser() as browser:
     page.wait(".log", 'Role "shop" is applied')
     page.click("button", "Switch to v1")
     page.wait("dialog .changes")
-    page.click("dialog button", "Do it")
+    page.click("dialog button", "Confirm")
     page.wait(".message", "done")
     page = browser.open(os.environ["URL"] + "/logs")
     page.click("td a", "shop")
-    page.click("a", "The whole file")
+    page.click("a", "Full log")
     page.wait("pre", 'Role "shop" is applied')
 PY
     eventually grep -qx shop.v1 note
@@ -174,12 +174,12 @@ from browser import Browser
 
 with Browser() as browser:
     page = browser.open(os.environ["URL"])
-    page.wait(".machine.good", "leads")
+    page.wait(".machine.good", "leader")
     page.click("td a", "The shop")
     page.wait(".log", 'Role "shop" is applied')
     page.click("button", "Switch to v")
     page.wait("dialog .changes", "daemons.web.image")
-    page.click("dialog button", "Do it")
+    page.click("dialog button", "Confirm")
     page.wait(".message", "done")
     page.click("nav a", "Deployments")
     page.wait("h1", "Deployments")
@@ -244,8 +244,8 @@ with Browser() as browser:
     page.wait(".problems", "n4")
     assert f"--node {other}" not in page.wait(".problems")
     os.kill(int(os.environ["PID"]), signal.SIGKILL)
-    assert page.wait(".machine.bad", "silent").startswith(other)
-    assert page.wait(".problems").count(f"{other} does not answer") == 1
+    assert page.wait(".machine.bad", "unreachable").startswith(other)
+    assert page.wait(".problems").count(f"{other} is unreachable") == 1
     page.errors.clear()  # of questions to the dead one
 PY
 }

@@ -129,5 +129,5 @@ S
 @test "what finds no place is told, with what is in its way" {
     printf '%s\n' 'machines a b c memory=1000' 'stop c' 'runtime {"daemons": {"web": 3}, "needs": {"memory": 800}}' > story
     run -0 bin/verwalter_simulate --config-dir conf story
-    [ "${lines[-1]}" = '! shop/web: no place for 1 of 3 instances: each needs 800 MiB of memory; 2 machines can be used; c is silent' ]
+    [ "${lines[-1]}" = '! shop/web: cannot place 1 of 3 instances: each needs 800 MiB of memory; 2 nodes are available; c is unreachable' ]
 }

@@ -87,7 +87,7 @@ YAML
     recipe 'templates: {procs: processes.yaml.trm}' 'commands:' '- !Sh "touch out/ran"' '- !Sh "cat {{ files.nope }}"'
     render
     [ "$status" -eq 10 ]
-    [[ "$stderr" == *"lithos.render.yaml:4:"*'no "files.nope" here, only role, files.procs'* ]]
+    [[ "$stderr" == *"lithos.render.yaml:4:"*'unknown name "files.nope"; the available names are role, files.procs'* ]]
     recipe 'commands: [!Sh "touch out/ran"]'
     printf 'a\n{{ b' > $t/unused.trm
     render
@@ -101,7 +101,7 @@ YAML
     recipe 'templates: {u: unused.trm}' 'commands: [!Sh "touch out/ran"]'
     render
     [ "$status" -eq 10 ]
-    [[ "$stderr" == *'there is no variable "nope"'* ]]
+    [[ "$stderr" == *'undefined variable "nope"'* ]]
     for file in a.tera a.hbs a.txt none.trm; do
         recipe "templates: {u: $file}" 'commands: [!Sh "touch out/ran"]'
         render
@@ -127,7 +127,7 @@ YAML
     recipe 'commands: [!Cmd [no-such-program]]'
     render
     [ "$status" -eq 20 ]
-    [[ "$stderr" == *"no-such-program: there is no such program"* ]]
+    [[ "$stderr" == *"no-such-program: program not found"* ]]
 }
 
 @test "files are put in their place with their permissions" {
@@ -160,7 +160,7 @@ out/web.a 644' ]
     refused 3 'not an object' '[]'
     refused 3 'none.json' --vars-file none.json
     refused 3 'no variable role' '{}'
-    refused 3 'cannot be the name of a role' '{"role": "../x", "verwalter_version": "x"}'
+    refused 3 'invalid role name' '{"role": "../x", "verwalter_version": "x"}'
     refused 5 'restart the daemon' '{"role": "web", "verwalter_version": "v0.0.1", "deployment_id": "D"}'
     refused 4 'variable template' "{\"role\": \"web\", \"verwalter_version\": \"$version\", \"deployment_id\": \"D\"}"
     refused 4 'variable template' "$(vars | sed 's|web/v1|../x|')"
@@ -181,7 +181,7 @@ out/web.a 644' ]
     [[ "$output" == *"# by verwalter $version"* ]]
     run --separate-stderr verwalter_render -C $t '{"role": "web", "daemon": {}}'
     [ "$status" -eq 10 ]
-    [[ "$stderr" == *'processes.yaml.trm:4:19: Error: there is no variable "daemons": did you mean "daemon"?'*'
+    [[ "$stderr" == *'processes.yaml.trm:4:19: Error: undefined variable "daemons"; did you mean "daemon"?'*'
     ## for name, d in daemons
                       ^' ]]
 }
@@ -194,7 +194,7 @@ out/web.a 644' ]
     started=$SECONDS
     render --time-limit 1
     [ "$status" -eq 20 ]
-    [[ "$stderr" == *"all commands together may take 1s"* ]]
+    [[ "$stderr" == *"reached their timeout of 1s"* ]]
     [ $((SECONDS - started)) -lt 10 ]
     gone
     [ -z "$(ls -A tmp)" ]

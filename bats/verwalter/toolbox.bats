@@ -47,7 +47,7 @@ never shop/db >= 2
 runtime {"db": 1, "careless": true}
 runtime {"avoid": {"alpha": true}}
 S
-    [ "$output" = 'story:4: shop/db is 2 for a moment' ]
+    [ "$output" = 'story:4: shop/db is temporarily 2' ]
 }
 
 @test "two machines exchange what must not run twice" {

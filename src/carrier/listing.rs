@@ -91,10 +91,10 @@ mod tests {
         let before = now();
         let file = fs::File::open(t.0.join("a")).unwrap();
         file.set_modified(std::time::UNIX_EPOCH).unwrap();
-        assert_eq!(difference(Some(&before), &now()), "as it is");
+        assert_eq!(difference(Some(&before), &now()), "unchanged");
         fs::write(t.0.join("b"), "x").unwrap();
         fs::rename(t.0.join("c"), t.0.join("d")).unwrap();
-        assert_eq!(difference(Some(&before), &now()), "d new; b changed; c gone");
+        assert_eq!(difference(Some(&before), &now()), "d new; b changed; c removed");
         assert_eq!(of(&t.0.join("none")), Ok(None));
     }
 }

@@ -144,7 +144,7 @@ mod tests {
         let other = sign(&keys[1], "PUT", "/v1/x", b"5", 1000).unwrap();
         assert!(ask(&other, "/v1/x", b"5", 1000)
             .unwrap_err()
-            .contains("an owner adds it"));
+            .contains("an owner must add it"));
         for none in ["", "Deploy", "Deploy a b c d", "Cluster 1.2"] {
             assert!(
                 ask(none, "/v1/x", b"5", 1000).unwrap_err().contains("--key FILE"),

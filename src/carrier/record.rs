@@ -317,21 +317,21 @@ pub(super) mod tests {
         };
         for name in ["", "..", "a/b", "Shop", "-a", &"a".repeat(65)] {
             assert!(
-                refused(&|said| said.application = name.into()).contains("of an application"),
+                refused(&|said| said.application = name.into()).contains("invalid application name"),
                 "{name}"
             );
         }
         for name in ["7", "v", "v7/../x", "v7 ", "v$(id)", "v7\n"] {
             assert!(
-                refused(&|said| said.version = name.into()).contains("of a version"),
+                refused(&|said| said.version = name.into()).contains("invalid version name"),
                 "{name}"
             );
         }
-        assert!(refused(&|said| said.images[0].name = "../x".into()).contains("name of the image"));
-        assert!(refused(&|said| said.images[0].id = "../x".into()).contains("name of the image"));
+        assert!(refused(&|said| said.images[0].name = "../x".into()).contains("invalid image name"));
+        assert!(refused(&|said| said.images[0].id = "../x".into()).contains("invalid image name"));
         assert!(refused(&|said| said.images.clear()).contains("one image"));
         assert!(refused(&|said| said.directories.push("..".into())).contains("of configuration"));
-        assert!(refused(&|said| said.format = 2).contains("upgrade the machines"));
+        assert!(refused(&|said| said.format = 2).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
             assert!(Record::read(text).is_err(), "{text:?}");
         }

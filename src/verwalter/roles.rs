@@ -257,7 +257,7 @@ mod tests {
         let why = found(json!({"nodes": {"a": {"roles": {}}, "b": {"rolls": {}}}}));
         assert_eq!(
             why.unwrap(),
-            "nodes.b has rolls, and no roles: nothing runs there"
+            "nodes.b has rolls instead of roles, so nothing is scheduled there"
         );
         assert!(found(json!({"node": {}}))
             .unwrap()

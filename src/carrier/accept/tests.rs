@@ -57,7 +57,7 @@ fn errors_have_a_place() {
         ("free: 10", "or a size"),
         ("rate: 5", "accept.yaml:2:7: "),
         ("applications: {a: {keep: 0}}", "accept.yaml:2:"),
-        ("configuration: {a: /}", "cannot be replaced without"),
+        ("configuration: {a: /}", "would also replace"),
         ("configuration: {a: /etc}", "without /etc/orchestration.key"),
         (
             "configuration: {a: /var/lib/verwalter/x}",
@@ -65,7 +65,7 @@ fn errors_have_a_place() {
         ),
         ("configuration: {a: /srv/a, b: /srv/a/b}", "without /srv/a/b"),
         ("configuration: {a: /srv/a/..}", "absolute path"),
-        ("configuration: {a/b: /srv/a}", "a name has"),
+        ("configuration: {a/b: /srv/a}", "the name may contain only"),
         (
             &format!("configuration: {{a: {}}}", t.0.display()),
             "accept.yaml: name directories",
@@ -122,10 +122,10 @@ fn deploy_keys_may_what_their_file_says() {
     assert!(found
         .permit(ci, "news")
         .unwrap_err()
-        .contains("not among the keys"));
+        .contains("not listed under `keys`"));
     assert!(found
         .permit(ci, CONFIGURATION)
         .unwrap_err()
-        .contains("of an owner"));
+        .contains("only an owner key"));
     assert!(found.who("SHA256:x").is_none());
 }

@@ -271,7 +271,7 @@ fn machines_that_are_dead_lie_or_send_nothing_stop_no_other() {
     world.run(60_000);
     assert!(world.took() < 20_000, "{}", world.took());
     let named: Vec<String> = world.nodes[4].exchange.distrusted().collect();
-    assert!(named[0].starts_with("1 has sent something wrong"), "{named:?}");
+    assert!(named[0].starts_with("1 sent corrupt data"), "{named:?}");
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn a_machine_that_only_tells_of_blocks_is_named() {
     world.run(40_000);
     let named: Vec<String> = world.nodes[1].exchange.distrusted().collect();
     assert!(
-        matches!(&named[..], [one] if one.starts_with("0 tells of blocks")),
+        matches!(&named[..], [one] if one.starts_with("0 announces image blocks")),
         "{named:?}"
     );
 }

@@ -102,7 +102,7 @@ mod tests {
         let possible = images.possible(&asked, &memory);
         assert_eq!(possible.keys().collect::<Vec<_>>(), ["news", "shop"]);
         assert_eq!(possible["shop"], role("shop.1"));
-        assert_eq!(images.awaited_by("shop").unwrap(), "shop.2, 60 % of it are here");
+        assert_eq!(images.awaited_by("shop").unwrap(), "shop.2, 60 % received");
         assert_eq!(
             (images.awaited_by("news"), images.waits.is_empty()),
             (None, false)

@@ -257,7 +257,7 @@ fn one_that_takes_too_long_is_ended() {
     let failed: Vec<_> = m.apply.failed().collect();
     assert!(failed.contains(&"web"), "{failed:?}");
     let status = m.apply.status(m.now()).pop().unwrap();
-    assert!(status.error.unwrap().starts_with("ended by SIG"));
+    assert!(status.error.unwrap().starts_with("killed by SIG"));
 }
 
 #[test]

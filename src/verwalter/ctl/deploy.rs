@@ -205,13 +205,13 @@ mod tests {
     #[test]
     fn a_line_tells_who_has_an_image() {
         let images = json!({
-            "shop.1": {"machines": {"beta": 0.6, "alpha": 1.0}, "version": "v1", "by": "ci", "kept": "it ran well"},
+            "shop.1": {"machines": {"beta": 0.6, "alpha": 1.0}, "version": "v1", "by": "ci", "kept": "last known good"},
             "shop.2": {"machines": {}},
         });
         let text = images_text(&images);
         assert_eq!(
             text.lines().skip(1).collect::<Vec<_>>(),
-            ["shop.1  v1       ci  alpha, beta (60 %)  it ran well"]
+            ["shop.1  v1       ci           alpha, beta (60 %)  last known good"]
         );
         assert!(images_text(&json!({})).starts_with("No machine"));
     }

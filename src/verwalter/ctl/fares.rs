@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(
             here("alpha"),
             [
-                "web crashes: exit code 1, 2 restarts (1 of 2 instances)",
+                "web is in a crash loop: exit code 1, 2 restarts (1 of 2 instances)",
                 "| no ?[31mport"
             ]
         );

@@ -247,14 +247,17 @@ mod tests {
             let left = Left::read(schedule, "beta", is_settled).unwrap();
             (left.text("beta"), left.end())
         };
-        let goes = schedule(json!({"shop/web": "it goes"}), Value::Null);
-        assert_eq!(found(&goes, true), ("beta has shop/web: it goes".into(), None));
+        let goes = schedule(json!({"shop/web": "moving to another node"}), Value::Null);
+        assert_eq!(
+            found(&goes, true),
+            ("beta still runs shop/web: moving to another node".into(), None)
+        );
         let stays = schedule(json!({"shop/web": "no place"}), json!({"shop/web": "no place"}));
         assert_eq!(found(&stays, true).1, Some(NOT_ALL_WELL));
         let mut gone = schedule(json!({}), json!({}));
         assert_eq!(found(&gone, false).1, None);
         let (text, end) = found(&gone, true);
-        assert!(text.ends_with("all the same: proxy, shop") && end == Some(0));
+        assert!(text.ends_with("explicitly: proxy, shop") && end == Some(0));
         gone["nodes"] = json!({});
         assert_eq!(found(&gone, true), ("beta is empty".into(), Some(0)));
         assert_eq!(Left::read(&gone, "gamma", true), None);

@@ -325,7 +325,7 @@ mod tests {
         let found = roles(schedule.as_object().unwrap(), &statuses, None);
         let expected = "ROLE     VERSION  APPLIED
 shop     v2       1 of 3
-  beta            failed: bad?; in a.lua; changed by hand: /etc/x
+  beta            failed: bad?; in a.lua; modified outside verwalter: /etc/x
   gamma           unknown: no answer
 ";
         assert_eq!(roles_text(&found), expected);
@@ -336,7 +336,7 @@ shop     v2       1 of 3
         let fares = json!({
             "own_roles": [{"role": "shop", "state": "applied", "drift": []}],
             "instances": {"shop": {"web": [{"state": "ready"}, {"state": "restarting", "crashes": true, "restarts": 5, "cause": "signal 9"}]}},
-            "problems": {"shop/web": "no place for 1 of 3 instances", "shopping": "x"},
+            "problems": {"shop/web": "cannot place 1 of 3 instances", "shopping": "x"},
         });
         let found = roles(
             schedule.as_object().unwrap(),
@@ -346,10 +346,10 @@ shop     v2       1 of 3
         let text = roles_text(&found);
         let lines: Vec<&str> = text.lines().take(4).collect();
         let expected = [
-            "ROLE     VERSION  APPLIED  RUN",
+            "ROLE     VERSION  APPLIED  READY",
             "shop     v2       1 of 3   1 of 2",
-            "                  web: no place for 1 of 3 instances",
-            "  alpha           web crashes: signal 9, 5 restarts (1 of 2 instances)",
+            "                  web: cannot place 1 of 3 instances",
+            "  alpha           web is in a crash loop: signal 9, 5 restarts (1 of 2 instances)",
         ];
         assert_eq!(lines, expected);
         let upgrade = json!({"nodes": {

@@ -10,7 +10,7 @@ use super::instances::Instances;
 use super::network::{Network, ELECTION};
 use crate::cluster::Now;
 use crate::verwalter::events::{Event, Events};
-use crate::verwalter::instances::{Trouble, SILENT};
+use crate::verwalter::instances::{Trouble, UNREACHABLE};
 
 /// The events, and what was true when it was looked last.
 pub struct History {
@@ -99,7 +99,7 @@ impl History {
 
     fn compare(&mut self, troubles: &[Trouble], is_known: impl Fn(&str) -> bool, now: Now) {
         let present = troubles.iter().map(|trouble| {
-            let text = trouble.text.split(',').next().unwrap_or_default();
+            let text = trouble.description().split(',').next().unwrap_or_default();
             (trouble.subject(), (trouble.node.clone(), text.to_string()))
         });
         let present: BTreeMap<String, (String, String)> = present.collect();
@@ -117,9 +117,9 @@ impl History {
             .filter(|(subject, _)| !present.contains_key(*subject))
         {
             // Nothing is known of what runs on a machine that is silent or was removed.
-            let is_silent = present.get(node).is_some_and(|(_, text)| text == SILENT);
+            let is_silent = present.get(node).is_some_and(|(_, text)| text == UNREACHABLE);
             match is_known(node) && !is_silent {
-                true if text == SILENT => self.add(now.wall, &format!("{subject} is up again")),
+                true if text == UNREACHABLE => self.add(now.wall, &format!("{subject} is up again")),
                 true => self.add(now.wall, &format!("{subject} is healthy again")),
                 false => {}
             }
@@ -170,10 +170,10 @@ mod tests {
         };
         for (wall, troubles) in [
             (1, vec![]),
-            (2, vec![trouble("crashes: exit code 1, 2 restarts")]),
-            (3, vec![trouble("crashes: exit code 1, 3 restarts")]),
+            (2, vec![trouble("is in a crash loop: exit code 1, 2 restarts")]),
+            (3, vec![trouble("is in a crash loop: exit code 1, 3 restarts")]),
             (4, vec![]),
-            (5, vec![trouble("crashes: signal 9, 2 restarts")]),
+            (5, vec![trouble("is in a crash loop: signal 9, 2 restarts")]),
             (6, vec![silent.clone()]),
             (7, vec![]),
         ] {
@@ -181,11 +181,11 @@ mod tests {
         }
         let texts: Vec<_> = history.all().into_iter().map(|event| event.text).collect();
         let expected = [
-            "shop/web on beta crashes: exit code 1",
-            "shop/web on beta is well again",
-            "shop/web on beta crashes: signal 9",
-            "beta does not answer",
-            "beta answers again",
+            "shop/web on beta is in a crash loop: exit code 1",
+            "shop/web on beta is healthy again",
+            "shop/web on beta is in a crash loop: signal 9",
+            "beta is unreachable",
+            "beta is up again",
         ];
         assert_eq!(texts, expected);
     }
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn actions_are_one_line() {
         let button = json!({"button": {"role": "shop", "action": "retry", "version": "v2", "n": 1}});
-        assert_eq!(asked(&button), "an operator asks for shop retry n=1 version=v2");
-        assert_eq!(asked(&json!("x")), "an operator asks for \"x\"");
+        assert_eq!(asked(&button), "an operator requested shop retry n=1 version=v2");
+        assert_eq!(asked(&json!("x")), "an operator requested \"x\"");
     }
 }

@@ -95,7 +95,10 @@ mod tests {
             ..Durable::default()
         };
         last.store(durable);
-        assert!(last.error().unwrap().ends_with("this machine cannot vote"));
+        assert!(last
+            .error()
+            .unwrap()
+            .ends_with("this node cannot vote in elections until that is fixed"));
         fs::create_dir(&storage).unwrap();
         last.retry();
         assert_eq!((last.error(), last.load()), (None, Ok(durable)));

@@ -108,8 +108,8 @@ mod tests {
         };
         let troubles = json!([{"node": "beta", "kind": "copy", "address": "10.1.0.4"}]);
         let status = json!({"leader": {}, "troubles": troubles});
-        assert!(why("10.1.0.4", status.clone()).starts_with("this machine is a copy of beta,"));
-        assert!(why("10.1.0.5", status).starts_with("10.1.0.1 has a leader, but no packets"));
+        assert!(why("10.1.0.4", status.clone()).starts_with("this node has the same machine ID as beta and"));
+        assert!(why("10.1.0.5", status).starts_with("10.1.0.1 has a leader, but no election packets"));
         assert_eq!(why("10.1.0.5", json!({"leader": null})), "");
         assert_eq!(why("10.1.0.5", json!("<html>")), "");
     }

@@ -314,7 +314,7 @@ mod tests {
         let found = |name, now| one_name(&peers, (name, ([10, 1, 0, 1], 8379).into()), now);
         let why = found("a", 51_000).unwrap();
         assert!(
-            why.starts_with("two machines are called a, 10.1.0.1:8379 and 10.1.0.2:8379"),
+            why.starts_with("two nodes are named a (10.1.0.1:8379 and 10.1.0.2:8379)"),
             "{why}"
         );
         // One that is silent was replaced, likely.

@@ -34,7 +34,7 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
     errors.extend(
         troubles
             .iter()
-            .map(|trouble| (trouble.subject(), trouble.text.clone())),
+            .map(|trouble| (trouble.subject(), trouble.description().into())),
     );
     let failed = in_force.failed();
     let counts = daemon.scheduling.scheduler().counts();

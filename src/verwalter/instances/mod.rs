@@ -18,6 +18,9 @@ use crate::metrics::instance::{Cause, Phase};
 /// The text of a [`Trouble`] with a machine that the leader does not hear.
 pub const SILENT: &str = "does not answer";
 
+/// The displayed form of [`SILENT`].
+pub const UNREACHABLE: &str = "is unreachable";
+
 /// An instance, in the words of `metrics::instance`; of another machine perhaps in those of a later version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -95,6 +98,14 @@ impl Trouble {
         match self.role.is_empty() {
             true => self.node.clone(),
             false => format!("{}/{} on {}", self.role, self.daemon, self.node),
+        }
+    }
+
+    /// The text to display. [`SILENT`] keeps its wording on the wire because 0.10.0 nodes compare it.
+    pub fn description(&self) -> &str {
+        match &*self.text {
+            SILENT => UNREACHABLE,
+            text => text,
         }
     }
 }
@@ -216,10 +227,13 @@ mod tests {
         for (instances, text) in [
             (vec![], None),
             (vec![well.clone(), instance("restarting", 1, "exit code 1")], None),
-            (vec![crashing.clone()], Some("crashes: exit code 1, 27 restarts")),
+            (
+                vec![crashing.clone()],
+                Some("is in a crash loop: exit code 1, 27 restarts"),
+            ),
             (
                 vec![well, crashing],
-                Some("crashes: exit code 1, 27 restarts (1 of 2 instances)"),
+                Some("is in a crash loop: exit code 1, 27 restarts (1 of 2 instances)"),
             ),
             (
                 vec![instance("restarting", 5, "cannot start")],
@@ -227,7 +241,7 @@ mod tests {
             ),
             (
                 vec![instance("not ready", 0, "")],
-                Some("is not ready in its time"),
+                Some("did not become ready in time"),
             ),
         ] {
             assert_eq!(trouble(&instances).as_deref(), text);

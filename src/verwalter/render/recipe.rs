@@ -410,24 +410,24 @@ mod tests {
         for (text, expected) in [
             (
                 "commands:\n- !Sh a\n- !Sh \"{{ files.x }}\"\n",
-                ":3:7: Error: there is no \"files.x\" here, only role\n",
+                ":3:7: Error: unknown name \"files.x\"; the available names are role\n",
             ),
-            ("commands:\n- !Cmd [\"{{ vars.x }}\"]\n", "there is no \"vars.x\""),
+            ("commands:\n- !Cmd [\"{{ vars.x }}\"]\n", "unknown name \"vars.x\""),
             (
                 "on-remove:\n- !PeekLog \"{{ rol }}/x\"\n",
-                ":2:12: Error: there is no \"rol\"",
+                ":2:12: Error: unknown name \"rol\"",
             ),
-            ("commands:\n- !SplitText {src: a, section: '(', dest: '/(*)'}\n", "not a regular expression"),
+            ("commands:\n- !SplitText {src: a, section: '(', dest: '/(*)'}\n", "invalid regular expression"),
             ("commands:\n- !SplitText {src: a, section: '(.)', dest: '/etc/*'}\n", "in parentheses"),
             ("commands:\n- !CleanFiles {pattern: 'a(*)', keep-list: a}\n", "begin with /"),
             (
                 "commands:\n- !Condition {dirs-changed: [/a], commands: [!Condition {dirs-changed: [/a], commands: []}]}\n",
                 "unknown tag !Condition",
             ),
-            ("targets: ['{{ x }}']\n", "there is no \"x\""),
+            ("targets: ['{{ x }}']\n", "unknown name \"x\""),
             (
                 "commands:\n- !Copy {src: a, dest: b, mode: 0o888}\n",
-                "write them like 0644",
+                "use an octal mode such as 0644",
             ),
             ("commands:\n- !Copy {dest: b}\n", "src"),
             ("commands:\n- !Cmd []\n", "a.render.yaml:2:"),

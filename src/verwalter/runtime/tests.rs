@@ -59,13 +59,13 @@ fn what_build_tools_write_is_read() {
 fn a_key_that_stands_twice_is_told_and_the_last_one_counts() {
     let t = tree(&[("a.yaml", "x: {n: 1}\ny:\n  n: 1\n  n: 2\n"), ("b.yaml", "n: 1")]);
     let runtime = read_after(&t, &Known::default(), 0);
-    let remark = "runtime/a.yaml:4:3: the key \"n\" stands twice; the last one counts";
+    let remark = "runtime/a.yaml:4:3: duplicate key \"n\"; the last value is used";
     assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
     assert_eq!(runtime.known.tree["a"]["y"]["n"], 2);
     let all_kinds = r#"{"x": [null, true, -1, 1, 0.5, "a", {"n": 1}], "n": 1}"#;
     let t = tree(&[("a.json", "[{\"n\": 1,\n \"n\": 2}]"), ("b.json", all_kinds)]);
     let runtime = read_after(&t, &Known::default(), 0);
-    let remark = "runtime/a.json:2:4: the key \"n\" stands twice; the last one counts";
+    let remark = "runtime/a.json:2:4: duplicate key \"n\"; the last value is used";
     assert_eq!((runtime.remarks, runtime.problems), (vec![remark.into()], vec![]));
     assert_eq!(runtime.known.tree["a"][0]["n"], 2);
 }
@@ -150,9 +150,9 @@ fn broken_files_are_named_and_the_others_stay() {
         "runtime/shop/big.txt: the file is larger than 1024 KiB",
         "runtime/shop/broken.json:2:5: expected `:`",
         "runtime/shop/broken.yaml:3:1: ",
-        "runtime/shop/inf.yaml:2:4: .inf has no JSON form; put it into quotes",
+        "runtime/shop/inf.yaml:2:4: .inf cannot be represented in JSON; put it in quotes",
         "runtime/shop/latin.txt:2: the file is not valid UTF-8",
-        "runtime/shop/out.txt: the link to /etc/hostname leads nowhere below runtime/",
+        "runtime/shop/out.txt: the symbolic link to /etc/hostname does not resolve to a file under runtime/",
     ];
     assert_eq!(problems.len(), expected.len(), "{problems:#?}");
     for (problem, expected) in problems.iter().zip(expected) {
@@ -188,7 +188,7 @@ fn what_cannot_be_read_stays_as_it_was() {
         let broken = read_after(&t, &before, 0);
         assert_eq!(broken.known, good.known, "{n}");
         assert!(
-            broken.problems[0].ends_with("; what was read before stays in force"),
+            broken.problems[0].ends_with("; the previous content stays active"),
             "{:?}",
             broken.problems
         );
@@ -231,7 +231,7 @@ fn a_directory_is_removed_when_it_was_missing_for_a_while() {
     let first = read_after(&t, &good.known, 5_000);
     assert_eq!(first.known.tree, good.known.tree);
     assert!(
-        first.problems[0].starts_with("runtime/shop/v2: there are no files any more"),
+        first.problems[0].starts_with("runtime/shop/v2: all files have disappeared"),
         "{:?}",
         first.problems
     );
@@ -278,7 +278,7 @@ fn without_room_the_newest_of_the_largest_is_left_out() {
     };
     assert!(problem.starts_with("runtime/app: 34 MiB, "), "{problem}");
     assert!(
-        problem.contains("3 new files are left out, the first is app/v64.yaml"),
+        problem.contains("skipping 3 new files, starting with app/v64.yaml"),
         "{problem}"
     );
 }
@@ -294,7 +294,7 @@ fn a_restart_remembers() {
     fs::write(&file, "{").unwrap();
     assert!(Known::load(&file)
         .unwrap_err()
-        .contains("what was read before is forgotten"));
+        .contains("discarding the cached runtime metadata"));
 }
 
 #[test]
@@ -315,7 +315,10 @@ fn bombs_are_ordinary_errors() {
         (long, "more than 300000 values"),
         (deep, ""),
         (blocks, "nested deeper than 100 levels"),
-        ("a: &a [*a]".into(), "the alias stands within"),
+        (
+            "a: &a [*a]".into(),
+            "the alias refers to a value that contains it",
+        ),
     ] {
         let error = yaml::read(&text).unwrap_err();
         assert!(error.contains(reason) && error.len() < 200, "{error}");

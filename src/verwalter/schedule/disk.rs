@@ -133,7 +133,7 @@ mod tests {
         std::fs::write(path(&t.0), text.replace("\"n\":1", "\"n\":2")).unwrap();
         let error = load(&t.0).unwrap_err();
         assert!(
-            error.contains("schedule/schedule.json: the schedule claims the hash"),
+            error.contains("schedule/schedule.json: the schedule declares hash"),
             "{error}"
         );
     }

@@ -164,8 +164,8 @@ mod tests {
         let deep = format!("{{\"x\":{}{}}}", "[".repeat(200), "]".repeat(200));
         let many = format!("[{}0]", "0,".repeat(MAX_VALUES));
         for (bad, reason) in [
-            (good.replace("{}", r#"{"x":1}"#), "claims the hash"),
-            (good.replace("{}", "[]"), "not a schedule"),
+            (good.replace("{}", r#"{"x":1}"#), "declares hash"),
+            (good.replace("{}", "[]"), "invalid schedule"),
             (good.replace(r#""timestamp":7,"#, ""), "missing field `timestamp`"),
             (good.replace("1111", "zz"), "32 hexadecimal digits"),
             (good.replace("{}", &deep), "recursion limit"),

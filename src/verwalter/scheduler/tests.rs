@@ -234,7 +234,7 @@ fn saved_states_can_be_tried() {
         .unwrap()
         .error
         .unwrap()
-        .starts_with("the state is no JSON"));
+        .starts_with("the scheduler input is not valid JSON"));
     daemon.write("scheduler/v1/main.lua", "x =");
     assert!(run("{}").unwrap_err().starts_with("scheduler/v1/main.lua:1: "));
 }
@@ -356,7 +356,7 @@ fn an_action_that_hurts_is_set_aside_and_the_others_are_done() {
     let Some(Event::SetAside(aside)) = event else {
         panic!("{event:?}")
     };
-    assert_eq!(aside.error, "the run took longer than 4 s and was ended");
+    assert_eq!(aside.error, "the scheduler timed out after 4 s and was killed");
     daemon.until(|scheduler, _| scheduler.actions().pending().count() == 0);
     assert_eq!(daemon.scheduler.actions().aside().count(), 2);
 }

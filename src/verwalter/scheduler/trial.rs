@@ -138,7 +138,7 @@ mod tests {
     fn states_are_told_from_what_looks_like_them() {
         assert_eq!(state("\u{feff}{\"now\":\r\n1}\r\n"), Ok(json!({"now": 1})));
         for (text, part) in [
-            ("", "not a state: EOF"),
+            ("", "invalid scheduler input: EOF"),
             ("[]", "a JSON object"),
             (r#"{"hash": "0", "data": {}}"#, "a schedule"),
         ] {

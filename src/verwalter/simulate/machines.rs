@@ -56,8 +56,8 @@ mod tests {
         let expected = [("a1", east.clone()), ("a2", east), ("b", facts("", 4096, 2))];
         assert_eq!(machines, expected.map(|(name, facts)| (name.to_string(), facts)));
         for (line, part) in [
-            ("a | a", "two machines"),
-            ("a cpus=many", "a number is expected"),
+            ("a | a", "duplicate node name"),
+            ("a cpus=many", "expected a number"),
             ("a disk=5", "zone=NAME, memory=MIB"),
         ] {
             assert!(read_line(line).unwrap_err().contains(part), "{line}");

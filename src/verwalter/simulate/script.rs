@@ -284,15 +284,15 @@ mod tests {
         assert!(condition.holds(2) && !condition.holds(1));
         for (text, part) in [
             ("stop a", "1: the first line"),
-            ("machines a\nstop", "2: stop: names"),
+            ("machines a\nstop", "2: stop: expected node names"),
             ("machines a\nexpect shop > 2", "ROLE >= 2"),
-            ("machines a\naction {", "JSON is expected"),
-            ("machines a\nkill a", "none of machines, stop"),
-            ("machines a\nwait long", "a number is expected"),
-            ("machines a\nsplit a |", "2: split: names"),
+            ("machines a\naction {", "expected JSON"),
+            ("machines a\nkill a", "one of machines, stop"),
+            ("machines a\nwait long", "expected a number"),
+            ("machines a\nsplit a |", "2: split: expected node names"),
             ("machines a\nrandom 5 seed", "random COUNT"),
-            ("machines a\nperhaps expect a = 1", "something that happens"),
-            ("machines a\nquick quick stop a", "something that happens"),
+            ("machines a\nperhaps expect a = 1", "expected an event"),
+            ("machines a\nquick quick stop a", "expected an event"),
             ("machines a{1..}", "a range such as"),
             ("machines a{1..999999999}", "a range such as"),
         ] {

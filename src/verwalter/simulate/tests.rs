@@ -122,7 +122,7 @@ fn more_than_half_of_all_machines_decide() {
     let (_, why) = deciders("machines m{1..4}\nsplit m3 m4");
     assert_eq!(
         why.unwrap(),
-        "no machine decides: 2 of 4 machines are together, 3 have to be"
+        "no quorum: 2 of 4 nodes are connected, 3 are needed"
     );
 }
 
@@ -150,7 +150,7 @@ fn mistakes_are_named() {
         "{why}"
     );
     for (script, part) in [
-        ("split a | b a", "\"a\" cannot be on two sides"),
+        ("split a | b a", "node \"a\" cannot be in two partitions"),
         ("stop d", "no machine \"d\""),
     ] {
         let why = world
@@ -159,7 +159,7 @@ fn mistakes_are_named() {
         assert!(why.contains(part), "{why}");
     }
     let twice = World::new(&["m{1..3}".into(), "m2".into()], "{}").unwrap_err();
-    assert_eq!(twice, "there are two machines \"m2\"");
+    assert_eq!(twice, "duplicate node name \"m2\"");
 }
 
 /// It forgets to count a second instance when a certain button was pressed while a machine was off.

@@ -268,15 +268,12 @@ mod tests {
     #[test]
     fn mistakes_have_their_line_and_nothing_runs_for_ever() {
         for (text, part) in [
-            (
-                "a\n{{ mising }}",
-                "/t/x.j2:2: a variable is not there: {{ mising }}",
-            ),
-            ("{{ mising | tojson }}", "a variable is not there"),
-            ("{{ mising | urlencode }}", "a variable is not there"),
-            ("{{ mising | truncate }}", "a variable is not there"),
-            ("{{ mising | wordcount }}", "a variable is not there"),
-            ("{{ mising | center }}", "a variable is not there"),
+            ("a\n{{ mising }}", "/t/x.j2:2: undefined variable: {{ mising }}"),
+            ("{{ mising | tojson }}", "undefined variable"),
+            ("{{ mising | urlencode }}", "undefined variable"),
+            ("{{ mising | truncate }}", "undefined variable"),
+            ("{{ mising | wordcount }}", "undefined variable"),
+            ("{{ mising | center }}", "undefined variable"),
             ("{{ name | center(99999999999) }}", "wider than"),
             ("{{ x | default(valeu='y') }}", "default has no argument valeu"),
             ("{{ x | default('y', value='z') }}", "twice"),

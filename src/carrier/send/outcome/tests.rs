@@ -53,7 +53,10 @@ fn set(course: &mut Course, name: &str, state: State) {
 fn a_version_runs_when_it_has_been_ready_everywhere_for_a_while() {
     let mut follower = follower(900_000);
     let (lines, code) = follower.step(&course(["v2", "v1"]), 0);
-    assert_eq!((&lines[1..], code), (&["v2 on alpha".to_string()][..], None));
+    assert_eq!(
+        (&lines[1..], code),
+        (&["v2 is running on alpha".to_string()][..], None)
+    );
     // An upgrade with long pauses is no fault.
     assert_eq!(follower.step(&course(["v2", "v1"]), 300_000), (vec![], None));
     let mut all = course(["v2", "v2"]);
@@ -68,7 +71,7 @@ fn a_version_runs_when_it_has_been_ready_everywhere_for_a_while() {
     assert_eq!(
         follower.step(&all, 314_000),
         (
-            vec!["shop v2 runs on 2 of 2 machines, after 314 s".into()],
+            vec!["shop v2 is running on 2 of 2 nodes after 314 s".into()],
             Some(0)
         )
     );
@@ -116,7 +119,7 @@ fn what_goes_back_ends_with_its_reason_when_the_former_version_runs() {
         "alpha",
         State::Fails(vec!["web crashes".into(), "no such option".into()]),
     );
-    assert!(follower.step(&tried, 0).0.contains(&"v2 fails on alpha".into()));
+    assert!(follower.step(&tried, 0).0.contains(&"v2 failed on alpha".into()));
     let mut back = course(["v1", "v1"]);
     set(&mut back, "alpha", State::Starts);
     assert_eq!(follower.step(&back, 11_000).1, None);
@@ -124,7 +127,7 @@ fn what_goes_back_ends_with_its_reason_when_the_former_version_runs() {
     let expected = [
         "alpha: web crashes",
         "  | no such option",
-        "shop v2 went back to v1, which runs on 2 of 2 machines",
+        "shop v2 was rolled back to v1, which is running on 2 of 2 nodes",
     ];
     assert_eq!(
         (lines, code),
@@ -143,7 +146,7 @@ fn what_was_given_up_before_says_how_it_is_tried_again() {
     });
     let (lines, code) = follower(900_000).step(&back, 0);
     assert!(
-        code == Some(WENT_BACK) && lines[1].ends_with("verwalter_ctl retry shop"),
+        code == Some(WENT_BACK) && lines[1].ends_with("`verwalter retry shop`"),
         "{lines:?}"
     );
 }
@@ -154,7 +157,7 @@ fn a_newer_version_ends_the_wait() {
     later.newer.insert("v3".into());
     let (lines, code) = follower(900_000).step(&later, 0);
     assert!(
-        code == Some(UNFINISHED) && lines[1].contains("v3 has taken its place"),
+        code == Some(UNFINISHED) && lines[1].contains("was superseded by v3"),
         "{lines:?}"
     );
 }
@@ -173,11 +176,11 @@ fn what_is_wrong_and_stays_so_is_named_after_a_minute() {
         },
     );
     let mut split = course(["v1", "v1"]);
-    split.lacks_leader = Some("no machine leads".into());
+    split.lacks_leader = Some("no quorum".into());
     for (course, words) in [
         (full, "beta has 0 %: no room: 5 MB"),
-        (unused, "gives no role"),
-        (split, "waits: no machine leads"),
+        (unused, "no role uses the image"),
+        (split, "is waiting: no quorum"),
     ] {
         let mut follower = follower(900_000);
         assert_eq!(

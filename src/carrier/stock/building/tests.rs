@@ -148,7 +148,10 @@ fn a_full_disk_is_told_before_anything_is_written() {
         Reserve::Percent(100),
     )
     .unwrap_err();
-    assert!(why.contains("no room for shop.1: 100 kB are needed"), "{why}");
+    assert!(
+        why.contains("not enough disk space for shop.1: it needs 100 kB"),
+        "{why}"
+    );
     assert!(!images.exists());
 }
 

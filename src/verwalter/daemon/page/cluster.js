@@ -93,7 +93,7 @@ function problems(status, others, all, data, now) {
   for (const why of Object.values(object(status.warnings))) add("warn", why);
   const both = [...found.bad, ...found.warn];
   return [
-    found.bad.length ? el("h1", { class: "bad" }, count(found.bad.length, "problem")) : el("h1", { class: "good" }, both.length ? "Healthy, with warnings" : "Healthy"),
+    found.bad.length ? el("h1", { class: "bad" }, count(found.bad.length, "problem")) : el("h1", { class: "good" }, both.length ? "No errors" : "Healthy"),
     both.length ? el("div", { class: "problems" }, some(both, MOST, items => el("ul", {}, items))) : null,
   ];
 }

@@ -56,7 +56,7 @@ async function draw(status) {
   const all = deployments(status.own_roles.length ? await records() : []);
   // Most schedules change nothing here.
   const some = all.filter(({ notes, roles }) => notes || roles.size).slice(0, MOST);
-  show(list, el("h1", {}, "Roles applied on this node today"),
+  show(list, el("h1", {}, "Deployments on this node today"),
     some.length ? table(["Time", "Roles", ""], some.map(row)) : el("p", { class: "quiet" }, "No roles were applied today."));
 }
 

@@ -145,7 +145,7 @@ fn complaints_come_once_a_minute() {
     let mut gate = Gate::new(keyed());
     let source: IpAddr = "127.0.0.9".parse().unwrap();
     let mut complain = |bytes: &[u8], now| gate.open(bytes, source, now).unwrap_err();
-    let text = "packet from 127.0.0.9 refused: not sealed with our cluster key";
+    let text = "rejected an election packet from 127.0.0.9: not authenticated with this cluster's key; use the same cluster key on all nodes";
     assert_eq!(complain(b"x", 5).as_deref(), Some(text));
     for now in 6..106 {
         assert_eq!(complain(b"x", now), None);

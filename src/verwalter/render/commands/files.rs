@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(cut(" \n").unwrap(), []);
         for (text, why) in [
             ("x\n# FILE a", "line 1: text before"),
-            ("# FILE a\n# FILE B", "line 2: \"B\" does not fit"),
+            ("# FILE a\n# FILE B", "line 2: section name \"B\" does not match"),
             ("# FILE a\n\n# FILE a", "line 3: there is"),
         ] {
             let error = cut(text).unwrap_err();
@@ -223,7 +223,7 @@ mod tests {
         let (src, dest) = (t.0.join("src"), t.0.join("a.conf"));
         fs::write(&src, "new").unwrap();
         let why = copy(&src, &t.0.join("no/a.conf"), None).unwrap_err();
-        assert!(why.contains("its directory is missing"), "{why}");
+        assert!(why.contains("the directory does not exist"), "{why}");
         fs::write(&dest, "old").unwrap();
         // Only root can give a file away.
         let _ = std::os::unix::fs::chown(&dest, Some(33), Some(34));

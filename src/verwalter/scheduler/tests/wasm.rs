@@ -11,7 +11,8 @@ fn a_module_is_refused_with_what_to_do() {
     let refused = |scheduler: &Scheduler, _: Option<&Event>| {
         let mut errors = scheduler.errors();
         errors.any(|(name, text)| {
-            name == ErrorSubject::SchedulerLoad && text.contains("built without WebAssembly: build it with")
+            name == ErrorSubject::SchedulerLoad
+                && text.contains("built without WebAssembly support; rebuild it with")
         })
     };
     daemon.until(refused);
@@ -45,7 +46,7 @@ mod built_in {
             let mut errors = scheduler.errors();
             // On a busy machine its time may end before its instructions.
             let ended =
-                |text: &str| text.contains("is there a loop without end?") || text.contains("took longer");
+                |text: &str| text.contains("check for an infinite loop") || text.contains("timed out after");
             errors.any(|(name, text)| name == ErrorSubject::Scheduler && ended(text))
         });
         fs::remove_file(&path).unwrap();
@@ -113,6 +114,6 @@ mod built_in {
             error,
             Err("scheduler/v1/query.wasm: Internal: no such node".into())
         );
-        assert!(ask("[]").unwrap_err().contains("is expected"));
+        assert!(ask("[]").unwrap_err().contains("expected {\"Ok\""));
     }
 }

@@ -72,16 +72,16 @@ fn results_are_objects_as_text_or_table() {
         ("'not json'", "no JSON: expected"),
         ("'{} x'", "trailing characters"),
         ("{1}", "not an object"),
-        ("{f = print}", "f is a function, for which JSON has no form"),
+        ("{f = print}", "f is a function and cannot be converted to JSON"),
         ("{f = 1/0}", "f is infinite"),
         ("('['):rep(300)", "recursion limit"),
-        ("{[{}] = 1}", "the value has a table as key"),
-        ("{a = ('x'):rep(11 << 20)}", "more than 10 MiB"),
+        ("{[{}] = 1}", "the value has a key of type table"),
+        ("{a = ('x'):rep(11 << 20)}", "exceeds the limit of 10 MiB"),
     ] {
         let error = error(&format!("return {returned}"));
         assert!(error.contains(reason), "{returned}: {error}");
     }
-    assert!(error("local t = {} t.t = t return t").contains("does it contain itself?"));
+    assert!(error("local t = {} t.t = t return t").contains("a table that contains itself"));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn modules_are_paths() {
         );
     }
     let error = run(&[("lib", "return 5")], &json!({})).0.unwrap_err();
-    assert!(error.contains("main.lua: there is no such file"), "{error}");
+    assert!(error.contains("main.lua does not exist"), "{error}");
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn loops_without_end_and_floods_of_memory_are_errors() {
     let error_of = |main: &str| run(&[("main", main)], &json!({})).0.unwrap_err();
     let looping = error_of("return { scheduler = function()\n while true do end\nend }");
     assert!(
-        looping.starts_with("scheduler/v1/main.lua:2: stopped here after 0.3 s"),
+        looping.starts_with("scheduler/v1/main.lua:2: timed out here after 0.3 s"),
         "{looping}"
     );
     assert!(error_of("while true do end").contains("main.lua:1: stopped here"));
@@ -267,7 +267,7 @@ fn loops_without_end_and_floods_of_memory_are_errors() {
         error_of("local t = {}\nfor i = 1, 100000 do t[i] = -i end\nwhile true do table.sort(t) end");
     assert!(sorting.contains("main.lua:3: stopped here"), "{sorting}");
     let flood = error("local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1 << 20) .. i end");
-    assert!(flood.contains("more memory than the 64 MiB"), "{flood}");
+    assert!(flood.contains("exceeded its memory limit of 64 MiB"), "{flood}");
     let text = error("return ('x'):rep(1 << 40)");
     assert!(text.contains("resulting string too large"), "{text}");
     let code = Code::from_texts(&[("main", "local function f() return 1 + f() end f()")]);
@@ -308,7 +308,8 @@ fn keys_have_one_order() {
         call(body, &json!({})),
         Ok(json!({"n": 100, "same": true, "left": true}))
     );
-    assert!(error("for _ in pairs({[{}] = 1, [{}] = 1}) do end").contains("two tables that look alike"));
+    assert!(error("for _ in pairs({[{}] = 1, [{}] = 1}) do end")
+        .contains("two tables used as keys look the same"));
     assert!(error("pairs(nil)")
         .starts_with("scheduler/v1/main.lua:1: bad argument #1 to 'pairs' (table expected, got nil)"));
     assert_eq!(

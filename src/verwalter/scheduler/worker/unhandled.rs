@@ -176,10 +176,7 @@ mod tests {
                 json!({"role": "shop", "action": "move", "daemon": "db", "from": "a", "to": "x"}),
                 "unknown node",
             ),
-            (
-                json!({"role": "shop", "action": "retry"}),
-                "verwalter_ctl retry shop",
-            ),
+            (json!({"role": "shop", "action": "retry"}), "verwalter retry shop"),
             (
                 json!({"role": "shop", "action": "quick_switch", "version": "v1"}),
                 "unknown action",

@@ -1,4 +1,4 @@
--- Runs on the leader every few seconds, and whenever a machine comes or goes: where does what run?
+-- Decides which services run on which nodes. The leader calls it every few seconds, and whenever a node joins or leaves.
 local cluster, func = require "toolbox/cluster", require "toolbox/func"
 
 local ADDRESS = "10.77.0.10"
@@ -9,10 +9,10 @@ return { scheduler = function(state)
 
     plan:role("site", { template = "containers/v1" })
     local placed = plan:spread("site", "web", INSTANCES, { config = "/config/web.yaml" })
-    -- What was deployed last goes from machine to machine, and back if it fails.
+    -- The latest deployed version is rolled out node by node, and rolled back if it fails.
     plan:upgrade("site", state.runtime.site)
 
-    -- The proxy has versions of its own: it stays while the site changes behind it.
+    -- The proxy is versioned separately, so it keeps running while the site is updated.
     plan:role("front", { template = "front/v1", address = ADDRESS, backends = func.keys(placed) })
     plan:spread("front", "proxy", 1, { config = "/config/front.yaml" })
     plan:upgrade("front", state.runtime.front)

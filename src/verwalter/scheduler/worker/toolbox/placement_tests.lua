@@ -83,13 +83,13 @@ function tests.instances_go_where_there_is_room()
     same(web(schedule), { a = 1, b = 4 })
     assert(schedule.problems == nil)
     schedule = run { silent = { a = 1 } }
-    local why = "no place for 1 of 5 instances: each needs 1000 MiB of memory; 2 machines can be used; a is silent"
+    local why = "cannot place 1 of 5 instances: each needs 1000 MiB of memory; 2 nodes are available; a is unreachable"
     same({ web(schedule), schedule.problems }, { { b = 4 }, { ["shop/web"] = why } })
     -- What runs goes on, although it needs more now.
     needs.memory, needs.cpus = 1500, 0.1
     schedule = run { silent = { a = 1 } }
     same(web(schedule), { b = 4 })
-    assert(schedule.problems.b == "what runs there needs 6000 MiB of memory, it has 4000: verwalter_ctl balance", schedule.problems.b)
+    assert(schedule.problems.b == "overcommitted: its instances need 6000 MiB of memory, but the node has 4000; run `verwalter balance`", schedule.problems.b)
 end
 
 function tests.room_is_kept_for_what_runs()
@@ -118,8 +118,8 @@ function tests.drained_machines_are_left_when_the_new_instances_serve()
     same(web(run()), { a = 1, b = 1 })
     local schedule, serves = run { button = DRAIN }
     same({ web(schedule), serves }, { { a = 1, b = 1, c = 1 }, { a = 1, b = 1 } })
-    same(schedule.changes, { "shop: web leaves b (drained) for c" })
-    same(schedule.drained.b.left, { ["shop/web"] = "it goes when it is ready on c" })
+    same(schedule.changes, { "shop: web moves off b (drained) to c" })
+    same(schedule.drained.b.left, { ["shop/web"] = "will move when its replacement is ready on c" })
     -- c is not ready.
     for _, change in ipairs { { busy = { c = true } }, { starting = { c = true } } } do
         schedule, serves = run(change)
@@ -146,8 +146,8 @@ function tests.what_has_no_other_place_stays()
     run()
     local schedule = run { button = DRAIN }
     same(web(schedule), { a = 1, b = 1, c = 1 })
-    same(schedule.problems, { ["shop/web"] = "it has no place but on b, which is drained" })
-    same(schedule.drained.b.left, { ["shop/web"] = "no other machine has a place for it" })
+    same(schedule.problems, { ["shop/web"] = "no other node has capacity, so it stays on b, which is drained" })
+    same(schedule.drained.b.left, { ["shop/web"] = "no other node has capacity for it" })
     -- A server on each machine that can be used is another matter.
     run = cluster_of(THREE, function(plan) plan:spread("shop", "web", #plan.hosts, {}, { at_most = 1 }) end)
     run()
@@ -172,7 +172,7 @@ function tests.what_must_not_run_twice_waits_for_news_of_others()
     run()
     local schedule = run()
     same(web(schedule), {})
-    assert(schedule.once["shop/web"].waits:find "no other machine has answered yet")
+    assert(schedule.once["shop/web"].waits:find "no other node has been reachable yet")
     partition.unanswered = nil
     same(web(run()), { a = 1 })
     -- It goes on when the machine is started anew.
@@ -256,14 +256,14 @@ function tests.work_of_silent_machines_waits_for_the_time_of_grace()
     local run = cluster_of(THREE, shop(2, { grace = 60 }))
     same(web(run { time = 0 }), { a = 1, b = 1 })
     local schedule = run { time = 5, silent = { b = 5 } }
-    same({ web(schedule), schedule.changes }, { { a = 1 }, { "shop: web waits for b, which is silent" } })
+    same({ web(schedule), schedule.changes }, { { a = 1 }, { "shop: web is waiting for b, which is unreachable" } })
     -- It is back, and has lost nothing.
     same(web(run { time = 10 }), { a = 1, b = 1 })
     run { time = 15, silent = { b = 5 } }
     schedule = run { time = 69, silent = { b = 59 } }
     same({ web(schedule), schedule.changes }, { { a = 1 } })
     schedule = run { time = 70, silent = { b = 60 } }
-    same({ web(schedule), schedule.changes, schedule.away }, { { a = 1, c = 1 }, { "shop: web leaves b (silent) for c" } })
+    same({ web(schedule), schedule.changes, schedule.away }, { { a = 1, c = 1 }, { "shop: web moves off b (unreachable) to c" } })
     same(web(run()), { a = 1, c = 1 })
     -- Where all others have one, nothing is missing.
     run = cluster_of(THREE, function(plan) plan:spread("shop", "web", #plan.hosts, {}, { at_most = 1, grace = 60 }) end)
@@ -288,7 +288,7 @@ function tests.clocks_follow_the_rules_of_zones()
     assert(clock(0, "<+0530>-5:30") == "1970-01-01 05:30 4" and clock(0, "EST5") == "1969-12-31 19:00 3")
     for _, wrong in ipairs { "Europe/Berlin", "", "CET", "CET-1CEST", "CET-1CEST,M3.5.0,M13.1.0" } do
         local ok, why = pcall(time.clock, 0, wrong)
-        assert(not ok and why:find("is no rule of a time zone", 1, true), why)
+        assert(not ok and why:find("invalid time zone rule", 1, true), why)
     end
 end
 

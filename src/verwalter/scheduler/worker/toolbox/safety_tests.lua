@@ -191,7 +191,7 @@ function tests.a_crash_loop_after_the_last_node_causes_a_rollback()
     repeated(run, 2, { nodes = { c = SHOP_CRASHES } })
     same(run().upgrades.shop.to, "v2")
     local schedule = repeated(run, 3, { nodes = { c = SHOP_CRASHES } })
-    same(schedule.upgrades.shop, { from = "v1", to = "v1", failed = "v2", why = "its instances crash on c" })
+    same(schedule.upgrades.shop, { from = "v1", to = "v1", failed = "v2", why = "its instances are in a crash loop on c" })
     same(repeated(run, 5, { nodes = { c = SHOP_CRASHES } }).nodes.a.roles.shop.version, "v1")
 end
 

@@ -201,7 +201,7 @@ function tests.upgrades_go_from_machine_to_machine()
     same(images(run(11, V2, { busy = "b" })), { "i2", "i2", "i1" })
     same(images(run(12, V2)), { "i2", "i2", "i2" })
     local last = run(17, V2)
-    same({ last.upgrades.shop, last.changes }, { { from = "v2", to = "v2" }, { "shop: v2 is on all machines" } })
+    same({ last.upgrades.shop, last.changes }, { { from = "v2", to = "v2" }, { "shop: v2 is on all nodes" } })
     assert(run(18, V2).changes == nil)
 end
 
@@ -215,7 +215,7 @@ function tests.upgrades_go_back_when_a_machine_fails()
     same(images(run(16, V2, { a = 1, b = 2 })), { "i2", "i2", "i1" })
     local back = run(17, V2, { a = 1, b = 2 })
     same(images(back), { "i1", "i1", "i1" })
-    same(back.changes, { "shop: v2 fails on b, back to v1" })
+    same(back.changes, { "shop: v2 failed on b, rolling back to v1" })
     same(images(run(100, V2)), { "i1", "i1", "i1" })
     local next = { v1 = V1.v1, v2 = V2.v2, v3 = { image = "i3" } }
     same(images(run(101, next)), { "i3", "i1", "i1" })
@@ -238,8 +238,8 @@ function tests.upgrades_go_on_when_instances_have_been_ready_for_long_enough()
     run(41, V2, crash)
     local back = run(51, V2, crash)
     same(images(back), { "i1", "i1", "i1" })
-    same(back.changes, { "shop: v2 fails on b, back to v1: its instances crash on b" })
-    same(back.upgrades.shop.why, "its instances crash on b")
+    same(back.changes, { "shop: v2 failed on b, rolling back to v1: its instances are in a crash loop on b" })
+    same(back.upgrades.shop.why, "its instances are in a crash loop on b")
 end
 
 function tests.upgrades_wait_for_no_instances_where_there_are_none()
@@ -265,7 +265,7 @@ function tests.upgrades_pass_machines_without_the_role_over()
     local run, only = shop(), { hosts = { "c" } }
     run(0, V1, only)
     same(run(1, V2, only).changes, { "shop: v2 on c" })
-    same(run(6, V2, only).changes, { "shop: v2 is on all machines" })
+    same(run(6, V2, only).changes, { "shop: v2 is on all nodes" })
 end
 
 function tests.upgrades_say_what_they_wait_for_and_a_newer_version_overtakes_them()
@@ -273,7 +273,7 @@ function tests.upgrades_say_what_they_wait_for_and_a_newer_version_overtakes_the
     local unready = { instances = { shop = { total = 2, ready = 1, crashing = 0 } } }
     run(0, V1)
     run(1, V2)
-    same(run(2, V2).upgrades.shop.waits, "there is a pause of 5 s after each machine")
+    same(run(2, V2).upgrades.shop.waits, "pausing for 5 s after each node")
     run(6, V2)
     same(run(100, V2, unready).upgrades.shop.waits, "1 of 2 instances are ready on a")
     same(images(run(101, V3, unready)), { "i3", "i2", "i1" })
@@ -285,7 +285,7 @@ function tests.upgrades_say_what_they_wait_for_and_a_newer_version_overtakes_the
     run(0, V1)
     for _, time in ipairs { 1, 6, 11 } do run(time, V2) end
     same(images(run(12, V3, { busy = "c" })), { "i2", "i2", "i2" })
-    same(run(13, V3).changes, { "shop: v2 is on all machines" })
+    same(run(13, V3).changes, { "shop: v2 is on all nodes" })
     same(run(14, V3).upgrades.shop.from, "v2")
     -- What the overtaken version has broken does not excuse the next one.
     run = shop()
@@ -293,7 +293,7 @@ function tests.upgrades_say_what_they_wait_for_and_a_newer_version_overtakes_the
     run(1, V2)
     run(2, V3, { a = 1 })
     run(3, V3, { a = 1 })
-    same(run(13, V3, { a = 1 }).changes, { "shop: v3 fails on a, back to v1" })
+    same(run(13, V3, { a = 1 }).changes, { "shop: v3 failed on a, rolling back to v1" })
 end
 
 function tests.upgrades_take_their_time_when_a_file_takes_the_place_of_another()
@@ -306,13 +306,13 @@ function tests.upgrades_take_their_time_when_a_file_takes_the_place_of_another()
 end
 
 function tests.versions_that_are_none_are_named_and_releases_follow_their_candidates()
-    same(shop()(0, { ["1.2.0"] = {} }).problems, { shop = "1.2.0 is no name of a version, so the role runs nowhere: call it v1.2.0" })
+    same(shop()(0, { ["1.2.0"] = {} }).problems, { shop = "1.2.0 is not a valid version name, so the role is not scheduled: rename it to v1.2.0" })
     local run = shop()
     run(0, V1)
     same(shop()(0, { ["0.9"] = {}, v1 = {} }).problems, nil)
-    same(shop()(0, { ["0.9"] = {}, v1 = {}, ["1.2"] = {} }).problems, { shop = "1.2 is no name of a version, so it is not used: call it v1.2" })
+    same(shop()(0, { ["0.9"] = {}, v1 = {}, ["1.2"] = {} }).problems, { shop = "1.2 is not a valid version name and is ignored: rename it to v1.2" })
     local pinned = run(1, V2, { version = "v7" })
-    same({ images(pinned), pinned.problems }, { { "i1", "i1", "i1" }, { shop = "there is no version v7, which the scheduler asks for" } })
+    same({ images(pinned), pinned.problems }, { { "i1", "i1", "i1" }, { shop = "unknown version v7: the scheduler requests it, but it has not been deployed" } })
     for _, names in ipairs { { "v7.8-rc9", "v7.8-rc10" }, { "v7.8-rc.2", "v7.8" }, { "v2.8", "v2.8-9-gf", "v2.8-11-ga" }, { "v1.9", "v2-beta" } } do
         same(require("toolbox/version").newest(func.list_to_set(names)), names[#names])
     end
@@ -345,14 +345,14 @@ function tests.upgrades_go_back_when_a_machine_dies_of_them()
     same(images(run(8, V2, dead)), { "", "i1", "i1" })
     same(images(run(17, V2, dead)), { "", "i1", "i1" })
     local back = run(18, V2, dead)
-    same({ images(back), back.changes }, { { "", "i1", "i1" }, { "shop: a is silent since it has v2, back to v1 until it answers" } })
+    same({ images(back), back.changes }, { { "", "i1", "i1" }, { "shop: a became unreachable after the update to v2, rolling back to v1 until the node is up again" } })
     same(images(run(5000, V2, dead)), { "", "i1", "i1" })
     -- It may have been an accident. So the version is tried again when all is well there, and for the last time.
     same(images(run(5001, V2, { busy = "a", leader = "b" })), { "i1", "i1", "i1" })
     local again = run(5002, V2, { leader = "b" })
-    same({ images(again), again.changes }, { { "i2", "i1", "i1" }, { "shop: v2 on a, once more" } })
+    same({ images(again), again.changes }, { { "i2", "i1", "i1" }, { "shop: v2 on a, second attempt" } })
     run(5003, V2, dead)
-    same(run(5013, V2, dead).changes, { "shop: a is silent since it has v2, back to v1" })
+    same(run(5013, V2, dead).changes, { "shop: a became unreachable after the update to v2, rolling back to v1" })
     same(images(run(5014, V2, { leader = "b" })), { "i1", "i1", "i1" })
     -- An operator knows better.
     local asked = { leader = "b", actions = { [5] = { button = { role = "shop", action = "retry", version = "v2" } } } }
@@ -387,7 +387,7 @@ function tests.upgrades_do_not_trust_the_clock_of_another_leader()
     -- Nor does a failure last for ever.
     run(7200, V2, { c = 1, b = 1 })
     run(20, V2, { b = 1, leader = "b" })
-    same(run(30, V2, { b = 1, leader = "b" }).changes, { "shop: v2 fails on b, back to v1" })
+    same(run(30, V2, { b = 1, leader = "b" }).changes, { "shop: v2 failed on b, rolling back to v1" })
 end
 
 function tests.upgrades_stay_where_the_next_leader_has_older_files()
@@ -396,7 +396,7 @@ function tests.upgrades_stay_where_the_next_leader_has_older_files()
         run(0, V2)
         local next = run(1, older, { leader = "b" })
         same(images(next), { "i2", "i2", "i2" })
-        same(next.changes, { "shop: v2 stays, although b, which leads now, has no file of it" })
+        same(next.changes, { "shop: v2 stays active, although the new leader b has no runtime metadata for it" })
         same(images(run(2, older, { leader = "b" })), { "i2", "i2", "i2" })
         next = run(3, older, { leader = "b" })
         same({ images(next), next.changes }, { { "i2", "i2", "i2" } })

@@ -136,12 +136,12 @@ fn a_module_makes_a_schedule_of_a_state() {
 fn what_goes_wrong_is_an_error_with_a_reason() {
     assert!(error(LOOP).contains("20 million instructions"), "{}", error(LOOP));
     assert!(
-        error(GROW).contains("more memory than the 1 MiB"),
+        error(GROW).contains("exceeded its memory limit of 1 MiB"),
         "{}",
         error(GROW)
     );
     assert!(
-        error(UNREACHABLE).contains("without a reason"),
+        error(UNREACHABLE).contains("aborted without a message"),
         "{}",
         error(UNREACHABLE)
     );
