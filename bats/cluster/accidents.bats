@@ -94,5 +94,5 @@ $FOLLOWER: scheduler/v1/main.lua differs" ]
     on "$LEADER" rm /run/off
     on "$FOLLOWER" cantal add-host "$(machine_address "$LEADER"):22682" || true
     took 60 well
-    run ! event "$FOLLOWER" leaves
+    run ! event "$FOLLOWER" 'moves off'
 }

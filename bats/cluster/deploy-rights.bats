@@ -230,11 +230,11 @@ alike() {
     [[ $output == *'alpha has received 0 %: rejected configuration v'*': key SHA256:'* ]]
     alike beta
     run ! grep allow-root "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
-    took 20 says alpha 'is not listed under `owners`'
+    took 20 says alpha 'is not listed under .owners.'
     sed -i /allow-root/d etc/sandboxes/shop.yaml
     configure
     alike beta
-    is_over() { ! says alpha 'no owner'; }
+    is_over() { ! says alpha 'not listed under .owners.'; }
     took 20 is_over
 }
 

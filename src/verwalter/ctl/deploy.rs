@@ -213,6 +213,6 @@ mod tests {
             text.lines().skip(1).collect::<Vec<_>>(),
             ["shop.1  v1       ci           alpha, beta (60 %)  last known good"]
         );
-        assert!(images_text(&json!({})).starts_with("No machine"));
+        assert!(images_text(&json!({})).starts_with("No deployed images"));
     }
 }

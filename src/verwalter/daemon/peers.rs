@@ -284,7 +284,7 @@ mod tests {
         };
         let pending = r#""pending": [{"addr": "10.1.0.2:22682", "attempts": 5}]"#;
         let why = alone(&format!("{{\"peers\": [], {pending}}}")).unwrap();
-        assert!(why.contains("at 10.1.0.2:22682, where"), "{why}");
+        assert!(why.contains("at 10.1.0.2:22682 (from --join)"), "{why}");
         let known = r#"{"peers": [{"id": "11111111111111111111111111111111"}], "#;
         assert_eq!(alone(&format!("{known}{pending}}}")), None);
         assert_eq!(alone(r#"{"peers": [], "pending": []}"#), None);

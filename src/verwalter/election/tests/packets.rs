@@ -153,7 +153,10 @@ fn complaints_come_once_a_minute() {
     assert!(complain(&[0; LONGEST + 1], 200)
         .unwrap()
         .contains("longer than 512 bytes"));
-    assert_eq!(complain(b"x", 60_005), Some(format!("{text} (and 100 before)")));
+    assert_eq!(
+        complain(b"x", 60_005),
+        Some(format!("{text} (and 100 earlier packets)"))
+    );
 }
 
 #[test]
