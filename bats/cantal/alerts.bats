@@ -134,7 +134,7 @@ eventually measured
 not says "$PWD"
 head -c 2M /dev/zero > full/file
 mount -o remount,ro failing
-eventually says "critical: disk-full: $PWD/full is 100 % full, 0 MiB left"
+eventually says "critical: disk-full: $PWD/full is 100 % full, 0B left"
 eventually says "critical: disk-read-only: $PWD/failing has become read-only"
 umount failing
 within 5 not measured

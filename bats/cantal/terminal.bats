@@ -16,9 +16,9 @@ ask() { cantal "$1" --agent "$(at 1)" "${@:2}"; }
     eventually holds 1 /status.json 'a["num_peers"] == 1 and a["time"] - a["startup_time"] > 2000'
     ask top > top
     grep -qE '^n1 +load [0-9.]+ +[0-9]+ processes$' top
-    grep -qE "^ *[0-9.]+ +[0-9.]+[kM] +${AGENTS[0]}  cantal-agent --host" top
+    grep -qE "^ *[0-9.]+ +[0-9.]+[KM]iB +${AGENTS[0]}  cantal-agent --host" top
     ask top --json | python3 -c 'import json, sys; assert json.load(sys.stdin)["processes"][0]["process"]["pid"]'
-    ask query memory.MemTotal | grep -qE '^ +[0-9.]+[GT]  metric=memory.MemTotal$'
+    ask query memory.MemTotal | grep -qE '^ +[0-9.]+[GT]iB  metric=memory.MemTotal$'
     ask query 'cpu.*' --rate --sum --last 5s --json | python3 -c 'import json, sys; assert len(json.load(sys.stdin)["series"]) == 1'
     [ "$(ask query net.interface.rx.bytes interface=lo | wc -l)" = 1 ]
     ask watch uptime | grep -q '█'

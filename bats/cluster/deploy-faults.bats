@@ -61,7 +61,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     machine_kill alpha
     wait "$!"
     cat said
-    grep -E ' uploading [1-6]\.[0-9] MB to alpha' said
+    grep -E ' uploading [1-6]\.[0-9]MiB to alpha' said
     grep 'going on with 10.77.0.12' said
     grep 'is running on 2 of 2 nodes' said
     run ! says beta carrier
@@ -107,7 +107,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     head -c 4M /dev/urandom > image/srv/more
     on alpha sh -c 'head -c 4M /dev/zero > /srv/images/.other'
     spread image --version v2 > said 2>&1
-    grep '^alpha: not enough disk space for shop.*: it needs 4.2 MB, .* free above the reserve of 1.0 MB; .*; trying' said
+    grep '^alpha: not enough disk space for shop.*: it needs 4.0MiB, .* free above the reserve of 1.0MiB; .*; trying' said
     second=$(image_of "$(cat said)")
     took 60 runs "v2 $second" beta gamma
     runs "v1 $first" alpha

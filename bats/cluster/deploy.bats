@@ -20,7 +20,7 @@ teardown() { carriers_end; }
 
     # The same again is the same version, and nothing moves. Another content under one name is refused.
     run -0 spread image
-    [[ $output == *' uploading 0 B to alpha'*'shop v2'*' is already uploaded'* ]]
+    [[ $output == *' uploading 0B to alpha'*'shop v2'*' is already uploaded'* ]]
     run -0 spread image --version v30000000
     echo y > image/bin/tool
     run -1 spread image --version v30000000
@@ -28,7 +28,7 @@ teardown() { carriers_end; }
 
     # What has not changed is there once.
     run -0 spread image --version v40000000
-    [[ $output == *' uploading 2 B to alpha'* ]]
+    [[ $output == *' uploading 2B to alpha'* ]]
     second=$(image_of "$output")
     took 60 runs "v40000000 $second" "${NAMES[@]}"
     for name in "${NAMES[@]}"; do
@@ -153,7 +153,7 @@ SH
     head -c 100k /dev/urandom > image/bin/new
     mkfs.erofs --quiet -T 0 two.erofs image
     run -0 spread two.erofs --version v2
-    [[ $output =~ uploading\ 1[0-9]{2}\ kB\ to\ alpha ]]
+    [[ $output =~ uploading\ 1[0-9]{2}KiB\ to\ alpha ]]
     second=$(image_of "$output")
     took 60 has "$second" beta
     cmp two.erofs "$CLUSTER/beta/srv/images/$second"

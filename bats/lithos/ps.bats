@@ -36,7 +36,7 @@ teardown() {
     [ "$status" -eq 0 ]
     [[ "$output" == *"$tree tree "* ]]
     [[ "$output" == *"─$sandbox ["*"] "* ]]
-    [[ "$output" =~ ─web\ \[2/2\]\ [0-9.]+[kM]iB ]]
+    [[ "$output" =~ ─web\ \[2/2\]\ [0-9.]+[KM]iB ]]
     [[ "$output" =~ ├─[0-9]+\ $sandbox/web\.0\ [0-9]+s\ \[1/1\] ]]
     [[ "$output" == *"─($(cat bad)) $sandbox/bad.0 <failing>"* ]]
     [[ "$output" != *$'\e'* ]]
@@ -91,8 +91,8 @@ PY
     [[ "$output" == *terminal* ]]
     run timeout 3 script -qec 'timeout 2 lithos_ps --monitor' /dev/null
     [[ "$output" == *PID*NAME*CPU*THR*PRC*MEM* ]]
-    [[ "$output" =~ \ 0\ $sandbox/bad\.0 ]]
-    [[ "$output" =~ [1-9][0-9]*\ $sandbox/web\.1 ]]
+    [[ "$output" =~ \ 0\ \ $sandbox/bad\.0 ]]
+    [[ "$output" =~ [1-9][0-9]*\ \ $sandbox/web\.1 ]]
 }
 
 @test "usage errors end with 2" {

@@ -96,7 +96,7 @@ YAML
     mkdir src; touch src/a
     run vagga _build good
     [ "$status" -eq 0 ]
-    [[ ${lines[0]} =~ ^'good [1/3] !Tar ./busybox.tar  '[0-9.]+' s'$ ]] || { echo "$output"; false; }
+    [[ ${lines[0]} =~ ^'good [1/3] !Tar ./busybox.tar  '[0-9.]+m?s$ ]] || { echo "$output"; false; }
     [[ ${lines[2]} == 'good [3/3] !Sh echo loud  '* && ${lines[3]} == 'warning: '* ]] || { echo "$output"; false; }
     contains "$(cat .vagga/good/../build.log)" $'+ echo loud\nloud'
     run vagga _build bad

@@ -42,7 +42,7 @@ PY
     serve_file 127.0.0.1 4
     run vagga _build a
     [ "$status" -eq 0 ]
-    contains "$output" "the server returned HTTP 503 Service Unavailable; retrying in 5 s"
+    contains "$output" "the server returned HTTP 503 Service Unavailable; retrying in 5s"
     [ "$(cat .vagga/a/file)" = direct ]
 }
 

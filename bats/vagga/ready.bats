@@ -10,8 +10,8 @@ load project
     run --separate-stderr timeout 20 vagga shop
     [ "$status" -eq 0 ]
     [ "$(head -3 <<<"$output" | tr '\n' ' ')" = 'database cache web ' ]
-    contains "$stderr" 'vagga: database: ready after 0.'
-    contains "$stderr" 'vagga: web: ready after 0.'
+    grep -Eq 'vagga: database: ready after ([0-9]+ms|0s)' <<<"$stderr"
+    grep -Eq 'vagga: web: ready after ([0-9]+ms|0s)' <<<"$stderr"
     lacks "$stderr" started
     ! pgrep -f 'sleep 424[2]' || false
 }
@@ -51,8 +51,8 @@ YAML
     [ "$status" -eq 0 ]
     echo "$stderr"
     # Looking again after ever longer pauses would have found it after 5.1 seconds.
-    grep -Eq 'told: ready after [23][.]' <<<"$stderr"
-    grep -Eq 'looks: ready after [01][.]' <<<"$stderr"
+    grep -Eq 'told: ready after [23][.s]' <<<"$stderr"
+    grep -Eq 'looks: ready after ([0-9]+ms|[01][.s])' <<<"$stderr"
 }
 
 @test "a server of somebody else on the port, and the socket of a killed one, do not make a child ready" {
@@ -108,7 +108,7 @@ late: !Supervise
 YAML
     run --separate-stderr timeout 20 vagga late
     [ "$status" -eq 121 ]
-    contains "$output" 'is not ready after 0.5s'
+    contains "$output" 'is not ready after 500ms'
     [ ! -e never ]
     ! pgrep -f 'sleep 424[2]' || false
 }
@@ -118,9 +118,9 @@ YAML
     run --separate-stderr timeout 20 vagga worker
     [ "$status" -eq 0 ]
     [ "$(wc -l < tries)" -eq 4 ]
-    contains "$stderr" 'vagga: worker: exited with code 1, restarting in 0.1s'
-    contains "$stderr" 'restarting in 0.2s'
-    contains "$stderr" 'restarting in 0.4s'
+    contains "$stderr" 'vagga: worker: exited with code 1, restarting in 100ms'
+    contains "$stderr" 'restarting in 200ms'
+    contains "$stderr" 'restarting in 400ms'
     contains "$output" 'exited with code 0. Shutting down'
     touch jobs
     run --separate-stderr timeout 20 vagga queue

@@ -20,6 +20,7 @@ use super::known::Known;
 use super::rate_limited_log::RateLimitedLog;
 use super::scan::Scan;
 use super::storage::Storage;
+use crate::cli::units;
 use crate::cluster::{Challenges, Clock, Keys, MachineId, Now, CODE, MACHINE_ID};
 use crate::daemon::journal::Journal;
 use crate::daemon::signals::Signals;
@@ -390,12 +391,12 @@ impl Agent {
         let now = self.clock.read();
         let expected = self.last_scan.date(now.steady);
         if now.wall.abs_diff(expected) >= JUMP {
-            let (way, seconds) = (
+            let (way, jump) = (
                 if now.wall > expected { "forward" } else { "back" },
-                now.wall.abs_diff(expected) / 1000,
+                units::seconds(now.wall.abs_diff(expected) / 1000),
             );
             let text =
-                format!("the system clock jumped {way} by {seconds} s; the timestamps of all stored samples were shifted to match");
+                format!("the system clock jumped {way} by {jump}; the timestamps of all stored samples were shifted to match");
             self.say("the clock", &text);
         }
         self.last_scan = now;

@@ -7,6 +7,7 @@
 use rustc_serialize::hex::ToHex;
 
 use super::accept::{Rules, Who};
+use crate::cli::units;
 use crate::cluster::Key;
 use crate::http::Request;
 use crate::image::layout::digest;
@@ -70,8 +71,8 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
     match (until >= now, until <= now + 2 * VALID) {
         (true, true) => Ok(who),
         _ => Err(format!(
-            "the clocks of the client and the node differ by {} s; synchronize them",
-            (until - VALID.min(until)).abs_diff(now)
+            "the clocks of the client and the node differ by {}; synchronize them",
+            units::seconds((until - VALID.min(until)).abs_diff(now))
         )),
     }
 }
@@ -137,10 +138,10 @@ mod tests {
         assert!(ask(&pass.replace("1060", "2060"), "/v1/x", b"5", 1000).is_err());
         assert!(ask(&pass, "/v1/x", b"5", 1120)
             .unwrap_err()
-            .contains("differ by 120 s"));
+            .contains("differ by 2m"));
         assert!(ask(&pass, "/v1/x", b"5", 800)
             .unwrap_err()
-            .contains("differ by 200 s"));
+            .contains("differ by 3m20s"));
         let other = sign(&keys[1], "PUT", "/v1/x", b"5", 1000).unwrap();
         assert!(ask(&other, "/v1/x", b"5", 1000)
             .unwrap_err()

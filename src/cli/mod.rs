@@ -3,6 +3,7 @@
 //!
 //! Nothing in this room knows a tool, and nothing here does what an option asks for.
 
+pub mod columns;
 pub mod completion;
 pub mod manual;
 pub mod output;
@@ -14,6 +15,7 @@ mod samples;
 pub mod subcommand;
 mod table;
 mod tool;
+pub mod units;
 
 pub use parser::{Grammar, Outcome, Parsed};
 pub use table::{Arity, Flag, Offer, Positional, Value};

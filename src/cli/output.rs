@@ -121,22 +121,6 @@ fn coloured(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// A number of bytes for people, powers of 1000.
-pub fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let mut value = bytes as f64;
-    let mut unit = 0;
-    while value >= 1000.0 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    let name = UNITS.get(unit).unwrap_or(&"B");
-    match unit > 0 && value < 100.0 {
-        true => format!("{value:.1} {name}"),
-        false => format!("{value:.0} {name}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -167,13 +151,5 @@ mod tests {
         }
         let json = escaped("\"a\u{7f}\u{9b}\"").into_owned();
         assert_eq!(serde_json::from_str::<String>(&json).unwrap(), "a\u{7f}\u{9b}");
-    }
-
-    #[test]
-    fn sizes_for_people() {
-        assert_eq!(size(0), "0 B");
-        assert_eq!(size(999), "999 B");
-        assert_eq!(size(1500), "1.5 kB");
-        assert_eq!(size(123_456_789), "123 MB");
     }
 }

@@ -22,7 +22,7 @@ runs_out() {
     mkdir /tmp/full
     mount -t tmpfs -o size=2g full /tmp/full
     leave 28000
-    after 200 says '^warning: memory-low: memory is low: .* MiB of .* MiB available'
+    after 200 says '^warning: memory-low: memory is low: .*MiB of .*MiB available'
     leave 9000
     after 200 says '^critical: memory-low'
     umount /tmp/full

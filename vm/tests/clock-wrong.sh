@@ -13,7 +13,7 @@ move() { date -s "@$(($(date +%s) + $1))"; }
 is_off() {
     after 120 grep 'node n2 is up' /tmp/3.log
     move -600
-    after 100 says '^warning: clock-off: the clock is (59.|60.) s behind the other nodes' 10.77.0.3
+    after 100 says '^warning: clock-off: the clock is (9m5.s|10m|10m.s) behind the other nodes' 10.77.0.3
     if grep -e 'is unreachable' -e 'no response from' /tmp/3.log; then false; fi
 }
 it "a clock that is set back by ten minutes is an alert, and no machine seems silent" is_off

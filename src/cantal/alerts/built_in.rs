@@ -6,6 +6,7 @@ use super::config::Severity::{self, Critical, Warning};
 use super::{Alert, Findings};
 use crate::cantal::history::{History, Key, State};
 use crate::cantal::scan::Disk;
+use crate::cli::units::{self, size};
 use crate::cluster::Now;
 use crate::metrics::instance::{self, Instance, Phase};
 use crate::metrics::schedule;
@@ -117,13 +118,6 @@ fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Sev
         .iter()
         .find(|(_, share, most)| percent < *share && left < *most)?;
     Some((limit.0, percent))
-}
-
-fn size(bytes: u64) -> String {
-    match bytes < GIB {
-        true => format!("{} MiB", bytes >> 20),
-        false => format!("{:.1} GiB", bytes as f64 / GIB as f64),
-    }
 }
 
 impl BuiltIn {
@@ -244,8 +238,8 @@ impl BuiltIn {
                 if error > 0 { "ahead of" } else { "behind" },
             );
             let text = format!(
-                "the clock is {:.0} s {way} the other nodes; check the NTP service",
-                seconds.abs()
+                "the clock is {} {way} the other nodes; check the NTP service",
+                units::seconds(seconds.abs().round() as u64)
             );
             return Some(alert(
                 CLOCK_OFF,

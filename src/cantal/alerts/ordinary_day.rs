@@ -19,7 +19,7 @@ const SCAN: u64 = 2;
 /// The machine in one second of the day.
 struct Machine {
     disks: Vec<Disk>,
-    /// Of 16 GiB.
+    /// Of 16GiB.
     available: u64,
     kills: u64,
     /// Microseconds, by the kernel; milliseconds, against the cluster.
@@ -262,8 +262,8 @@ fn disks_fill_up_and_fail() {
         )
     });
     let expected = [
-        "12:35 disk-full warning / is 92 % full, 4.0 GiB left",
-        "12:37 disk-full critical / is 98 % full, 1.0 GiB left",
+        "12:35 disk-full warning / is 92 % full, 4.0GiB left",
+        "12:37 disk-full critical / is 98 % full, 1.0GiB left",
         "12:41 disk-full ok",
     ];
     assert_eq!(fills, expected);
@@ -291,7 +291,7 @@ fn memory_runs_out() {
     assert_eq!(
         low,
         [
-            "12:32 memory-low warning memory is low: 600 MiB of 16.0 GiB available",
+            "12:32 memory-low warning memory is low: 600MiB of 16.0GiB available",
             "12:41 memory-low ok"
         ]
     );
@@ -311,7 +311,7 @@ fn clocks_go_wrong() {
     assert_eq!(
         behind,
         [
-            "12:31 clock-off warning the clock is 42 s behind the other nodes; check the NTP service",
+            "12:31 clock-off warning the clock is 42s behind the other nodes; check the NTP service",
             "12:40 clock-off ok"
         ]
     );

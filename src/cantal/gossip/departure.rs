@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use super::packet::Kind;
 use super::peers::{Peer, DOUBT};
 use super::Gossip;
+use crate::cli::units;
 use crate::cluster::{MachineId, Now};
 
 /// Most removed machines that a packet tells of.
@@ -38,10 +39,10 @@ impl Gossip {
             [] if address.is_some_and(|address| self.hosts.remove(&address)) => Ok(host.into()),
             [] => Err(format!("no node has the name, machine ID or address {host:?}; list the nodes with cantal peers")),
             [(_, peer)] if peer.is_alive(now.steady) => Err(format!(
-                "cannot remove {:?}: the node is alive (last seen {} s ago); stop its cantal agent, or wait until it has been unreachable for {} s",
+                "cannot remove {:?}: the node is alive (last seen {} ago); stop its cantal agent, or wait until it has been unreachable for {}",
                 peer.name,
-                peer.silence(now.steady) / 1000,
-                DOUBT / 1000
+                units::seconds(peer.silence(now.steady) / 1000),
+                units::seconds(DOUBT / 1000)
             )),
             [(id, peer)] => {
                 let (id, name) = (*id, peer.name.clone());

@@ -58,7 +58,7 @@ function troubles({ alerts, unmatched }, others) {
     href: "/alerts",
     cause: isBuiltIn && rule === "machine-silent" ? rule : null,
   });
-  const other = ({ name, mark, text, href }) => ({ mark, text: `${name}: ${text}`, href, cause: mark + text.replace(/[\d.]+/g, "") });
+  const other = ({ name, mark, text, href }) => ({ mark, text: `${name}: ${text}`, href, cause: mark + text.replace(/[\d.]+([KMGTP]iB|[Bsmhd])?/g, "") });
   const all = [
     ...alerts.map(own),
     ...unmatched.filter(({ text }) => text.includes("did you mean")).map(({ rule, text }) => ({ mark: "warn", text: `Rule ${rule}: ${text}`, href: "/alerts" })),

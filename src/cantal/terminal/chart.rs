@@ -1,5 +1,7 @@
 //! Numbers for eyes: short ones, and curves of blocks.
 
+use crate::cli::units;
+
 const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// A number with at most four digits and a letter: 1.5k, 3.22M.
@@ -20,15 +22,10 @@ pub fn amount(value: f64) -> String {
     text + unit
 }
 
-/// A size in powers of 1024, as `du -h` writes it: 513M, 23.5G.
+/// Formats a metric value as a size. A value can be fractional or negative, such as a rate of change.
 pub fn bytes(value: f64) -> String {
-    let units = ["", "k", "M", "G", "T", "P"];
-    let (mut value, mut unit) = (value, 0);
-    while value.abs() >= 1023.95 && unit + 1 < units.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
-    }
-    let digits = usize::from(unit > 0 && value.abs() < 99.95);
-    format!("{value:.digits$}{}", units.get(unit).unwrap_or(&""))
+    let sign = if value.round() < 0.0 { "-" } else { "" };
+    format!("{sign}{}", units::size(value.abs().round() as u64))
 }
 
 /// Text of others moves no cursor.
@@ -120,11 +117,11 @@ mod tests {
             assert_eq!(amount(value), text);
         }
         for (value, text) in [
-            (0.0, "0"),
-            (1000.0, "1000"),
-            (1536.0, "1.5k"),
-            (25_276_178_432.0, "23.5G"),
-            (538e6, "513M"),
+            (0.0, "0B"),
+            (-0.2, "0B"),
+            (999.6, "1000B"),
+            (-1536.0, "-1.5KiB"),
+            (538e6, "513MiB"),
         ] {
             assert_eq!(bytes(value), text);
         }

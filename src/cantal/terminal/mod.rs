@@ -14,6 +14,8 @@ use std::time::Duration;
 use serde_json::{json, Value as Json};
 
 use super::query::is_size;
+use crate::cli::columns::aligned_table;
+use crate::cli::columns::Align::{Left, Right};
 use crate::cli::output::{complain, print, redraw};
 use crate::cli::{Arity, Command, Flag, Manual, Offer, Parsed, Positional, Tool};
 use crate::sys::tty;
@@ -345,34 +347,33 @@ fn picture(answer: &Json) -> String {
 }
 
 fn peers(answer: &Json) -> String {
-    let mut text = String::new();
+    let mut rows = Vec::new();
     for peer in list(answer, "peers") {
         let alive = match (&peer["is_alive"], &peer["has_left"]) {
             (Json::Bool(true), _) => "alive",
             (_, Json::Bool(true)) => "left",
             _ => "unreachable",
         };
+        // Scripts count the number and its unit as two fields.
         let took = peer["roundtrip"]
             .as_u64()
             .map_or("-".into(), |ms| format!("{ms} ms"));
         let (name, address) = (&peer["name"], &peer["primary_addr"]);
         let [name, address] = [name, address].map(|text| clean(text.as_str().unwrap_or("-")));
-        let _ = writeln!(text, "{alive:11} {took:>8}  {address:22} {name}");
+        rows.push([alive.into(), took, address, name]);
     }
     for host in list(answer, "pending") {
-        let _ = writeln!(
-            text,
-            "{:11} {:>8}  {}",
-            "pending",
-            "-",
-            clean(host["addr"].as_str().unwrap_or_default())
-        );
+        let address = clean(host["addr"].as_str().unwrap_or_default());
+        rows.push(["pending".into(), "-".into(), address, String::new()]);
     }
-    if text.is_empty() {
-        "no other nodes are known\n".into()
-    } else {
-        text
+    if rows.is_empty() {
+        return "no other nodes are known\n".into();
     }
+    // Scripts expect one line per peer, so only a terminal gets the header.
+    if tty::is_terminal(std::io::stdout().as_fd()) {
+        rows.insert(0, ["STATE", "RTT", "ADDRESS", "NAME"].map(String::from));
+    }
+    aligned_table([Left, Right, Left, Left], &rows)
 }
 
 /// One line that says the worst, then one for each alert; the exit code says it, too.

@@ -1,7 +1,6 @@
 //! The machine at a glance: what the page shows, in lines.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{json, Value as Json};
@@ -9,6 +8,8 @@ use serde_json::{json, Value as Json};
 use super::ask::Agent;
 use super::chart::{bytes, clean, spark};
 use super::{list, size, values};
+use crate::cli::columns::aligned_table;
+use crate::cli::columns::Align::{Left, Right};
 
 /// Samples of curves, and over which rates are taken.
 const CURVE: u64 = 60;
@@ -62,14 +63,18 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     let mut text = machine(&status, &figures);
     let groups = groups(&figures);
     text.push_str(&groups);
-    let _ = writeln!(text, "\n{:>6} {:>8} {:>8}  COMMAND", "CPU %", "MEMORY", "PID");
-    let rest = height.saturating_sub(text.lines().count() + 1);
-    text.extend(lines(&busiest, &processes["ended"], width).take(rest));
+    text.push('\n');
+    let mut rows = vec![["CPU %", "MEMORY", "PID", "COMMAND"].map(String::from)];
+    let rest = height.saturating_sub(text.lines().count() + 2);
+    rows.extend(lines(&busiest, &processes["ended"]).take(rest));
+    for line in aligned_table([Right, Right, Right, Left], &rows).lines() {
+        text.extend(line.chars().take(width.saturating_sub(1)).chain(['\n']));
+    }
     Ok(text)
 }
 
 /// A line for each process, and at its place among them one for those that have ended.
-fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json, width: usize) -> impl Iterator<Item = String> + 'a {
+fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json) -> impl Iterator<Item = [String; 4]> + 'a {
     let one = move |(percent, process): &(f64, &Json)| {
         let line = clean(
             process["cmdline"]
@@ -83,10 +88,9 @@ fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json, width: usize) -> impl It
         } else {
             line
         };
-        let command: String = command.chars().take(width.saturating_sub(27)).collect();
         let memory = bytes(process["rss"].as_f64().unwrap_or(0.0));
         let pid = process["pid"].to_string();
-        format!("{percent:>6.1} {memory:>8} {pid:>8}  {command}\n")
+        [format!("{percent:.1}"), memory, pid, command]
     };
     let percent = ended["percent"].as_f64();
     let names = list(ended, "names").iter().filter_map(Json::as_str);
@@ -94,7 +98,14 @@ fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json, width: usize) -> impl It
         none if none.is_empty() => "short-lived processes".into(),
         names => names,
     };
-    let line = percent.map(|percent| format!("{percent:>6.1} {:>8} {:>8}  {names} (exited)\n", "-", "-"));
+    let line = percent.map(|percent| {
+        [
+            format!("{percent:.1}"),
+            "-".into(),
+            "-".into(),
+            format!("{names} (exited)"),
+        ]
+    });
     let (above, below) = busiest.split_at(busiest.partition_point(|one| Some(one.0) > percent));
     above.iter().map(one).chain(line).chain(below.iter().map(one))
 }
@@ -138,7 +149,7 @@ fn machine(status: &Json, figures: &Json) -> String {
     let now = busy.iter().rev().flatten().next().copied().unwrap_or(0.0);
     let load = curve("load").first().copied().flatten().unwrap_or(0.0);
     format!(
-        "{}   load average {load:.2}   {} processes\nCPU        {now:>5.1} %  {}\nmemory     {:>5} of {}\n",
+        "{}   load average {load:.2}   {} processes\nCPU        {now:>5.1} %  {}\nmemory     {:>7} of {}\n",
         clean(status["name"].as_str().unwrap_or_default()),
         status["processes"],
         spark(&busy, CURVE as usize),
@@ -160,22 +171,18 @@ fn groups(figures: &Json) -> String {
     all.sort_by(|a, b| larger(a.1, b.1).then(larger(a.2, b.2)));
     let line = |(name, time, size): (&String, Option<f64>, Option<f64>)| {
         let percent = time.map_or("-".into(), |time| format!("{:.1}", time / 10_000.0));
-        format!(
-            "{percent:>6} {:>8}  {}\n",
-            size.map_or("-".into(), bytes),
-            clean(name)
-        )
+        [percent, size.map_or("-".into(), bytes), clean(name)]
     };
     let hint = match sizes.is_empty() {
         true => " (memory accounting is disabled; on a Raspberry Pi, boot with cgroup_enable=memory)",
         false => "",
     };
-    let lines: String = all.into_iter().take(GROUPS).map(line).collect();
-    if lines.is_empty() {
-        lines
-    } else {
-        format!("\n{:>6} {:>8}  CGROUP{hint}\n{lines}", "CPU %", "MEMORY")
+    if all.is_empty() {
+        return String::new();
     }
+    let mut rows = vec![["CPU %".into(), "MEMORY".into(), format!("CGROUP{hint}")]];
+    rows.extend(all.into_iter().take(GROUPS).map(line));
+    format!("\n{}", aligned_table([Right, Right, Left], &rows))
 }
 
 #[cfg(test)]
@@ -188,13 +195,10 @@ mod tests {
         let series = |value: u64| json!({"series": [{"key": {"cgroup": "docker.b29f"}, "values": [value]}]});
         let text = groups(&json!({"groups": series(250_000), "sizes": {"series": []}}));
         assert!(
-            text.ends_with("cgroup_enable=memory)\n  25.0        -  docker.b29f\n"),
+            text.ends_with("cgroup_enable=memory)\n 25.0       -  docker.b29f\n"),
             "{text}"
         );
         let text = groups(&json!({"groups": {"series": []}, "sizes": series(0)}));
-        assert!(
-            text.ends_with(&format!("CGROUP\n     - {:>8}  docker.b29f\n", bytes(0.0))),
-            "{text}"
-        );
+        assert!(text.ends_with("CGROUP\n    -      0B  docker.b29f\n"), "{text}");
     }
 }

@@ -10,6 +10,7 @@ use crate::carrier::accept::Who;
 use crate::carrier::record::{application_of, is_application, Record, CONFIGURATION};
 use crate::carrier::told::{Lacks, Terms};
 use crate::carrier::{listing, numbers, pass, release_variables};
+use crate::cli::units;
 use crate::cluster::Now;
 use crate::http::{Request, Response};
 use crate::image::description::LONGEST;
@@ -211,15 +212,13 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
             ),
         )),
         None if said.signed.abs_diff(now.wall / 1000) > CLOCKS => {
-            let (here, minutes) = (
+            let (here, skew) = (
                 &carrier.settings.hostname,
-                said.signed.abs_diff(now.wall / 1000) / 60,
+                units::seconds(said.signed.abs_diff(now.wall / 1000)),
             );
             Err((
                 403,
-                format!(
-                    "the local clock and the clock of {here} differ by {minutes} minutes; synchronize them"
-                ),
+                format!("the local clock and the clock of {here} differ by {skew}; synchronize them"),
             ))
         }
         None => Ok(record),

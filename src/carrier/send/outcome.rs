@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::carrier::lines::State;
 use crate::carrier::record::{Said, CONFIGURATION};
 use crate::carrier::told::{Course, Machine};
+use crate::cli::units;
 
 /// Exit code: it was tried, and the former version is back.
 const WENT_BACK: i32 = 10;
@@ -197,9 +198,9 @@ impl Follower {
             .as_ref()
             .is_none_or(|upgrade| upgrade.from == upgrade.to);
         let line = format!(
-            "{} is running on {well} of {all} nodes after {} s",
+            "{} is running on {well} of {all} nodes after {}",
             self.name(),
-            (now - self.begun) / 1000
+            units::seconds((now - self.begun) / 1000)
         );
         let has_proved_stable = is_late || !is_observed(course, &self.version);
         (is_over && has_proved_stable && now >= self.steady? + STEADY).then_some((0, vec![line]))

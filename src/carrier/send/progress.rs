@@ -3,7 +3,8 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use crate::cli::output::{complain, replace_line, size};
+use crate::cli::output::{complain, replace_line};
+use crate::cli::units::{seconds, size};
 use crate::sys::{monotonic, tty};
 
 /// Width of the bar.
@@ -37,9 +38,9 @@ impl Progress {
         let full = BAR.min((self.sent * BAR as u64 / self.total.max(1)) as usize);
         let bar = "█".repeat(full) + &"░".repeat(BAR - full);
         let rate = self.sent * 1000 / (monotonic::millis() - self.begun).max(1);
-        let left = self.total.saturating_sub(self.sent) / rate.max(1);
+        let left = seconds(self.total.saturating_sub(self.sent) / rate.max(1));
         replace_line(&format!(
-            "uploading {bar} {} of {}, {}/s, {left} s left",
+            "uploading {bar} {} of {}, {}/s, {left} left",
             size(self.sent),
             size(self.total),
             size(rate)

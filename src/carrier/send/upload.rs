@@ -14,7 +14,7 @@ use crate::carrier::reader::{self, Reader};
 use crate::carrier::record::Record;
 use crate::carrier::told::Lacks;
 use crate::carrier::{numbers, pass};
-use crate::cli::output::size;
+use crate::cli::units::size;
 use crate::cluster::remote::{value, Remote};
 use crate::http::{Answer, Call, CallId, Method};
 use crate::image::layout::{digest, Layout};

@@ -130,7 +130,7 @@ export function live(url, seconds, draw) {
     const begun = performance.now();
     try {
       await draw(await ask());
-      tell(url, `updated in ${Math.round(performance.now() - begun)} ms`, null);
+      tell(url, `updated in ${Math.round(performance.now() - begun)}ms`, null);
     } catch (error) {
       // Browsers have names of their own for a daemon that is not there.
       const silent = error instanceof TypeError && /fetch|network|load/i.test(error.message) || error.name === "TimeoutError";
@@ -158,13 +158,13 @@ function tell(source, text, problem) {
   if (state) state.textContent = first ? `${first.problem} since ${first.since.toTimeString().slice(0, 8)}` : text;
 }
 
-/** 1536 → "1.5 KiB". */
+/** 1536 → "1.5KiB". The notation matches `size` in cli/units.rs. */
 export function bytes(count) {
   if (count === null || count === undefined) return "–";
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let unit = 0;
-  while (Math.abs(count) >= 1023.95 && unit < units.length - 1) [count, unit] = [count / 1024, unit + 1];
-  return `${unit && Math.abs(count) < 99.95 ? count.toFixed(1) : Math.round(count)} ${units[unit]}`;
+  while (Math.abs(count) >= 1023.5 && unit < units.length - 1) [count, unit] = [count / 1024, unit + 1];
+  return `${unit && Math.abs(count) < 99.95 ? count.toFixed(1) : Math.round(count)}${units[unit]}`;
 }
 
 /** A number in short: 1234567 → "1.23 M". */

@@ -65,14 +65,14 @@ test("what is the same stays, and handlers are the new ones", () => {
 });
 
 test("numbers for people", () => {
-  const sizes = [[0, "0 B"], [1023, "1023 B"], [1536, "1.5 KiB"], [1048575, "1.0 MiB"], [150 * 1024, "150 KiB"], [-2048, "-2.0 KiB"], [null, "–"]];
+  const sizes = [[0, "0B"], [1023, "1023B"], [1536, "1.5KiB"], [1048575, "1.0MiB"], [150 * 1024, "150KiB"], [-2048, "-2.0KiB"], [null, "–"]];
   for (const [count, text] of sizes) assert.equal(bytes(count), text);
   const times = [[45.9, "45s"], [750, "12m30s"], [18600, "5h10m"], [273600, "3d4h"], [3600, "1h"], [undefined, "–"]];
   for (const [seconds, text] of times) assert.equal(duration(seconds), text);
 });
 
 test("values have their units", () => {
-  const all = [[1536, "B/s", "1.5 KiB/s"], [0.04, "%", "0 %"], [7.25, "%", "7.3 %"], [99.6, "%", "100 %"], [1234567, "", "1.23 M"], [999.4, "", "999"],
+  const all = [[1536, "B/s", "1.5KiB/s"], [0.04, "%", "0 %"], [7.25, "%", "7.3 %"], [99.6, "%", "100 %"], [1234567, "", "1.23 M"], [999.4, "", "999"],
     [999.9, "", "1 k"], [0, "", "0"], [-0.00123, "", "-0.00123"], [5, "/s", "5/s"], [90, "s", "1m30s"], [45, "ms", "45 ms"], [null, "B", "–"], [NaN, "", "–"]];
   for (const [value, unit, text] of all) assert.equal(amount(value, unit), text);
 });

@@ -1,7 +1,6 @@
 //! `lithos_ps`: shows the trees that run, with the containers below them. Read-only and without
 //! configuration.
 
-mod figures;
 pub(super) mod flags;
 mod json;
 mod known;

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::super::running::{self, Head, Knot, Snapshot, Tree};
-use super::figures;
 use super::known::Known;
+use crate::cli::columns::aligned_table;
+use crate::cli::columns::Align::{Left, Right};
 use crate::cli::output::redraw;
+use crate::cli::units;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,12 +55,7 @@ fn spent(snapshot: &Snapshot) -> Spent {
 
 /// The table; processor time in percent of one core since `earlier`, `interval` clock ticks ago.
 fn table(earlier: &Spent, interval: u64, rows: &[(Knot, &Known)]) -> String {
-    let (unit, size) = figures::unit(rows.iter().map(|(knot, _)| bytes(knot)).max().unwrap_or(0));
-    let memory = format!("MEM,{unit}");
-    let mut text = format!(
-        "{:>8} {:30} {:>6} {:>5} {:>5} {memory:>8} {:>5}\n",
-        "PID", "NAME", "CPU", "THR", "PRC", "RST"
-    );
+    let mut lines = vec![["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST", ""].map(String::from)];
     for (knot, known) in rows {
         let name = knot.full_name();
         let pid = match knot.heads.as_slice() {
@@ -67,15 +64,20 @@ fn table(earlier: &Spent, interval: u64, rows: &[(Knot, &Known)]) -> String {
         };
         let cpu = ticks(knot, earlier) as f64 * 100.0 / interval as f64;
         let (threads, processes) = (total(knot, |h| h.threads), total(knot, |h| h.processes));
-        let memory = figures::amount(bytes(knot), size);
         // All instances of a process share the number.
         let restarts = known.restarts(knot).map_or("-".into(), |count| count.to_string());
-        let marks = marks(knot, known);
-        text.push_str(&format!(
-            "{pid:>8} {name:30} {cpu:>6.1} {threads:>5} {processes:>5} {memory:>8} {restarts:>5}{marks}\n"
-        ));
+        lines.push([
+            pid.to_string(),
+            name,
+            format!("{cpu:.1}"),
+            threads.to_string(),
+            processes.to_string(),
+            units::size(bytes(knot)),
+            restarts,
+            marks(knot, known).trim_start().into(),
+        ]);
     }
-    text
+    aligned_table([Right, Left, Right, Right, Right, Right, Right, Left], &lines)
 }
 
 fn total(knot: &Knot, f: fn(&Head) -> u64) -> u64 {
@@ -127,23 +129,31 @@ mod tests {
         let unknown = [Known::default()];
         let text = table(&spent(&before), 100, &rows(&trees, &unknown));
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
-        assert_eq!(lines[0], ["PID", "NAME", "CPU", "THR", "PRC", "MEM,kiB", "RST"]);
-        assert_eq!(lines[1], ["0", "blog/php.0", "0.0", "4", "2", "2.0", "-", "<2>"]);
-        assert_eq!(lines[2], ["21", "shop/web.0", "50.0", "4", "2", "2.0", "-"]);
+        assert_eq!(lines[0], ["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST"]);
+        assert_eq!(
+            lines[1],
+            ["0", "blog/php.0", "0.0", "4", "2", "2.0KiB", "-", "<2>"]
+        );
+        assert_eq!(lines[2], ["21", "shop/web.0", "50.0", "4", "2", "2.0KiB", "-"]);
         assert_eq!(
             lines[4],
-            ["0", "shop/web.2", "0.0", "0", "0", "0.0", "-", "<failing>"]
+            ["0", "shop/web.2", "0.0", "0", "0", "0B", "-", "<failing>"]
         );
         assert_eq!(lines.len(), 5);
         let known = [Known::sample()];
         let text = table(&spent(&before), 100, &rows(&trees, &known));
-        let ends: Vec<&str> = text.lines().skip(1).map(|line| line.get(69..).unwrap()).collect();
+        let restarts_column = text.find("RST").unwrap();
+        let ends: Vec<&str> = text
+            .lines()
+            .skip(1)
+            .map(|line| line.get(restarts_column..).unwrap())
+            .collect();
         let marks = [
-            "0 <2> <edited: container file, sandbox file>",
+            "0  <2> <edited: container file, sandbox file>",
             "3",
-            "3 <not running>",
-            "3 <not configured>",
-            "3 <failing> <outdated>",
+            "3  <not running>",
+            "3  <not configured>",
+            "3  <failing> <outdated>",
         ];
         assert_eq!(ends.iter().map(|end| end.trim()).collect::<Vec<_>>(), marks);
     }

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use super::super::running::{Head, Knot, Tree, TICKS};
-use super::figures::{memory, uptime};
 use super::known::Known;
+use crate::cli::units;
 
 /// A process that runs for less than this may be one that fails again and again, seconds.
 const FRESH: u64 = 30;
@@ -46,7 +46,7 @@ impl Paint {
             "[{}/{}] {}",
             self.blue(&processes),
             self.blue(&threads),
-            self.blue(&memory(bytes))
+            self.blue(&units::size(bytes))
         )
     }
 }
@@ -155,7 +155,7 @@ fn line(text: &mut String, view: View<'_>, knot: &Knot, end: &str) {
         [] => writeln!(text, "{} {name} {}{drift}{end}", pid(), paint.red("<failing>")),
         [head] => {
             let seconds = now.saturating_sub(head.start) / TICKS;
-            let up = uptime(seconds);
+            let up = units::seconds(seconds);
             let up = if seconds < FRESH {
                 paint.red(&up)
             } else {
@@ -186,14 +186,14 @@ mod tests {
         let trees = [(&trees[0], &unknown)];
         assert_eq!(
             render(&trees, snapshot.uptime, false),
-            "10 tree /m [5/10] 5.0kiB\n\
-             \x20 ├─blog [2/4] 2.0kiB\n\
-             \x20 │   └─(50) blog/php.0 <2> [2/4] 2.0kiB\n\
-             \x20 └─shop [3/6] 3.0kiB\n\
-             \x20     └─web [3/6] 3.0kiB\n\
-             \x20         ├─21 shop/web.0 1m5s [2/4] 2.0kiB\n\
+            "10 tree /m [5/10] 5.0KiB\n\
+             \x20 ├─blog [2/4] 2.0KiB\n\
+             \x20 │   └─(50) blog/php.0 <2> [2/4] 2.0KiB\n\
+             \x20 └─shop [3/6] 3.0KiB\n\
+             \x20     └─web [3/6] 3.0KiB\n\
+             \x20         ├─21 shop/web.0 1m5s [2/4] 2.0KiB\n\
              \x20         ├─(40) shop/web.2 <failing>\n\
-             \x20         └─31 shop/web.10 1m5s [1/2] 1.0kiB\n"
+             \x20         └─31 shop/web.10 1m5s [1/2] 1.0KiB\n"
         );
         let colored = render(&trees, 1100, true);
         assert!(
@@ -209,15 +209,15 @@ mod tests {
         let trees = forest(&snapshot);
         assert_eq!(
             render(&[(&trees[0], &Known::sample())], snapshot.uptime, false),
-            "10 tree /m [5/10] 5.0kiB\n\
-             \x20 ├─blog [2/4] 2.0kiB\n\
-             \x20 │   └─(50) blog/php.0 <2> [2/4] 2.0kiB <edited: container file, sandbox file>\n\
-             \x20 └─shop [3/6] 3.0kiB\n\
-             \x20     └─web [3/6] 3.0kiB restarts:3\n\
-             \x20         ├─21 shop/web.0 1m5s [2/4] 2.0kiB\n\
+            "10 tree /m [5/10] 5.0KiB\n\
+             \x20 ├─blog [2/4] 2.0KiB\n\
+             \x20 │   └─(50) blog/php.0 <2> [2/4] 2.0KiB <edited: container file, sandbox file>\n\
+             \x20 └─shop [3/6] 3.0KiB\n\
+             \x20     └─web [3/6] 3.0KiB restarts:3\n\
+             \x20         ├─21 shop/web.0 1m5s [2/4] 2.0KiB\n\
              \x20         ├─(-) shop/web.1 <waiting for blog/php.0 to exit>\n\
              \x20         ├─(40) shop/web.2 <failing> <outdated> <crashes: exit code 1, 3 restarts>\n\
-             \x20         └─31 shop/web.10 1m5s [1/2] 1.0kiB <not configured>\n"
+             \x20         └─31 shop/web.10 1m5s [1/2] 1.0KiB <not configured>\n"
         );
     }
 }

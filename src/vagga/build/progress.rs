@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::speech::Speech;
-use crate::cli::output::{complain_in_colour, replace_line, size};
+use crate::cli::output::{complain_in_colour, replace_line};
+use crate::cli::units::{duration, seconds, size};
 use crate::config::problem::shown;
 use crate::sys::tty;
 
@@ -103,7 +104,7 @@ impl Progress {
     /// The step is done.
     pub fn done(&mut self) {
         self.clear();
-        crate::tell!("{}  {}", self.prefix(), time(self.step_start.elapsed()));
+        crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
     }
 
     /// The step has failed: all that its programs have said is shown, if it was not.
@@ -113,7 +114,7 @@ impl Progress {
         if self.verbose || self.step == 0 {
             return;
         }
-        crate::tell!("{}  {}", self.prefix(), time(self.step_start.elapsed()));
+        crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
         let Some(log) = &self.log else { return };
         let opened = File::open(&log.path).and_then(|mut file| {
             file.seek(SeekFrom::Start(log.step))?;
@@ -177,7 +178,7 @@ impl Progress {
             self.last_sign = Instant::now();
             let last = self.speech.last();
             let colon = if last.is_empty() { "" } else { ": " };
-            let time = time(self.step_start.elapsed());
+            let time = duration(self.step_start.elapsed());
             crate::tell!("{}  still running after {time}{colon}{last}", self.prefix());
             return;
         }
@@ -252,8 +253,8 @@ impl Progress {
     }
 
     fn draw(&mut self, what: &str) {
-        let seconds = self.step_start.elapsed().as_secs();
-        let line = format!("{}  {seconds} s  {what}", self.prefix());
+        let elapsed = seconds(self.step_start.elapsed().as_secs());
+        let line = format!("{}  {elapsed}  {what}", self.prefix());
         let width = terminal_width().saturating_sub(1);
         let line: String = line.chars().take(width).collect();
         replace_line(&line);
@@ -268,32 +269,6 @@ impl Drop for Progress {
     }
 }
 
-/// `0.3 s`, `12 s`, `3 min 5 s`
-fn time(elapsed: Duration) -> String {
-    match elapsed.as_secs() {
-        0..10 => format!("{:.1} s", elapsed.as_secs_f64()),
-        seconds @ 10..60 => format!("{seconds} s"),
-        seconds => format!("{} min {} s", seconds / 60, seconds % 60),
-    }
-}
-
 fn terminal_width() -> usize {
     tty::width(std::io::stderr().as_fd()).map_or(80, usize::from)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_for_people() {
-        for (ms, text) in [
-            (340, "0.3 s"),
-            (9_990, "10.0 s"),
-            (12_700, "12 s"),
-            (185_000, "3 min 5 s"),
-        ] {
-            assert_eq!(time(Duration::from_millis(ms)), text);
-        }
-    }
 }

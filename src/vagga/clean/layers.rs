@@ -11,7 +11,7 @@ use super::current::linked;
 use super::remove::Remover;
 use super::select::Candidate;
 use super::{failed, list, Failure};
-use crate::cli::output::size;
+use crate::cli::units::size;
 use crate::sys::fs::lock;
 use crate::vagga::layers::{chosen, inventory, Rule, MARKER};
 use crate::vagga::storage::Storage;

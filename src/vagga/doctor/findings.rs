@@ -4,6 +4,7 @@ use super::facts::{Cgroups, Disk, Facts};
 use super::networks;
 use super::probe::Trial;
 use super::{Finding, Level};
+use crate::cli::units;
 use crate::vagga::ids;
 use crate::vagga::sandbox::remedy::{self, Stage};
 
@@ -260,7 +261,7 @@ fn cgroups(cgroups: Cgroups) -> Finding {
 }
 
 fn disk(disk: &Disk) -> Finding {
-    let what = format!("{} MiB free at {:?}", disk.bytes >> 20, disk.path);
+    let what = format!("{} free at {:?}", units::size(disk.bytes), disk.path);
     if disk.noexec {
         return finding(
             Level::Fail,
@@ -431,7 +432,7 @@ mod tests {
         facts.signature_checker = None;
         facts.disk = facts.disk.map(|d| Disk { bytes: 5 << 20, ..d });
         assert!(line(&facts, "inotify").contains("fs.inotify.max_user_watches=524288"));
-        assert!(line(&facts, "disk").starts_with("warn  disk: only 5 MiB"));
+        assert!(line(&facts, "disk").starts_with("warn  disk: only 5.0MiB"));
         assert!(line(&facts, "signature checker").contains("gpgv"));
         let overlay = Some(libc::EINVAL);
         facts.disk = facts.disk.map(|d| Disk { overlay, ..d });

@@ -7,6 +7,7 @@ use ureq::http::header::RETRY_AFTER;
 use ureq::http::{HeaderMap, StatusCode};
 
 use super::FetchError;
+use crate::cli::units;
 use crate::sys::calendar;
 
 /// How often a transfer is begun or taken up again before it counts as failed.
@@ -72,7 +73,7 @@ impl Patience {
                 .map_err(|why| FetchError(format!("cannot download {url}: {why}")))?,
         };
         match pause >= LONG {
-            true => log::warn!("{url}: {why}; retrying in {} s", pause.as_secs()),
+            true => log::warn!("{url}: {why}; retrying in {}", units::duration(pause)),
             false => log::info!("{url}: {why}; retrying"),
         }
         thread::sleep(pause);
@@ -92,8 +93,8 @@ impl Patience {
                 let pause = asked.max(Duration::from_secs(1));
                 if pause > PATIENCE.saturating_sub(self.waited) {
                     return Err(format!(
-                        "{why} and requested a delay of {} s; try again later",
-                        pause.as_secs()
+                        "{why} and requested a delay of {}; try again later",
+                        units::duration(pause)
                     ));
                 }
                 self.waited += pause;
@@ -144,7 +145,7 @@ mod tests {
             assert_eq!(patience.pause(busy(60)).unwrap().0, Duration::from_secs(60));
         }
         let error = patience.pause(busy(1)).unwrap_err();
-        assert_eq!(error, "busy and requested a delay of 1 s; try again later");
+        assert_eq!(error, "busy and requested a delay of 1s; try again later");
         assert!(Patience::default().pause(busy(3600)).is_err());
     }
 

@@ -198,21 +198,6 @@ fn is_passing(e: &io::Error) -> bool {
     e.raw_os_error().is_some_and(|errno| refused.contains(&errno))
 }
 
-/// Bytes in powers of 1000, with one decimal below 10: `12B`, `1.5MB`, `120KB`.
-pub fn human(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    for unit in ["B", "KB", "MB", "GB", "TB"] {
-        if value < 9.95 && unit != "B" {
-            return format!("{value:.1}{unit}");
-        }
-        if value < 999.5 {
-            return format!("{value:.0}{unit}");
-        }
-        value /= 1000.0;
-    }
-    format!("{value:.1}PB")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -220,22 +205,6 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::{Duration, SystemTime};
-
-    #[test]
-    fn sizes_for_people() {
-        for (bytes, text) in [
-            (0, "0B"),
-            (12, "12B"),
-            (999, "999B"),
-            (1000, "1.0KB"),
-            (1_500_000, "1.5MB"),
-            (9_960, "10KB"),
-            (120_000, "120KB"),
-            (999_700, "1.0MB"),
-        ] {
-            assert_eq!(human(bytes), text);
-        }
-    }
 
     fn image(t: &Temp, name: &str, content: &str) -> Side {
         let root = t.0.join(name).join("root/etc");

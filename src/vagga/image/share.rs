@@ -13,9 +13,10 @@ use std::time::SystemTime;
 use super::digest::{HashKind, DIGEST};
 use super::ids::View;
 use super::index::{Index, Node};
-use super::linker::{human, Content, Linker, Outcome, Side};
+use super::linker::{Content, Linker, Outcome, Side};
 use super::verify::read_index;
 use super::{write_index, INDEX};
+use crate::cli::units;
 use crate::sys::path::Root;
 use crate::sys::process::Status;
 use crate::vagga::config::Project;
@@ -143,7 +144,7 @@ pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8
 fn finish(result: io::Result<Linker>, from: &str) -> u8 {
     match result {
         Ok(linker) => {
-            let size = human(linker.bytes);
+            let size = units::size(linker.bytes);
             crate::tell!("Found and linked {} ({size}) identical files{from}", linker.files);
             0
         }

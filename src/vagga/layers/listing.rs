@@ -3,24 +3,31 @@
 use std::time::Duration;
 
 use super::inventory::Kept;
-use crate::cli::output::size;
+use crate::cli::columns::aligned_table;
+use crate::cli::columns::Align::{Left, Right};
+use crate::cli::units::{duration, size};
 
 /// Digits of a key that people see.
 const SHORT: usize = 12;
 
 /// Two lines for every layer, the last used one first, and a sum.
 pub fn listing(all: &[Kept]) -> String {
-    let mut text = String::new();
+    let mut rows = vec![["LAYER", "SIZE", "STEP"].map(String::from)];
     for kept in all {
         let why = why(&kept.images);
         let key = kept.key.get(..SHORT).unwrap_or(&kept.key);
-        let amount = size(kept.bytes);
         let used = ago(kept.idle());
-        text.push_str(&format!(
-            "{key} {amount:>8}  {}: {}\n                      last used {used}; {why}\n",
-            kept.container, kept.step
-        ));
+        rows.push([
+            key.into(),
+            size(kept.bytes),
+            format!("{}: {}", kept.container, kept.step),
+        ]);
+        rows.push([String::new(), String::new(), format!("last used {used}; {why}")]);
     }
+    let mut text = match all.is_empty() {
+        true => String::new(),
+        false => aligned_table([Left, Right, Left], &rows),
+    };
     let sum = all.iter().fold(0u64, |sum, kept| sum.saturating_add(kept.bytes));
     text.push_str(&format!("{} layers, {}\n", all.len(), size(sum)));
     text
@@ -37,19 +44,12 @@ fn why(images: &[String]) -> String {
     }
 }
 
-/// A time that has passed, in its largest unit.
+/// Formats the time since the last use of a layer.
 fn ago(idle: Duration) -> String {
-    const UNITS: [(u64, &str); 3] = [(86400, "days"), (3600, "hours"), (60, "minutes")];
     if idle == Duration::from_secs(Duration::MAX.as_secs()) {
         return "never".to_string();
     }
-    let seconds = idle.as_secs();
-    UNITS
-        .iter()
-        .find(|(unit, _)| seconds >= 2 * unit)
-        .map_or("just now".to_string(), |(unit, name)| {
-            format!("{} {name} ago", seconds / unit)
-        })
+    format!("{} ago", duration(idle))
 }
 
 #[cfg(test)]
@@ -69,10 +69,14 @@ mod tests {
         };
         assert_eq!(
             listing(&[kept]),
-            "0123456789ab   1.5 kB  app: !Sh make\n                      last used 2 hours ago; part of \
-             app.01234567\n1 layers, 1.5 kB\n"
+            concat!(
+                "LAYER           SIZE  STEP\n",
+                "0123456789ab  1.5KiB  app: !Sh make\n",
+                "                      last used 2h1m ago; part of app.01234567\n",
+                "1 layers, 1.5KiB\n",
+            )
         );
-        assert_eq!(ago(Duration::from_secs(100)), "just now");
-        assert_eq!(ago(Duration::from_secs(3 * 86400)), "3 days ago");
+        assert_eq!(ago(Duration::from_secs(100)), "1m40s ago");
+        assert_eq!(ago(Duration::from_secs(u64::MAX)), "never");
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use super::{fail, refused, Failure, Storage};
+use crate::cli::units;
 use crate::sys::fs::{lock, lock_waiting, Lock};
 
 /// Seconds of waiting after which the wait is worth a line.
@@ -36,7 +37,7 @@ impl Storage {
         .map_err(locked)?;
         let seconds = start.elapsed().as_secs();
         if seconds > LONG_WAIT {
-            crate::tell!("Waited {seconds} seconds for the build lock.");
+            crate::tell!("Waited {} for the build lock.", units::seconds(seconds));
         }
         Ok(held)
     }

@@ -10,6 +10,7 @@ use super::Node;
 use crate::carrier::record::{application_of, is_application, CONFIGURATION};
 use crate::carrier::send::Deployment;
 use crate::carrier::PORT_AFTER;
+use crate::cli::columns::table;
 use crate::cli::Parsed;
 use crate::config::{duration, number};
 use crate::sys::names;
@@ -167,7 +168,7 @@ pub fn images_text(images: &Value) -> String {
         0,
         ["IMAGE", "VERSION", "DEPLOYED BY", "NODES", "RETAINED HERE"].map(String::from),
     );
-    super::show::table(&lines)
+    table(&lines)
 }
 
 #[cfg(test)]

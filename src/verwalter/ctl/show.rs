@@ -6,6 +6,7 @@ use std::fmt::Write;
 use serde_json::{json, Map, Value};
 
 use super::fares;
+use crate::cli::columns::table;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::difference::plain;
@@ -274,28 +275,6 @@ pub fn nodes_text(nodes: &Value) -> String {
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
-}
-
-/// Columns as wide as their longest text.
-pub fn table<const N: usize>(lines: &[[String; N]]) -> String {
-    let width = |column: usize| {
-        lines
-            .iter()
-            .filter_map(|line| line.get(column))
-            .map(|text| text.chars().count())
-            .max()
-    };
-    let widths: Vec<usize> = (0..N).map(|column| width(column).unwrap_or_default()).collect();
-    let mut text = String::new();
-    for line in lines {
-        let cells: String = line
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{cell:width$}  "))
-            .collect();
-        let _ = writeln!(text, "{}", cells.trim_end());
-    }
-    text
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ fn a_version_runs_when_it_has_been_ready_everywhere_for_a_while() {
     assert_eq!(
         follower.step(&all, 314_000),
         (
-            vec!["shop v2 is running on 2 of 2 nodes after 314 s".into()],
+            vec!["shop v2 is running on 2 of 2 nodes after 5m14s".into()],
             Some(0)
         )
     );

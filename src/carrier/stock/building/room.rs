@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{Other, UNFINISHED};
 use crate::carrier::accept::Reserve;
-use crate::cli::output::size;
+use crate::cli::units::size;
 use crate::image::description::Attributes;
 use crate::image::layout::{Entry, Layout, What};
 use crate::sys::fs::space;

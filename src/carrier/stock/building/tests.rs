@@ -149,7 +149,7 @@ fn a_full_disk_is_told_before_anything_is_written() {
     )
     .unwrap_err();
     assert!(
-        why.contains("not enough disk space for shop.1: it needs 100 kB"),
+        why.contains("not enough disk space for shop.1: it needs 97.7KiB"),
         "{why}"
     );
     assert!(!images.exists());

@@ -16,6 +16,7 @@ use super::step::containers::sub_config::{SubConfig, SubConfigSource};
 use super::step::repositories::kept::keep;
 use super::step::repositories::tracked::{is_tracked_image, with_own_cache};
 use super::step::Step;
+use crate::cli::units;
 use crate::sys::fs::Lock;
 use crate::vagga::clean;
 use crate::vagga::config::{Container, Project};
@@ -368,9 +369,9 @@ impl<'a> Lifecycle<'a> {
         }
         let committed = self.share_and_commit(name, &version, &dir)?;
         crate::tell!(
-            "Container {name} ({}) built in {} seconds.",
+            "Container {name} ({}) built in {}.",
             version.short(),
-            start.elapsed().as_secs()
+            units::duration(start.elapsed())
         );
         self.settle(&committed.image, config)?;
         let image = committed.finish(storage)?;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::{output, BuiltIn, Failure, Globals, Parsed, Project, Work};
+use crate::cli::columns::table;
 use crate::config::problem::shown;
 use crate::sys::proc::{Proc, Stat};
 use crate::sys::{clock, listeners};
@@ -100,23 +101,4 @@ fn container(proc: &mut Proc, first: u32) -> std::io::Result<Vec<u32>> {
         next += 1;
     }
     Ok(found)
-}
-
-/// Columns as wide as needed.
-fn table(rows: &[[String; 6]]) -> String {
-    let width = |column: usize| {
-        let widths = rows
-            .iter()
-            .filter_map(|row| Some(row.get(column)?.chars().count()));
-        widths.max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..HEAD.len()).map(width).collect();
-    let line = |row: &[String; 6]| {
-        let cells = row
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{cell:width$}"));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_string() + "\n"
-    };
-    rows.iter().map(line).collect()
 }

@@ -13,11 +13,12 @@
 //! | asked to start again | start | TERM, later KILL; then start | the same | start |
 //! | group stops | ended | TERM, later KILL | TERM, later KILL | ended |
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::member::{Life, Member, Rules};
 use super::stop::{Stop, MARGIN};
 use super::{signal_name, Action, Group, Policy};
+use crate::cli::units::duration;
 use crate::sys::process::Status;
 use crate::vagga::config::command::{Restart, SuperviseMode};
 use crate::vagga::failure::exit;
@@ -121,7 +122,7 @@ impl Group {
         if stopping {
             return Vec::new();
         }
-        let text = format!("ready after {}", seconds(now.duration_since(since)));
+        let text = format!("ready after {}", duration(now.duration_since(since)));
         let mut actions = vec![note(child, text)];
         actions.extend(self.start_due(false));
         actions
@@ -241,7 +242,7 @@ impl Group {
 
     fn rest(&mut self, child: usize, what: &str, now: Instant) -> Option<Action> {
         let pause = self.members.get_mut(child)?.rest(now);
-        Some(note(child, format!("{what}, restarting in {}", seconds(pause))))
+        Some(note(child, format!("{what}, restarting in {}", duration(pause))))
     }
 
     fn shut_down(&mut self, child: usize, what: &str, code: u8, now: Instant) -> Vec<Action> {
@@ -286,7 +287,7 @@ impl Group {
                 vec![Action::Signal(child, libc::SIGKILL)]
             }
             Life::Running { .. } => {
-                let time = seconds(member.rules.ready_within.unwrap_or_default());
+                let time = duration(member.rules.ready_within.unwrap_or_default());
                 let what = format!("is not ready after {time}");
                 if member.rules.restart == Restart::never {
                     return self.shut_down(child, &what, exit::LAUNCHER, now);
@@ -313,15 +314,6 @@ pub(super) fn detail(child: usize, text: String) -> Action {
         child,
         text,
         detail: true,
-    }
-}
-
-/// `0.25s`, `60s`.
-fn seconds(time: Duration) -> String {
-    let millis = time.as_millis();
-    match (millis / 1000, millis % 1000) {
-        (whole, 0) => format!("{whole}s"),
-        (whole, rest) => format!("{whole}.{}s", format!("{rest:03}").trim_end_matches('0')),
     }
 }
 

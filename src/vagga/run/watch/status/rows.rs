@@ -2,28 +2,23 @@
 
 use std::time::Instant;
 
+use crate::cli::columns::table;
 use crate::vagga::run::watch::group::Standing;
 
 /// A line with the name of the group, then one for each child: name, state, since when, how often started
 /// again. `time` is the time of the day. Names come from the configuration: whatever could move the cursor
 /// becomes `?`.
 pub fn lines(title: &str, children: &[Standing<'_>], time: &dyn Fn(Instant) -> String) -> Vec<String> {
-    let widest = |f: &dyn Fn(&Standing<'_>) -> usize| children.iter().map(f).max().unwrap_or(0);
-    let names = widest(&|c| c.name.chars().count());
-    let states = widest(&|c| c.state.chars().count());
-    let line = |c: &Standing<'_>| {
-        let mut line = format!(" {:names$}  {:states$}", c.name, c.state);
-        if let Some(since) = c.since {
-            line.push_str(&format!("  since {}", time(since)));
-        }
-        if c.restarts > 0 {
-            line.push_str(&format!("  restarts {}", c.restarts));
-        }
-        plain(line.trim_end())
+    let row = |c: &Standing<'_>| {
+        let since = c.since.map(|since| format!("since {}", time(since)));
+        let restarts = (c.restarts > 0).then(|| format!("restarts {}", c.restarts));
+        let details: Vec<String> = since.into_iter().chain(restarts).collect();
+        [format!(" {}", plain(c.name)), plain(&c.state), details.join("  ")]
     };
+    let rows: Vec<_> = children.iter().map(row).collect();
     let heading = plain(&format!("-- {title} (Ctrl-C stops all services) --"));
     std::iter::once(heading)
-        .chain(children.iter().map(line))
+        .chain(table(&rows).lines().map(String::from))
         .collect()
 }
 
@@ -61,9 +56,9 @@ mod tests {
             shown,
             [
                 "-- run (Ctrl-C stops all services) --",
-                " web     ready          since 14:03:12  restarts 12",
+                " web     ready            since 14:03:12  restarts 12",
                 " worker  waiting for web",
-                " db      running        since 14:03:12",
+                " db      running          since 14:03:12",
             ]
         );
     }

@@ -73,7 +73,7 @@ fn a_child_starts_when_all_before_it_are_ready() {
     assert_eq!(notes(&actions)[0], "waiting for db, redis");
     assert!(!g.is_ready());
     let actions = run(&mut g, Event::Ready(1), t + 812 * MS);
-    assert_eq!(notes(&actions), ["ready after 0.812s"]);
+    assert_eq!(notes(&actions), ["ready after 812ms"]);
     assert_eq!(starts(&actions), [0; 0]);
     let actions = run(&mut g, Event::Ready(2), t + 1000 * MS);
     assert_eq!(starts(&actions), [0]);
@@ -177,7 +177,7 @@ fn a_child_that_is_not_ready_in_time_ends_the_group() {
     assert_eq!(g.deadline(), Some(due));
     assert!(run(&mut g, Event::Deadline, due - MS).is_empty());
     let actions = run(&mut g, Event::Deadline, due);
-    assert!(matches!(&actions[0], Action::Out(line) if line.contains("db:100 is not ready after 60s")));
+    assert!(matches!(&actions[0], Action::Out(line) if line.contains("db:100 is not ready after 1m")));
     assert_eq!(actions[1..], [Action::Signal(0, SIGTERM)]);
     run(&mut g, Event::Ended(0, Status::Signaled(SIGTERM)), due);
     assert_eq!(g.result(), Some(121));
@@ -202,7 +202,7 @@ fn with_restart_it_is_stopped_and_started_again() {
     let actions = run(&mut g, Event::Ended(0, Status::Exited(0)), late + GRACE);
     assert_eq!(
         notes(&actions),
-        ["exited with code 0, restarting in 0.1s"],
+        ["exited with code 0, restarting in 100ms"],
         "late is a failure whatever the status"
     );
     let actions = run(&mut g, Event::Deadline, late + GRACE + 100 * MS);
