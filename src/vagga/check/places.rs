@@ -28,6 +28,13 @@ pub fn findings(config: &Config, root: &Path, list: &mut Vec<Finding>) {
                 .all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
             if is_outside(&top, &path, step.takes_links()) {
                 add(at, Severity::Fails, format!("{whose}: {}", outside(&path, root)));
+            } else if !path.starts_with(".vagga") && is_outside(&top, &path, false) {
+                // The step uses the link itself instead of the file that the user probably means.
+                add(
+                    at,
+                    Severity::Doubtful,
+                    format!("{whose}: {}", outside(&path, root)),
+                );
             } else if plain && !top.exists(&path) {
                 add(
                     at,
