@@ -106,7 +106,7 @@ const APPLICATION: Flag<Opt> = Flag::new(
 const VERSION: Flag<Opt> = Flag::new(
     Opt::Version,
     &["--version"],
-    "Version name, starting with v and a digit (default: v and the current time, as in v20261224.103105)",
+    "Version name, starting with v and a digit (default: v and the current time, as in v20261224.103105.042)",
 )
 .takes("NAME");
 const SET: Flag<Opt> = Flag::new(
