@@ -139,7 +139,7 @@ YAML
         echo "containers: { c: { setup: [ !Git { url: '$name', path: /opt/r } ] } }" > vagga.yaml
         run --separate-stderr vagga _build c
         [ "$status" -eq 121 ] || { echo "$name: $output"; false; }
-        grep -Eq 'outside the project|leads out of' <<<"$stderr" || { echo "$name: $stderr"; false; }
+        grep -Eq 'outside the project|points outside' <<<"$stderr" || { echo "$name: $stderr"; false; }
     done
 }
 

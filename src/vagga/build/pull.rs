@@ -281,6 +281,6 @@ mod tests {
         std::os::unix::fs::symlink("/etc/passwd", project.path().join("link")).unwrap();
         config.image_cache_keyring = Some("link".into());
         let e = Trust::of(&config, &settings, project.path(), "./a").unwrap_err();
-        assert!(e.contains("leads out"), "{e}");
+        assert!(e.contains("points outside"), "{e}");
     }
 }

@@ -118,7 +118,7 @@ mod tests {
             .contains("is for py 3.0123abcd"));
         for (bad, part) in [
             ("", "does not begin"),
-            ("vagga image 1\n", "lacks \"container\""),
+            ("vagga image 1\n", "has no \"container\""),
             (
                 "vagga image 1\ncontainer: a\nversion: b\nsha256: c\nsize: x\n",
                 "invalid size",

@@ -172,8 +172,8 @@ mod tests {
         assert!(check_policy(Some("HighSecurity")).is_ok());
         assert_eq!(
             check_policy(Some("invalid")).unwrap_err().message,
-            "Value of 'GemBundle.trust_policy' must be 'LowSecurity', 'MediumSecurity' or 'HighSecurity', \
-             'invalid' given"
+            "`trust-policy` of !GemBundle must be `LowSecurity`, `MediumSecurity` or `HighSecurity`, \
+             not \"invalid\""
         );
     }
 
