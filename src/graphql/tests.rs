@@ -163,7 +163,7 @@ fn mistakes_are_told_with_their_place() {
             "cannot be used in \"Status\"",
         ),
         ("{ peers(fitler: 1) { name } }", "unknown argument \"fitler\""),
-        ("{ peers(most: \"1\") { name } }", "Int is expected"),
+        ("{ peers(most: \"1\") { name } }", "expected Int"),
         ("{ peers(most: $x) { name } }", "\"$x\" is not declared"),
         ("{ status { name @upper } }", "unknown directive \"@upper\""),
         ("{ status { name @skip } }", "expected @skip(if: Boolean!)"),

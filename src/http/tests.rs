@@ -437,10 +437,13 @@ fn curl_is_content() {
         (&["-d", "12345"], "5 bytes"),
         (&["-d", "12345", "-H", "Expect: 100-continue"], "5 bytes"),
         (&["-d", "12345", "-H", "Transfer-Encoding: chunked"], "5 bytes"),
-        (&["-X", "BREW"], "{\"error\":\"the method is not supported\"}"),
+        (
+            &["-X", "BREW"],
+            "{\"error\":\"the HTTP method is not supported\"}",
+        ),
         (
             &["--data-binary", &big, "-H", "Expect:"],
-            "{\"error\":\"the body is too long\"}",
+            "{\"error\":\"the body is too large\"}",
         ),
         (&["-I", "-o", "/dev/null", "-w", "%{http_code}"], "200"),
     ] {

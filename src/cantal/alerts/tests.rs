@@ -159,7 +159,7 @@ fn rules_without_a_series_are_told_at_the_first_look() {
     let expected = [
         "a: unknown metric filesystem.availabel; did you mean filesystem.available?",
         "b: unknown metric qeueu; did you mean queue?",
-        "c: no series of queue has group=mail",
+        "c: no series of metric queue has the labels group=mail",
         "d: the metric raid.disks has not been reported on this node yet",
     ];
     assert_eq!(

@@ -131,7 +131,7 @@ mod tests {
         }
         let mut text = String::new();
         histograms.print(&mut text, Format::Text, |name| name == "taken");
-        let expected = "# HELP latency How values of a program are spread.\n# TYPE latency histogram
+        let expected = "# HELP latency Histogram published by an application.\n# TYPE latency histogram
 latency_bucket{pid=\"7\",le=\"0.5\"} 4
 latency_bucket{pid=\"7\",le=\"10\"} 6
 latency_bucket{pid=\"7\",le=\"+Inf\"} 7

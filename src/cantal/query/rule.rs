@@ -251,7 +251,7 @@ mod tests {
         for (error, part) in [
             (
                 rule(json!(["Is", "x"]), json!(["Tip"]), json!([])),
-                "none of [\"Eq\", name, value]",
+                "expected one of [\"Eq\", name, value]",
             ),
             (
                 rule(json!(["RegexLike", "a", "("]), json!(["Tip"]), json!([])),

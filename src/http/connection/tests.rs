@@ -171,7 +171,7 @@ fn who_is_refused_gets_to_read_why() {
     let mut machine = Connection::new(LIMITS, 0);
     machine.receive(b"POST / HTTP/1.1\r\nContent-Length: 1000000\r\n\r\n", 0);
     assert!(machine.next(0).is_none());
-    assert!(written(&mut machine, 0).contains("{\"error\":\"the body is too long\"}"));
+    assert!(written(&mut machine, 0).contains("{\"error\":\"the body is too large\"}"));
     assert_eq!(machine.wish(), Wish::Linger);
     machine.receive(&[0; 1000], 1);
     assert!(machine.next(1).is_none());
