@@ -330,7 +330,7 @@ pub(super) mod tests {
         assert!(refused(&|said| said.images[0].name = "../x".into()).contains("invalid image name"));
         assert!(refused(&|said| said.images[0].id = "../x".into()).contains("invalid image name"));
         assert!(refused(&|said| said.images.clear()).contains("one image"));
-        assert!(refused(&|said| said.directories.push("..".into())).contains("of configuration"));
+        assert!(refused(&|said| said.directories.push("..".into())).contains("invalid configuration directory name"));
         assert!(refused(&|said| said.format = 2).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
             assert!(Record::read(text).is_err(), "{text:?}");

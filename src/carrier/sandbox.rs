@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(read("allow-root: true").unwrap().images, Path::new(IMAGES));
         assert!(read("image-dir-levels: 2")
             .unwrap_err()
-            .contains("several levels"));
+            .contains("nested image directories"));
         for wrong in [
             "image-dir: x",
             "image-keys: x",

@@ -261,7 +261,7 @@ mod tests {
         );
         assert!(found(json!({"node": {}}))
             .unwrap()
-            .starts_with("the scheduler returns node,"));
+            .starts_with("the scheduler returns node instead of nodes,"));
         for well in [
             json!({"roles": {}}),
             json!({"nodes": {"a": [], "b": {"vars": {}}}}),

@@ -58,17 +58,17 @@ fn errors_have_a_place() {
         ("rate: 5", "accept.yaml:2:7: "),
         ("applications: {a: {keep: 0}}", "accept.yaml:2:"),
         ("configuration: {a: /}", "would also replace"),
-        ("configuration: {a: /etc}", "without /etc/orchestration.key"),
+        ("configuration: {a: /etc}", "would also replace /etc/orchestration.key"),
         (
             "configuration: {a: /var/lib/verwalter/x}",
-            "without /var/lib/verwalter",
+            "would also replace /var/lib/verwalter",
         ),
-        ("configuration: {a: /srv/a, b: /srv/a/b}", "without /srv/a/b"),
+        ("configuration: {a: /srv/a, b: /srv/a/b}", "would also replace /srv/a/b"),
         ("configuration: {a: /srv/a/..}", "absolute path"),
         ("configuration: {a/b: /srv/a}", "the name may contain only"),
         (
             &format!("configuration: {{a: {}}}", t.0.display()),
-            "accept.yaml: name directories",
+            "accept.yaml; list only directories",
         ),
     ] {
         let error = rules(&t.0, more).unwrap_err();
@@ -117,7 +117,7 @@ fn deploy_keys_may_what_their_file_says() {
     assert_eq!(found.permit(ci, "blog"), Ok(()));
     assert_eq!(
         found.permit(ci, "shop"),
-        Err("ci may deploy blog, news, not shop".into())
+        Err("key ci may deploy blog, news, but not shop; use another key".into())
     );
     assert!(found
         .permit(ci, "news")

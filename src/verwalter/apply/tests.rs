@@ -361,7 +361,7 @@ fn an_earlier_state_is_put_back_and_holds_until_there_is_a_newer_one() {
         .apply
         .put_back("db", m.now())
         .unwrap_err()
-        .contains("no role \"db\""));
+        .contains("role \"db\" is not scheduled"));
     // One that fails is none to go back to.
     fs::write(m.t.0.join("fail.web"), "20").unwrap();
     m.adopt("2", roles(2));

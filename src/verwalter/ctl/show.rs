@@ -346,9 +346,9 @@ shop     v2       1 of 3
             json!({"hostname": "beta", "alive": true, "errors": 0}),
             json!({"hostname": "alpha", "alive": true, "errors": 0, "leads": true}),
         ];
-        let expected = "NODE   STATE             ERRORS  ROLES
-alpha  answers, leads    0       shop
-beta   answers, drained  0
+        let expected = "NODE   STATE        ERRORS  ROLES
+alpha  up, leader   0       shop
+beta   up, drained  0
 ";
         assert_eq!(
             nodes_text(&nodes(schedule.as_object().unwrap(), &machines)),

@@ -237,7 +237,7 @@ mod tests {
             ),
             (
                 vec![instance("restarting", 5, "cannot start")],
-                Some("cannot start, 5 tries"),
+                Some("cannot start, 5 attempts"),
             ),
             (
                 vec![instance("not ready", 0, "")],

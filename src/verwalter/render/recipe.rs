@@ -419,7 +419,7 @@ mod tests {
             ),
             ("commands:\n- !SplitText {src: a, section: '(', dest: '/(*)'}\n", "invalid regular expression"),
             ("commands:\n- !SplitText {src: a, section: '(.)', dest: '/etc/*'}\n", "in parentheses"),
-            ("commands:\n- !CleanFiles {pattern: 'a(*)', keep-list: a}\n", "begin with /"),
+            ("commands:\n- !CleanFiles {pattern: 'a(*)', keep-list: a}\n", "start with /"),
             (
                 "commands:\n- !Condition {dirs-changed: [/a], commands: [!Condition {dirs-changed: [/a], commands: []}]}\n",
                 "unknown tag !Condition",

@@ -276,7 +276,7 @@ fn without_room_the_newest_of_the_largest_is_left_out() {
     let [problem] = &runtime.problems[..] else {
         panic!("{:?}", runtime.problems)
     };
-    assert!(problem.starts_with("runtime/app: 34 MiB, "), "{problem}");
+    assert!(problem.starts_with("runtime/app is 34 MiB, "), "{problem}");
     assert!(
         problem.contains("skipping 3 new files, starting with app/v64.yaml"),
         "{problem}"

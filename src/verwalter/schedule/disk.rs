@@ -149,7 +149,7 @@ mod tests {
             nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_FSIZE, 50, 50).unwrap();
             let error = store(&t.0, &schedule(2)).unwrap_err();
             assert!(
-                error.contains("schedule.json: ") && error.contains("not saved"),
+                error.contains("schedule.json: ") && error.contains("cannot save the schedule"),
                 "{error}"
             );
             assert_eq!(load(&t.0), Ok(Some(schedule(1))));

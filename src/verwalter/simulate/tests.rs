@@ -151,7 +151,7 @@ fn mistakes_are_named() {
     );
     for (script, part) in [
         ("split a | b a", "node \"a\" cannot be in two partitions"),
-        ("stop d", "no machine \"d\""),
+        ("stop d", "unknown node \"d\""),
     ] {
         let why = world
             .begin(&steps(&format!("machines a\n{script}"))[1])

@@ -95,8 +95,8 @@ fn wrong_expressions() {
         ),
         ("{{ zz }}", "1:4", "undefined variable \"zz\""),
         ("{{ daemon }}", "1:4", "did you mean \"daemons\"?"),
-        ("{{ zz or \"x\" }}", "1:4", "no variable"),
-        ("## if zz\n## endif", "1:7", "no variable"),
+        ("{{ zz or \"x\" }}", "1:4", "undefined variable"),
+        ("## if zz\n## endif", "1:7", "undefined variable"),
         ("{{ s.x }}", "1:5", "a string has no attribute \"x\""),
         ("{{ a.b }}", "1:5", "a number has no attribute"),
         ("{{ l[\"0\"] }}", "1:5", "a list has no attribute \"0\""),
@@ -146,20 +146,20 @@ fn blocks() {
         ("## for x in s\n## endfor", "1:1", "cannot loop over a string"),
         ("A\n  ## if a\nB", "2:1", "no \"## endif\""),
         ("## for x in l\n## endif", "2:4", "expected \"## endfor\""),
-        ("## endif", "1:4", "no block"),
-        ("## else", "1:4", "no \"## if\""),
+        ("## endif", "1:4", "no open block"),
+        ("## else", "1:4", "no matching \"## if\""),
         ("## if a\n## else\n## elif a\n## endif", "3:4", "## else"),
         (
             "## for x in l\nA\n## skip if x\n## endfor",
             "3:4",
-            "directly after",
+            "must directly follow",
         ),
         ("## while a", "1:4", "unknown statement"),
         ("## for in in l\n## endfor", "1:8", "cannot be a name"),
         ("## if a b\n## endif", "1:9", "end of the line"),
         ("##if a\n", "1:1", "followed by a space"),
         ("A ## if a\n", "1:3", "must start its line"),
-        ("A {# b", "1:3", "no \"#}\""),
+        ("A {# b", "1:3", "no closing \"#}\""),
     ]);
 }
 
@@ -255,8 +255,8 @@ fn validators_and_filters() {
             "2:1",
             "defined twice",
         ),
-        ("## filter x: builtin.nope\n", "1:1", "no filter"),
-        ("## syntax: plain\n", "1:1", "no syntax \"plain\""),
+        ("## filter x: builtin.nope\n", "1:1", "unknown filter"),
+        ("## syntax: plain\n", "1:1", "unknown syntax \"plain\""),
         ("## syntax: indent\n## syntax: indent\n", "2:1", "twice"),
         ("\n## syntax: indent\n", "2:4", "at the top of the template"),
         ("### x\n## validate a: b\n", "2:4", "at the top of the template"),
@@ -276,11 +276,11 @@ fn mistakes_are_shown_with_their_line() {
 #[test]
 fn hostile_templates_are_refused_in_time() {
     let deep = |open: &str, close: &str, n| format!("{{{{ {}1{} }}}}", open.repeat(n), close.repeat(n));
-    refuse(&[(&deep("(", ")", 100_000), "1:45", "40 brackets")]);
+    refuse(&[(&deep("(", ")", 100_000), "1:45", "brackets are nested deeper than 40")]);
     assert!(render(&format!("{{{{ 1{} }}}}", "+1".repeat(50_000))).is_ok());
     assert!(render(&format!("{{{{ d{} }}}}", ".x".repeat(50_000))).is_ok());
     let nested = "## if a\n".repeat(100_000);
-    assert!(render(&nested).unwrap_err().contains("50 blocks"));
+    assert!(render(&nested).unwrap_err().contains("blocks are nested deeper than 50"));
     let lets = format!("## let v = l\n{}", "## let v = [[[[v]]]]\n".repeat(5_000));
     assert!(render(&lets).unwrap_err().contains("300 levels"));
     let loops = format!(
@@ -288,5 +288,5 @@ fn hostile_templates_are_refused_in_time() {
         "## for x in v\n".repeat(40),
         "## endfor\n".repeat(40)
     );
-    assert!(render(&loops).unwrap_err().contains("too long"));
+    assert!(render(&loops).unwrap_err().contains("exceeds the limit"));
 }

@@ -178,7 +178,7 @@ fn what_is_wrong_and_stays_so_is_named_after_a_minute() {
     let mut split = course(["v1", "v1"]);
     split.lacks_leader = Some("no quorum".into());
     for (course, words) in [
-        (full, "beta has 0 %: no room: 5 MB"),
+        (full, "beta has received 0 %: no room: 5 MB"),
         (unused, "no role uses the image"),
         (split, "is waiting: no quorum"),
     ] {

@@ -179,9 +179,9 @@ mod tests {
         );
         assert_eq!(cut(" \n").unwrap(), []);
         for (text, why) in [
-            ("x\n# FILE a", "line 1: text before"),
+            ("x\n# FILE a", "line 1: unexpected text before"),
             ("# FILE a\n# FILE B", "line 2: section name \"B\" does not match"),
-            ("# FILE a\n\n# FILE a", "line 3: there is"),
+            ("# FILE a\n\n# FILE a", "line 3: duplicate section"),
         ] {
             let error = cut(text).unwrap_err();
             assert!(error.starts_with(why), "{error}");

@@ -138,7 +138,7 @@ mod tests {
         }
         log.line("end");
         let text = log.take();
-        assert!(text.len() < PRINTED + 100 && text.starts_with("(what") && text.ends_with("é€\nend\n"));
+        assert!(text.len() < PRINTED + 100 && text.starts_with("(earlier output") && text.ends_with("é€\nend\n"));
         assert_eq!(log.take(), "");
     }
 }

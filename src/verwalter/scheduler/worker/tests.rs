@@ -69,7 +69,7 @@ fn results_are_objects_as_text_or_table() {
         ("5", "returned integer"),
         ("'5'", "not an object"),
         ("nil", "returned nil"),
-        ("'not json'", "no JSON: expected"),
+        ("'not json'", "not valid JSON: expected"),
         ("'{} x'", "trailing characters"),
         ("{1}", "not an object"),
         ("{f = print}", "f is a function and cannot be converted to JSON"),
@@ -261,11 +261,11 @@ fn loops_without_end_and_floods_of_memory_are_errors() {
         looping.starts_with("scheduler/v1/main.lua:2: timed out here after 0.3 s"),
         "{looping}"
     );
-    assert!(error_of("while true do end").contains("main.lua:1: stopped here"));
+    assert!(error_of("while true do end").contains("main.lua:1: timed out here"));
     // What is at work is ours, the line that asks for it is not.
     let sorting =
         error_of("local t = {}\nfor i = 1, 100000 do t[i] = -i end\nwhile true do table.sort(t) end");
-    assert!(sorting.contains("main.lua:3: stopped here"), "{sorting}");
+    assert!(sorting.contains("main.lua:3: timed out here"), "{sorting}");
     let flood = error("local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1 << 20) .. i end");
     assert!(flood.contains("exceeded its memory limit of 64 MiB"), "{flood}");
     let text = error("return ('x'):rep(1 << 40)");

@@ -347,7 +347,7 @@ function Plan:tell_moves(role, daemon, before, placed)
         local hosts = func.filter(function(host) return here[host] > (there[host] or 0) end, func.keys(here))
         return table.concat(func.map(show, hosts), ", ")
     end
-    local function why(host) return not self.nodes[host] and " (silent)" or self.left[host] and " (drained)" or "" end
+    local function why(host) return not self.nodes[host] and " (unreachable)" or self.left[host] and " (drained)" or "" end
     local left = more(before, placed, function(host) return host .. why(host) end)
     local taken = more(placed, before, function(host) return host end)
     if left == "" then return end

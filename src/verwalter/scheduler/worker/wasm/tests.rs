@@ -158,7 +158,7 @@ fn what_goes_wrong_is_an_error_with_a_reason() {
         ("[]", "not an object"),
         ("{}", "no `schedule`"),
         ("{\"schedule\": []}", "not an object"),
-        ("{\"schedule\"", "no JSON"),
+        ("{\"schedule\"", "invalid JSON"),
     ] {
         let error = run(&says(&["scheduler"], text), &json!({})).schedule.unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
@@ -169,11 +169,11 @@ fn what_goes_wrong_is_an_error_with_a_reason() {
 fn what_is_no_such_module_is_refused() {
     let load = |bytes: &[u8]| Module::load(bytes, LIMITS).and_then(|module| module.check("scheduler"));
     for foreign in [&b"return {}"[..], b""] {
-        assert!(load(foreign).unwrap_err().contains("no WebAssembly"));
+        assert!(load(foreign).unwrap_err().contains("not a WebAssembly module"));
     }
     assert!(load(b"\0asm\x01\0\0\0\x01").is_err());
     let error = load(&says(&["init"], "{}")).unwrap_err();
-    assert!(error.contains("no function `scheduler`"), "{error}");
+    assert!(error.contains("does not export a function `scheduler`"), "{error}");
     let mut foreign = says(&["scheduler"], "{}");
     let at = foreign.windows(9).position(|name| name == b"log_panic").unwrap();
     foreign[at] = b'x';
