@@ -244,7 +244,7 @@ alone() {
     fails '10.0.0.1 is assigned to both shop/job.1 and app/web.0' --only shop
     rm sandboxes/shop.yaml
     processes 'ip-addresses: [10.255.255.255]'
-    fails '10.255.255.255 of app/web.0'
+    fails '10.255.255.255 (for app/web.0) is reserved'
     processes 'ip-addresses: [10.0.0.1]'
     container $'user-id: 1\ntcp-ports: {80: {fd: 3, external: true}}'
     fails 'allow-tcp-ports'

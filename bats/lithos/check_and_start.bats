@@ -109,7 +109,7 @@ both() {
     echo "web: {image: img.v1, config: /config/web.yaml, variables: {a: $large, b: $large}}" | processes
     run lithos_check -C "$L/master.yaml"
     [ "$status" -eq 1 ]
-    contains "$output" 'variables: have 1401'
+    contains "$output" 'variables: total 1401'
 }
 
 @test "an empty directory that the process cannot write to is a warning" {

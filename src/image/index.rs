@@ -397,7 +397,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
             ("/\n  a s b c\n", "unexpected data"),
             ("/../etc\n", "normalized absolute"),
             ("etc\n", "normalized absolute"),
-            ("/\n  a p 0\n", "neither"),
+            ("/\n  a p 0\n", "unknown entry type"),
         ] {
             let e = Index::parse(&signed(body)).unwrap_err();
             assert!(e.contains(part), "{body:?}: {e}");

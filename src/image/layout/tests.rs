@@ -95,7 +95,11 @@ fn what_leads_out_or_is_there_twice_is_refused_with_its_line() {
             "block_size=32768 more=1",
             "line 1: not in canonical form",
         ),
-        (" -\n", " 00\n", "attributes: line 2: no digest"),
+        (
+            " -\n",
+            " 00\n",
+            "attributes: line 2: missing or invalid content digest",
+        ),
         (
             " -\n",
             " - 757365722e78=00 757365722e78=00\n",

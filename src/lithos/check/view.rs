@@ -362,7 +362,7 @@ mod tests {
         };
         assert_eq!(
             wrong(view.reach("/bin/sh".as_ref())),
-            "/bin/sh leads to /usr/bin, which is missing in image i"
+            "/bin/sh resolves to /usr/bin, which is missing in image i"
         );
         view.mount("/usr".as_ref(), Ground::Directory(root("host")), Flags::NOEXEC)
             .unwrap();
