@@ -344,7 +344,7 @@ YAML
     write_project <<'YAML'
 containers: { c: { setup: [ !Install foo ] } }
 YAML
-    refused 'sequence'
+    refused 'expected a list'
     write_project <<'YAML'
 containers: { c: { setup: [ !Copy { source: /work/a, path: /b, colour: red } ] } }
 YAML
@@ -377,7 +377,7 @@ containers:
     - !Install [a]
 YAML
     run vagga _check
-    contains "$output" 'vagga.yaml:4:7: Validation Error: !Debian needs a value: Installs a minimal Debian of this release.'
+    contains "$output" 'vagga.yaml:4:7: Validation Error: !Debian needs a value: Installs a minimal Debian base system of the given release.'
     printf 'commands:\n  a: !Command\n    environ:\n      PASSWORD:   # not here\n\n      LANG: C\n    container: c\n    run: x\n' > vagga.yaml
     run vagga _check
     contains "$output" 'vagga.yaml:4:7: Validation Error: expected a single value, such as a string or a number'

@@ -101,8 +101,8 @@ mod tests {
     fn every_option_has_a_row_and_every_command_one_with_its_options() {
         for (tables, commands) in [(tables(&ONE), ONE.commands), (tables(&MANY), MANY.commands)] {
             let rows = |head: &str| tables.lines().filter(|line| line.starts_with(head)).count();
-            assert_eq!(rows("| command |"), usize::from(!commands.is_empty()));
-            assert_eq!(rows("| option |"), 1);
+            assert_eq!(rows("| Command |"), usize::from(!commands.is_empty()));
+            assert_eq!(rows("| Option |"), 1);
             for command in commands {
                 assert!(tables.contains(&format!("| `{}", command.name)), "{tables}");
             }

@@ -106,7 +106,7 @@ fn without_a_configuration() {
     assert!(failure.hint.is_some());
     assert!(logged()
         .iter()
-        .any(|line| line.contains("typo") && line.contains("vagga.yaml")));
+        .any(|line| line.contains("rename it to") && line.contains("vagga.yaml")));
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn what_is_refused() {
         ("commands: {x: !Command {container: c, run: []}}", "`run` is an empty list"),
         ("containers: {c: {volumes: {tmp: !Empty }}}", "path must be absolute"),
         ("a: 1\nb: 2\na: 3", "vagga.yaml:3:1: Parse Error: Duplicate key"),
-        ("a:\n\tb: 1", "vagga.yaml:2:1: Tokenizer Error: Tab"),
+        ("a:\n\tb: 1", "vagga.yaml:2:1: Tokenizer Error: tab characters"),
         ("containers: *nope", "Unknown alias \"nope\""),
         ("containers: {crash: {setup: [!container crash]}}", "container \"crash\" has a circular dependency"),
         ("containers: {a: {setup: [!Container b]}, b: {setup: [!Container c]}, c: {setup: [!Build {container: b}]}}", "has a circular dependency"),
@@ -174,8 +174,8 @@ fn what_is_refused() {
         ("containers: {a: {setup: [!Frobnicate x]}}", "unknown tag !Frobnicate"),
         ("containers: {a: {setup: [!Install foo]}}", "expected a list: write [foo]\n"),
         ("containers: {a: {setup: [!Install foo bar]}}", "expected a list: write [foo, bar]\n"),
-        ("containers:\n  a:\n    setup:\n    - Alpine: v3.22", "expected; write !Alpine, without a colon\n"),
-        ("containers: {a: {setup: [alpine v3.22]}}", "expected; write !Alpine\n"),
+        ("containers:\n  a:\n    setup:\n    - Alpine: v3.22", "]; write !Alpine, without a colon\n"),
+        ("containers: {a: {setup: [alpine v3.22]}}", "]; write !Alpine\n"),
         ("containers:\n  a:\n    setup: []\n    auto-clean\n\n", "vagga.yaml:4:5: Parse Error: Expected colon"),
         ("containers: {a: {setup: [!Cmd []]}}", "at least one item"),
         ("containers: {a: {setup: [!Copy {source: /work/a, path: /b, colour: red}]}}", "unknown key \"colour\""),
@@ -186,7 +186,7 @@ fn what_is_refused() {
         ("containers: {a: !*Include x.yaml }", "x.yaml: cannot read the file"),
         ("containers: {a: !*IncludeSeq x.yaml }", "!*IncludeSeq is not supported"),
         ("containers: {a: {setup: [!*Unpack [x]]}}", "expected a list"),
-        ("commands: {", "Unclosed"),
+        ("commands: {", "unclosed"),
     ];
     for (text, fragment) in cases {
         let error = error_of(text);

@@ -151,8 +151,8 @@ mod tests {
         let all = found(&text);
         assert_eq!(all.len(), 6, "{all:?}");
         assert!(all[4].starts_with("e.ready: `ready` cannot be combined with `job`"));
-        assert!(all[5].starts_with("f.restart: with `always`"));
-        assert!(all[0].starts_with("a.ready: exactly one"));
+        assert!(all[5].starts_with("f.restart: a `job` with `always`"));
+        assert!(all[0].starts_with("a.ready: set exactly one"));
         assert!(all[2].contains("\"localhost:80\""));
         assert!(all[3].contains("d.after: \"nobody\" is not a service"));
     }

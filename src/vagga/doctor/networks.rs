@@ -200,7 +200,7 @@ mod tests {
             let shown = lines(&facts);
             let line = shown.lines().nth(index).unwrap();
             assert!(line.starts_with("warn") && line.contains(part), "{shown}");
-            assert_eq!(shown.matches("remedy").count(), 1);
+            assert_eq!(shown.matches("; fix: ").count(), 1);
         }
     }
 

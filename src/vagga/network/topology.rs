@@ -237,7 +237,7 @@ mod tests {
             let e = build(&[("a", network(bad, &[]))]).unwrap_err();
             assert_eq!(e.exit, exit::LAUNCHER);
             assert!(
-                e.message.contains("child \"a\"") && e.message.contains(bad),
+                e.message.contains("service \"a\"") && e.message.contains(bad),
                 "{e}"
             );
         }
