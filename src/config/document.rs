@@ -314,7 +314,8 @@ impl Reader {
         self.nodes.set(nodes);
         let depth = depth + guarded.depth;
         if nodes > MAX_NODES || depth > MAX_DEPTH {
-            let text = "the file and its includes together are too large or too deeply nested";
+            let text = "the file and its includes together are too large or too deeply nested; the limits \
+                 are 300000 YAML nodes and 100 levels, so use fewer includes or aliases";
             self.report(Problem::new(Stage::Preprocess, at((1, 1)), text));
             return None;
         }
@@ -395,9 +396,17 @@ impl Reader {
         };
         let name = match what {
             Include::File { filename } => self.scalars.borrow().text(filename),
-            Include::Sequence { .. } => return refuse("!*IncludeSeq is not supported".into()),
-            Include::Mapping { .. } => return refuse("!*IncludeMap is not supported".into()),
-            _ => return refuse("this kind of include is not supported".into()),
+            Include::Sequence { .. } => {
+                return refuse(
+                    "!*IncludeSeq is not supported; include each file with `!*Include FILE`".into(),
+                )
+            }
+            Include::Mapping { .. } => {
+                return refuse(
+                    "!*IncludeMap is not supported; include each file with `!*Include FILE`".into(),
+                )
+            }
+            _ => return refuse("this kind of include is not supported; use `!*Include FILE`".into()),
         };
         let base = self
             .sources
@@ -405,7 +414,9 @@ impl Reader {
             .get(place.source)
             .and_then(|s| s.base.clone());
         let Some(base) = base else {
-            return refuse("includes are not supported here".into());
+            return refuse(
+                "includes are not supported here; replace the include with the file's contents".into(),
+            );
         };
         let Some(relative) = plain_relative(Path::new(&name)) else {
             return refuse(format!(

@@ -35,7 +35,8 @@ pub fn nest(depth: u32) -> Result<u32, String> {
     match depth < MAX_NESTING {
         true => Ok(depth + 1),
         false => Err(format!(
-            "variables are nested more than {MAX_NESTING} levels deep"
+            "variables are nested more than {MAX_NESTING} levels deep; simplify the nested \
+                 substitutions"
         )),
     }
 }

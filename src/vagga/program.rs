@@ -85,7 +85,10 @@ impl Program {
             .map_or("".as_ref(), OsString::as_os_str);
         let (dirs, skipped) = search_path(path);
         for dir in skipped {
-            log::warn!("ignoring the relative path {dir:?} in PATH");
+            log::warn!(
+                "ignoring the relative path {dir:?} in PATH; only absolute directories are searched \
+                 for the program"
+            );
         }
         let mut failed = Vec::new();
         for dir in dirs {

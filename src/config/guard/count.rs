@@ -144,7 +144,10 @@ impl<'a> Counter<'a> {
             ));
         }
         if self.nodes.saturating_add(self.copies) > MAX_NODES {
-            let text = format!("the YAML has more than {MAX_NODES} nodes after expanding aliases");
+            let text = format!(
+                "the YAML has more than {MAX_NODES} nodes after expanding aliases; use fewer \
+                 `*alias` references, or make the anchored values smaller"
+            );
             return Err(refuse(token, text));
         }
         Ok(())

@@ -61,7 +61,7 @@ pub fn double(inner: &str) -> Result<String, String> {
         }
     }
     match value.contains(super::scalars::MARK) {
-        true => Err("this character is not allowed".into()),
+        true => Err("this string contains U+FDD0, and this character is not allowed; remove it".into()),
         false => Ok(value),
     }
 }

@@ -147,7 +147,8 @@ fn null() -> io::Result<OwnedFd> {
     let device = (libc::major(stat.rdev), libc::minor(stat.rdev));
     if stat.kind() != Kind::CharDevice || device != NULL_DEVICE {
         return Err(io::Error::other(format!(
-            "{NULL} on the host is not the null device (character device 1:3)"
+            "{NULL} on the host is not the null device (character device 1:3); recreate it as \
+                 root with `mknod -m 666`"
         )));
     }
     mount::detach(source.as_fd(), Flags::READ_ONLY)
@@ -169,7 +170,8 @@ impl Builder {
             Kind::Dir => Ok(()),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "this path must be a real directory in the image",
+                "this path must be a real directory in the image, not a symlink or a file; \
+                     correct it in the image and rebuild",
             )),
         }
     }

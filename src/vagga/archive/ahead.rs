@@ -58,9 +58,11 @@ impl Ahead {
             // It is not received when the thread is at its end.
             let _ = self.used.send(chunk);
         }
-        let message = messages
-            .recv()
-            .unwrap_or_else(|_| Err(io::Error::other("the decompression thread exited unexpectedly")));
+        let message = messages.recv().unwrap_or_else(|_| {
+            Err(io::Error::other(
+                "the decompression thread exited unexpectedly; this is a bug in vagga, please report it",
+            ))
+        });
         if !matches!(&message, Ok((_, filled)) if *filled > 0) {
             self.messages = None;
         }

@@ -89,7 +89,9 @@ impl<R: Read> Guard<R> {
         let byte = |at: usize| self.block.get(at).copied().unwrap_or(0);
         if let At::SparseMap(nth) = self.at {
             if nth >= MAP_LIMIT {
-                return Err(too_large("a sparse file has too many segments"));
+                return Err(too_large(
+                    "a sparse file has too many segments; recreate the archive without `tar --sparse`",
+                ));
             }
             self.at = match byte(504) {
                 1 => At::SparseMap(nth + 1),
@@ -101,7 +103,10 @@ impl<R: Read> Guard<R> {
         let announced = number(self.block.get(124..136).unwrap_or_default());
         if matches!(kind, b'L' | b'K' | b'x' | b'g') {
             if announced > LIMIT {
-                let text = format!("an extension header of {announced} bytes is too large");
+                let text = format!(
+                    "the tar archive is probably corrupt: an extension header of {announced} bytes \
+                     is too large"
+                );
                 return Err(too_large(&text));
             }
             self.pax.clear();

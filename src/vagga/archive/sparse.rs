@@ -76,7 +76,9 @@ impl<R: Read> Expanded<R> {
         };
         let count = map.number()?;
         if count > PIECES {
-            return Err(invalid("a sparse file has too many segments"));
+            return Err(invalid(
+                "a sparse file has too many segments; recreate the archive without `tar --sparse`",
+            ));
         }
         let (mut pieces, mut last) = (Vec::new(), 0);
         for _ in 0..count {
@@ -84,7 +86,12 @@ impl<R: Read> Expanded<R> {
             let end = start
                 .checked_add(length)
                 .filter(|end| *end <= size && start >= last);
-            last = end.ok_or_else(|| invalid("a sparse file has overlapping or out-of-range segments"))?;
+            last = end.ok_or_else(|| {
+                invalid(
+                    "a sparse file has overlapping or out-of-range segments; the archive is corrupt, so \
+                 download or create it again",
+                )
+            })?;
             pieces.push((start, last));
         }
         pieces.reverse();
@@ -138,12 +145,20 @@ impl<R: Read> Map<'_, R> {
         loop {
             match self.byte()? {
                 b'\n' => {
-                    return digits
-                        .parse()
-                        .map_err(|_| invalid("a sparse file has an invalid segment map"))
+                    return digits.parse().map_err(|_| {
+                        invalid(
+                            "a sparse file has an invalid segment map; the archive is corrupt, so \
+                             download or create it again",
+                        )
+                    })
                 }
                 digit if digit.is_ascii_digit() && digits.len() < DIGITS => digits.push(char::from(digit)),
-                _ => return Err(invalid("a sparse file has an invalid segment map")),
+                _ => {
+                    return Err(invalid(
+                        "a sparse file has an invalid segment map; the archive is corrupt, so download \
+                     or create it again",
+                    ))
+                }
             }
         }
     }

@@ -208,8 +208,14 @@ fn path(bytes: Cow<'_, [u8]>) -> PathBuf {
 /// Fields that old archives leave blank count as 0, as in GNU tar.
 fn meta(entry: &Entry<impl Read>) -> std::io::Result<Meta> {
     let header = entry.header();
-    let id =
-        |id: u64| u32::try_from(id).map_err(|_| std::io::Error::other(format!("owner {id} is out of range")));
+    let id = |id: u64| {
+        u32::try_from(id).map_err(|_| {
+            std::io::Error::other(format!(
+                "owner {id} is out of range; user and group IDs must fit in 32 bits, so recreate the \
+             archive with other owners"
+            ))
+        })
+    };
     Ok(Meta {
         mode: header.mode()? & 0o7777,
         owner: (id(header.uid().unwrap_or(0))?, id(header.gid().unwrap_or(0))?),

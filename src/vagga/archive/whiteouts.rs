@@ -47,7 +47,8 @@ impl Whiteouts {
             match hidden {
                 b"" | b"." | b".." => {
                     return Err(ArchiveError::new(format!(
-                        "{name:?}: invalid whiteout entry: it does not name a file to delete"
+                        "{name:?}: invalid whiteout entry: it does not name a file to delete; \
+                             the image layer is malformed, so rebuild the image or use another tag"
                     )))
                 }
                 // AUFS's own.
@@ -57,7 +58,8 @@ impl Whiteouts {
         }
         match self.gone.len() + self.emptied.len() > MAX {
             true => Err(ArchiveError::new(
-                "the layer has too many whiteout (file deletion) entries",
+                "the layer has too many whiteout (file deletion) entries; the limit is 1048576, \
+                     so flatten the image into fewer layers",
             )),
             false => Ok(()),
         }

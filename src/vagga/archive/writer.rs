@@ -352,7 +352,10 @@ impl<'a> Writer<'a> {
             }
             _ => Err(ArchiveError::entry(
                 path,
-                &format!("hard link to {target:?}, which was not unpacked"),
+                &format!(
+                    "hard link to {target:?}, which was not unpacked; unpack a part of the archive \
+                     that includes the link's target"
+                ),
             )),
         }
     }
@@ -444,7 +447,8 @@ pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
             Component::ParentDir | Component::Prefix(_) => {
                 return Err(ArchiveError::entry(
                     name,
-                    &"refusing to unpack a path that points outside the archive",
+                    &"refusing to unpack a path that points outside the archive; recreate the \
+                         archive without `..` in its paths",
                 ))
             }
         }
@@ -480,9 +484,12 @@ fn replacing<T>(parent: &Root, name: &OsStr, whole: bool, make: impl Fn() -> io:
             if whole {
                 parent.remove_all(name)?;
             } else if parent.lstat(name)?.kind() == Kind::Dir {
-                parent
-                    .rmdir(name)
-                    .map_err(|_| io::Error::other("a directory with that name already exists"))?;
+                parent.rmdir(name).map_err(|_| {
+                    io::Error::other(
+                        "a directory with that name already exists and is not empty, so the \
+                         archive's file cannot replace it; remove it first or unpack elsewhere",
+                    )
+                })?;
             } else {
                 parent.unlink(name)?;
             }

@@ -37,7 +37,7 @@ pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveErro
         if encrypted {
             return Err(ArchiveError::entry(
                 &name,
-                &"is encrypted, which is not supported",
+                &"is encrypted, which is not supported; use an archive without a password",
             ));
         }
         if let Some(target) = writer.locate(&name)? {

@@ -125,8 +125,12 @@ impl<'a> Builder<'a> {
         if job.ids.is_single() {
             // From here on changes of ownership, of this process and of every command, succeed without
             // effect.
-            seccomp::fake_ownership()
-                .map_err(|e| Failure::new(format!("cannot install the seccomp filter: {e}")))?;
+            seccomp::fake_ownership().map_err(|e| {
+                Failure::new(format!(
+                    "cannot install the seccomp filter: {e}; vagga needs it to emulate file \
+                     ownership without subordinate IDs, so run `vagga _doctor` to set those up"
+                ))
+            })?;
         }
         Ok(b)
     }
@@ -264,7 +268,11 @@ impl<'a> Builder<'a> {
             .get(container)
             .cloned()
             .or_else(|| self.storage.current(container))
-            .ok_or_else(|| Failure::new(format!("container {container:?} is not built")))
+            .ok_or_else(|| {
+                Failure::new(format!(
+                    "container {container:?} is not built; run `vagga _build {container}` first"
+                ))
+            })
     }
 
     /// The root of such an image.

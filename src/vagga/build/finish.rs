@@ -87,7 +87,12 @@ fn ensure(root: &Root, dir: &Path, links: u32) -> Result<(), Failure> {
     for part in dir.ancestors().collect::<Vec<_>>().into_iter().rev() {
         match root.stat(part) {
             Ok(stat) if stat.kind() == Kind::Dir => {}
-            Ok(_) => return Err(Failure::new(format!("{part:?} exists but is not a directory"))),
+            Ok(_) => {
+                return Err(Failure::new(format!(
+                    "{part:?} exists but is not a directory; vagga needs a directory at this path in \
+                 the image, so remove the file in a build step"
+                )))
+            }
             Err(e) if e.kind() == io::ErrorKind::NotFound => match root.read_link(part) {
                 Ok(target) if links > 0 => {
                     let target = part.parent().unwrap_or(Path::new("/")).join(target);

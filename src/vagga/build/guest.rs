@@ -124,10 +124,14 @@ impl Guest<'_> {
 
     fn enter_and_start(&self, streams: Streams, errors: &OwnedFd) -> Result<i32, String> {
         let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
-        process::set_parent_death_signal(libc::SIGKILL)
-            .map_err(what("cannot set the parent death signal"))?;
+        process::set_parent_death_signal(libc::SIGKILL).map_err(what(
+            "cannot make the build command exit together with vagga (PR_SET_PDEATHSIG)",
+        ))?;
         if let Some(fd) = self.network {
-            namespace::setns(fd, Namespaces::NET).map_err(what("cannot enter the isolated network"))?;
+            namespace::setns(fd, Namespaces::NET).map_err(what(
+                "cannot enter the isolated network for this build command (`vagga _doctor` checks \
+                 network namespace support)",
+            ))?;
         }
         let mut plan = self.plan.clone();
         // The descriptors of the repository are mounted: it has to live until then.
@@ -141,7 +145,10 @@ impl Guest<'_> {
         plan.ops.extend(ops);
         plan.ops.extend(repository.iter().flat_map(Repository::ops));
         plan.enter().map_err(|e| e.to_string())?;
-        fix_mounts(self.ids, true).map_err(what("cannot lock the mounts for the command"))?;
+        fix_mounts(self.ids, true).map_err(what(
+            "cannot lock the mounts for the command (`vagga _doctor` checks whether this host can \
+             run containers)",
+        ))?;
         match command::fork().map_err(what("cannot fork"))? {
             Fork::Child => {
                 let reason = self.exec(streams);
@@ -174,9 +181,19 @@ impl Guest<'_> {
     fn become_command(&self, streams: Streams) -> Result<(), String> {
         let c = self.command;
         if c.skip_sync {
-            seccomp::refuse(&SYNC_CALLS, 0).map_err(|e| format!("cannot install the seccomp filter: {e}"))?;
+            seccomp::refuse(&SYNC_CALLS, 0).map_err(|e| {
+                format!(
+                    "cannot install the seccomp filter: {e}; vagga uses it to skip disk syncs \
+                 (`eatmydata`), which needs a kernel with CONFIG_SECCOMP_FILTER"
+                )
+            })?;
         }
-        let unprepared = |e: io::Error| format!("cannot prepare the command: {e}");
+        let unprepared = |e: io::Error| {
+            format!(
+                "cannot redirect the input and output of the build command: {e}; check the open file \
+             limit (`ulimit -n`)"
+            )
+        };
         let inherited = io::stderr();
         let errors = streams.errors.unwrap_or(inherited.as_fd());
         let output = streams.output.unwrap_or(errors);
@@ -317,7 +334,8 @@ pub(super) fn find_program(
         })
         .ok_or_else(|| {
             Failure::new(format!(
-                "command {:?} not found in the search path {search:?}",
+                "command {:?} not found in the search path {search:?}; install it in an earlier \
+                     step, or use its absolute path",
                 name.to_string_lossy()
             ))
         })

@@ -48,7 +48,11 @@ impl Job<'_> {
     /// Builds in a process of its own; returns what the image is made of. On failure the directory stays as it
     /// is.
     pub(super) fn run(&self) -> Result<Basis, Failure> {
-        let (told, tell) = process::pipe().map_err(|e| Failure::new(format!("cannot create a pipe: {e}")))?;
+        let (told, tell) = process::pipe().map_err(|e| {
+            Failure::new(format!(
+                "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
+            ))
+        })?;
         let ended = sandbox::run(self.ids, || self.work(&tell));
         drop(tell);
         let (code, how) = match ended {
@@ -81,7 +85,11 @@ impl Job<'_> {
     fn work(&self, tell: &OwnedFd) -> u8 {
         let built = self.build().and_then(|basis| {
             let told = tell.try_clone().and_then(|tell| basis.send(tell));
-            told.map_err(|e| Failure::new(format!("cannot report the build result: {e}")))
+            told.map_err(|e| {
+                Failure::new(format!(
+                    "the build process cannot report the build result: {e}; run the build again"
+                ))
+            })
         });
         match built {
             Ok(()) => 0,

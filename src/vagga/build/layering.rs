@@ -263,7 +263,10 @@ impl Builder<'_> {
                 .at("fill", &root)
         });
         if let Err(e) = saved {
-            log::warn!("cannot save all files of the unfinished build: {e}");
+            log::warn!(
+                "cannot save all files of the unfinished build: {e}; the directory kept for \
+                 inspection is incomplete"
+            );
         }
         stack.end();
     }

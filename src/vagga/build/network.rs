@@ -41,7 +41,10 @@ pub(super) fn isolated() -> Result<OwnedFd, Failure> {
                     let path = format!("/proc/{id}/ns/net");
                     File::open(&path).at("open", &path).map(OwnedFd::from)
                 }
-                Err(_) => Err(Failure::new(format!("cannot create an isolated network: {id}"))),
+                Err(_) => Err(Failure::new(format!(
+                    "cannot create an isolated network: {id}; run `vagga _doctor` to check this \
+                     host's network support"
+                ))),
             };
             drop(stay_end);
             process::wait(Some(child.pid), WaitOptions::default())?;

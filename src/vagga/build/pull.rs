@@ -90,7 +90,10 @@ impl Job<'_> {
                 crate::tell!("cannot use the prebuilt image: {e}; building the container locally");
                 // Nothing of it may be taken for the beginning of a build.
                 if let Err(e) = crate::sys::fs::remove_tree(self.dir) {
-                    log::warn!("cannot remove {:?}: {e}", self.dir);
+                    log::warn!(
+                        "cannot remove {:?}: {e}; remove it later with `vagga _clean --tmp`",
+                        self.dir
+                    );
                 }
                 1
             }

@@ -335,10 +335,12 @@ impl Stack {
         for id in ids {
             let root = match before.iter().position(|(known, _)| known == id) {
                 Some(at) => before.swap_remove(at).1,
-                None => self
-                    .store
-                    .intact(id)
-                    .ok_or_else(|| io::Error::other("a layer was removed while it was in use"))?,
+                None => self.store.intact(id).ok_or_else(|| {
+                    io::Error::other(
+                        "a layer was removed while it was in use; run the build again, and do not \
+                         delete cached layers while it runs",
+                    )
+                })?,
             };
             self.below.push((id.clone(), root));
         }

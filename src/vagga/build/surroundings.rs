@@ -27,7 +27,8 @@ pub(super) fn write_resolver(root: &Root, warn: &mut dyn FnMut(&str)) -> io::Res
         match root.lstat(path) {
             Ok(stat) if stat.kind() != Kind::File => {
                 warn(&format!(
-                    "not updating {path} in the image because it is not a regular file"
+                    "not updating {path} in the image because it is not a regular file; host \
+                         name lookups during the build may fail"
                 ));
                 continue;
             }

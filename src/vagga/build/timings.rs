@@ -42,7 +42,10 @@ impl Timings {
         );
         self.last = now;
         if let Err(e) = self.file.write_all(line.as_bytes()) {
-            log::warn!("cannot write timings.log: {e}");
+            log::warn!(
+                "cannot write timings.log: {e}; the build continues, but its log of step durations \
+                 is incomplete"
+            );
         }
     }
 }

@@ -41,7 +41,10 @@ pub fn remove(
 /// builds.
 pub fn remove_idle(storage: &Storage) {
     if let Err(e) = try_remove_idle(storage) {
-        log::warn!("cannot remove old layers: {e}");
+        log::warn!(
+            "cannot remove old layers: {e}; the build is not affected, and `vagga _clean --layers` \
+             retries the cleanup"
+        );
     }
 }
 

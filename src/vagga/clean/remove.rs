@@ -215,7 +215,9 @@ fn as_parent(maps: &IdMaps, child: &Child, mut go: File, mut report: File) -> Re
     match status {
         Some((_, Status::Exited(0))) => Ok(()),
         _ if text.is_empty() => Err(message(
-            "the process that removes files exited unexpectedly".to_string(),
+            "the process that removes files exited unexpectedly; some files may remain, so run \
+                 the command again"
+                .to_string(),
         )),
         Some((_, Status::Exited(DENIED))) => Err(message(text).with_hint(
             "only root can remove files owned by subordinate IDs that you no longer have; use `sudo rm \

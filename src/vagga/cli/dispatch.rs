@@ -51,7 +51,11 @@ pub fn project() -> Result<Project, Failure> {
 /// The current directory. Errors: exit 126.
 pub fn current_dir() -> Result<PathBuf, Failure> {
     env::current_dir().map_err(|e| {
-        Failure::new(format!("cannot determine the current directory: {e}")).with_exit(exit::CONFIG)
+        Failure::new(format!(
+            "cannot determine the current directory: {e}; if it was deleted, change to the project \
+             directory again"
+        ))
+        .with_exit(exit::CONFIG)
     })
 }
 

@@ -39,7 +39,9 @@ impl Project {
         let file = self.inside(path, |top, below| top.read_inside(below))?;
         let mut bytes = Vec::new();
         match file.take(LARGEST + 1).read_to_end(&mut bytes).at("read", path)? as u64 > LARGEST {
-            true => Err(Failure::new(format!("{path:?} is too large"))),
+            true => Err(Failure::new(format!(
+                "{path:?} is too large; the limit is 256 MiB"
+            ))),
             false => Ok(bytes),
         }
     }

@@ -82,9 +82,12 @@ fn in_workers(
 ) -> Result<(), FetchError> {
     let mut running = Vec::new();
     for worker in 0..WORKERS {
-        match fork(Namespaces::empty())
-            .map_err(|e| FetchError(format!("cannot start a download process: {e}")))?
-        {
+        match fork(Namespaces::empty()).map_err(|e| {
+            FetchError(format!(
+                "cannot start a download process: {e}; check the process limit (`ulimit -u`) and \
+                 free memory"
+            ))
+        })? {
             Fork::Child => {
                 let _ = process::set_parent_death_signal(libc::SIGKILL);
                 let share: Vec<&Wanted> = files.iter().skip(worker).step_by(WORKERS).copied().collect();

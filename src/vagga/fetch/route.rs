@@ -133,7 +133,7 @@ fn config(roots: &RootCerts, proxy: Option<Proxy>) -> Config {
 fn proxy_from(name: &str, value: &str) -> Option<Proxy> {
     let proxy = Proxy::new(value);
     if proxy.is_err() {
-        log::warn!("ignoring {name}: not a valid proxy URL");
+        log::warn!("ignoring {name}: not a valid proxy URL; expected a URL such as http://HOST:PORT");
     }
     proxy.ok()
 }

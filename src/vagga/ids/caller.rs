@@ -116,7 +116,10 @@ fn subordinate(file: &str, options: &[&str], (uid, name): (u32, &str)) -> IdFile
             IdFile::Content(lines.collect::<String>().into_bytes())
         }
         Err(e) => {
-            log::warn!("cannot run getsubids to look up the subordinate IDs: {e}");
+            log::warn!(
+                "cannot run getsubids to look up the subordinate IDs: {e}; using only /etc/subuid \
+                 and /etc/subgid"
+            );
             found
         }
     }

@@ -49,13 +49,19 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
     if terminal {
         seccomp::refuse_typing().map_err(|e| {
             fail(format!(
-                "cannot block terminal input injection (TIOCSTI) for the command: {e}"
+                "cannot block terminal input injection (TIOCSTI) for the command: {e}; this \
+                     needs a kernel with seccomp filter support"
             ))
         })?;
     }
     // Kernels and sandboxes without keyrings have no keys to hide.
     let _ = keyring::forget_session();
-    process::reset_signals().map_err(|e| fail(format!("cannot reset signals: {e}")))?;
+    process::reset_signals().map_err(|e| {
+        fail(format!(
+            "cannot reset signals before starting the command: {e}; a seccomp policy on this host may \
+         be blocking the system call"
+        ))
+    })?;
     let (uid, gid, groups) = ids;
     process::set_ids(uid, gid, groups).map_err(|e| {
         let groups = groups.unwrap_or_default();
@@ -66,8 +72,12 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
     })?;
     descriptors::close_at_exec(first_closed);
     // The kernel forgets it when ids change.
-    process::set_parent_death_signal(libc::SIGKILL)
-        .map_err(|e| fail(format!("cannot set the parent death signal: {e}")))
+    process::set_parent_death_signal(libc::SIGKILL).map_err(|e| {
+        fail(format!(
+            "cannot make the command exit together with vagga (PR_SET_PDEATHSIG): {e}; a seccomp \
+             policy on this host may be blocking the system call"
+        ))
+    })
 }
 
 impl Ids {
@@ -83,8 +93,12 @@ impl Ids {
         first_closed: i32,
     ) -> Result<(), Failure> {
         if let Some(external) = self.external {
-            self.nest(external, maps)
-                .map_err(|e| fail(format!("cannot map external-user-id {external}: {e}")))?;
+            self.nest(external, maps).map_err(|e| {
+                fail(format!(
+                    "cannot map external-user-id {external}: {e}; run `vagga _doctor` to check this \
+                     host's user namespace support"
+                ))
+            })?;
         }
         std::env::set_current_dir(work_dir).map_err(|e| {
             fail(format!(

@@ -24,7 +24,8 @@ pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
     let lines: Option<Vec<_>> = map.split_by(&ours).0.iter().map(translate).collect();
     lines.map(IdMap).ok_or_else(|| {
         io::Error::other(format!(
-            "the container's IDs are not available in this user namespace: {map}"
+            "the container's IDs are not available in this user namespace: {map}; check the \
+                 container's `uids` and `gids` against /etc/subuid and /etc/subgid"
         ))
     })
 }

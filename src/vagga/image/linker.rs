@@ -140,7 +140,10 @@ impl Linker {
         let found = digest::of_file(&mut file, stat.size, content.hash, &mut block, &mut |_| ())?;
         let intact = found.iter().eq(content.digests.chunks(DIGEST));
         if !intact {
-            log::warn!("not hard-linking {path:?}: its checksum does not match the image's index");
+            log::warn!(
+                "not hard-linking {path:?}: its checksum does not match the image's index; the file \
+                 changed after the build, so rebuild its container with `vagga _build --force`"
+            );
         }
         self.checked.insert(key, intact);
         Ok(intact)

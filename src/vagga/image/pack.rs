@@ -80,7 +80,10 @@ pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> 
     })?;
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(fail(format!("cannot pack container {:?}", image.name))),
+        _ => Err(fail(format!(
+            "cannot pack container {:?}; see the error above",
+            image.name
+        ))),
     }
 }
 

@@ -64,7 +64,11 @@ impl Scan {
                 self.index.link(visit.name, OsStr::new(&target));
             }
             Kind::Socket => return Ok(()),
-            kind => log::warn!("cannot index {:?}: unsupported file type {kind:?}", visit.path),
+            kind => log::warn!(
+                "cannot index {:?}: unsupported file type {kind:?}; the file stays in the image, \
+                 but `vagga _verify` does not check it",
+                visit.path
+            ),
         }
         self.note(visit, &more);
         Ok(())

@@ -149,7 +149,9 @@ fn finish(result: io::Result<Linker>, from: &str) -> u8 {
             0
         }
         Err(e) => {
-            crate::tell!("cannot hard-link identical files: {e}");
+            crate::tell!(
+                "cannot hard-link identical files: {e}; the images still work, but use more disk space"
+            );
             1
         }
     }
@@ -158,7 +160,9 @@ fn finish(result: io::Result<Linker>, from: &str) -> u8 {
 fn check(status: Status) -> Result<(), Failure> {
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(fail("cannot hard-link identical files".into())),
+        _ => Err(fail(
+            "cannot hard-link identical files; see the error above".into(),
+        )),
     }
 }
 
@@ -187,7 +191,7 @@ fn ensure_index(dir: &Path) -> Result<(), Failure> {
     })?;
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(Failure::new(format!("cannot index {dir:?}")).with_exit(exit::SETUP)),
+        _ => Err(Failure::new(format!("cannot index {dir:?}; see the error above")).with_exit(exit::SETUP)),
     }
 }
 
@@ -228,7 +232,10 @@ fn content<'a>(index: &Index, node: &'a Node) -> Option<Content<'a>> {
 fn link_new(dir: &Path, candidates: &[Found]) -> io::Result<Linker> {
     let mut linker = Linker::default();
     let Some((target, index)) = open(dir) else {
-        return Err(io::Error::other("the new image has no index"));
+        return Err(io::Error::other(
+            "the new image has no index (the list of file checksums); run `vagga _hardlink` to \
+             create it",
+        ));
     };
     let mut left: BTreeMap<&PathBuf, &Node> = index.nodes.iter().collect();
     for candidate in candidates {

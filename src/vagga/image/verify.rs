@@ -141,7 +141,12 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
                      create it on every build",
             ))
         }
-        Err(why) => return Err(fail(format!("cannot use the index {path:?}: {why}"))),
+        Err(why) => {
+            return Err(fail(format!(
+                "cannot use the index {path:?}: {why}; to replace this list of file checksums, rebuild \
+             with `vagga _build --force` and run `vagga _hardlink`"
+            )))
+        }
     };
     let stdout = io::stdout().as_fd().try_clone_to_owned();
     let mut out = File::from(stdout.map_err(|e| fail(format!("cannot use stdout: {e}")))?);
@@ -149,7 +154,9 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
     match view.run(|| report(&image, index, view.own, against.is_some(), &mut out))? {
         Status::Exited(code) => Ok(code),
         _ => Err(fail(
-            "the process that reads the image exited unexpectedly".into(),
+            "the process that reads the image exited unexpectedly; the image was not verified, \
+                 so run the command again"
+                .into(),
         )),
     }
 }

@@ -49,7 +49,7 @@ impl Store {
         if !is_ours(&root.stat("/")?) {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "the directory belongs to another user",
+                "the directory belongs to another user; change its owner with chown, or remove it",
             ));
         }
         let file = dir.join(".lock");
@@ -96,7 +96,7 @@ impl Store {
                 false
             }
             Err(e) => {
-                log::warn!("cannot read the layer {dir:?}: {e}");
+                log::warn!("cannot read the layer {dir:?}: {e}; this cached build layer will not be reused");
                 false
             }
         }

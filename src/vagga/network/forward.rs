@@ -64,7 +64,10 @@ impl Ports {
             Fork::Child => {
                 let result = enter(bridge, &self).and_then(|()| Relay::new(self)?.run());
                 if let Err(e) = result {
-                    crate::tell!("vagga: port forwarding to the services has stopped: {e}");
+                    crate::tell!(
+                        "vagga: port forwarding to the services has stopped: {e}; restart the \
+                         service group to make its published ports reachable again"
+                    );
                 }
                 process::exit_now(1)
             }

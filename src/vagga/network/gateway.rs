@@ -307,7 +307,9 @@ fn hold(outside: impl FnOnce(i32) -> Result<(), Failure>) -> Result<(), Failure>
             Some((text, _)) if text == b"done" => Ok(()),
             Some((text, _)) => Err(fail(String::from_utf8_lossy(&text).into_owned())),
             None => Err(fail(
-                "the helper process in the namespace exited unexpectedly".into(),
+                "the helper process in the namespace exited unexpectedly; run `vagga _doctor` \
+                     to check this host's network support"
+                    .into(),
             )),
         }
     });

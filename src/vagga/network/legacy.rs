@@ -104,7 +104,10 @@ fn words(rule: &Rule) -> String {
 /// Runs the first program that can do it; a script takes effect as a whole or not at all, for each of the
 /// tables in it.
 fn feed(script: &str) -> io::Result<()> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "iptables-restore is not installed");
+    let mut last = io::Error::new(
+        io::ErrorKind::NotFound,
+        "iptables-restore is not installed; install the iptables package",
+    );
     for name in PROGRAMS {
         let found = SYSTEM
             .map(|dir| Path::new(dir).join(name))

@@ -162,7 +162,10 @@ fn lost() -> Failure {
 }
 
 fn error(e: io::Error) -> Failure {
-    Failure::new(format!("cannot create the network for the services: {e}"))
+    Failure::new(format!(
+        "cannot create the network for the services: {e}; run `vagga _doctor` to check this host's \
+         network support"
+    ))
 }
 
 /// The end of a maker; tells what went wrong.

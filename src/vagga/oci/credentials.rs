@@ -130,21 +130,31 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
     let fail = |why: String| Failure::new(format!("{}: {why}", path.display()));
     let bytes = match std::fs::metadata(path).map(|m| m.len()) {
         Ok(length) if length > MAX_FILE => {
-            return Err(fail("the credentials file is too large".into()));
+            return Err(fail(
+                "the credentials file is too large; the limit is 1 MiB, so check that it is a \
+                 registry login file"
+                    .into(),
+            ));
         }
         Ok(_) => std::fs::read(path),
         Err(e) => Err(e),
     };
     match bytes {
-        Ok(bytes) => serde_json::from_slice(&bytes)
-            .map(Some)
-            .map_err(|e| fail(format!("invalid credentials file: {e}"))),
+        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| {
+            fail(format!(
+                "invalid credentials file: {e}; correct it, or remove it and log in to the registry \
+                 again"
+            ))
+        }),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         // One `sudo podman` closes the directory to all others, whether or not they have a file there.
         Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(SESSIONS) => Ok(None),
         // `sudo docker login` leaves such files. Most images can be read without them.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
-            log::warn!("ignoring the credentials file {}: {e}", path.display());
+            log::warn!(
+                "ignoring the credentials file {}: {e}; make it readable if the image requires a login",
+                path.display()
+            );
             Ok(None)
         }
         Err(e) => Err(fail(e.to_string())),

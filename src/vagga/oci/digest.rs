@@ -56,7 +56,8 @@ impl Digest {
         match self == actual {
             true => Ok(()),
             false => Err(Failure::new(format!(
-                "{what}: digest mismatch: expected {self} but got {actual}"
+                "{what}: digest mismatch: expected {self} but got {actual}; the data is corrupt \
+                     or was modified, so download it again"
             ))),
         }
     }

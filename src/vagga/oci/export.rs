@@ -90,7 +90,10 @@ impl Export<'_> {
         })?;
         match status {
             Status::Exited(0) => Ok(()),
-            _ => Err(fail(format!("cannot export container {:?}", self.image.name))),
+            _ => Err(fail(format!(
+                "cannot export container {:?}; see the error above",
+                self.image.name
+            ))),
         }
     }
 

@@ -180,7 +180,12 @@ impl Document {
             manifests: Option<serde_json::Value>,
             config: Option<serde_json::Value>,
         }
-        let broken = |e: serde_json::Error| Failure::new(format!("cannot parse the image manifest: {e}"));
+        let broken = |e: serde_json::Error| {
+            Failure::new(format!(
+                "cannot parse the image manifest: {e}; the image is corrupt or is not an OCI or Docker \
+             image"
+            ))
+        };
         let either: Either = serde_json::from_slice(bytes).map_err(broken)?;
         match (either.manifests, either.config) {
             (Some(_), _) => serde_json::from_slice(bytes).map(Document::Index).map_err(broken),
@@ -188,7 +193,8 @@ impl Document {
                 let manifest: Manifest = serde_json::from_slice(bytes).map_err(broken)?;
                 if manifest.layers.len() > MAX_LAYERS {
                     return Err(Failure::new(format!(
-                        "the image has more than {MAX_LAYERS} layers"
+                        "the image has more than {MAX_LAYERS} layers, which is the limit; \
+                             flatten it into fewer layers"
                     )));
                 }
                 Ok(Document::Manifest(manifest))
@@ -265,8 +271,12 @@ pub struct RootFs {
 impl Configuration {
     /// Reads a configuration.
     pub fn parse(bytes: &[u8]) -> Result<Configuration, Failure> {
-        serde_json::from_slice(bytes)
-            .map_err(|e| Failure::new(format!("cannot parse the image configuration: {e}")))
+        serde_json::from_slice(bytes).map_err(|e| {
+            Failure::new(format!(
+                "cannot parse the image configuration: {e}; the image is corrupt or is not an OCI \
+                 or Docker image"
+            ))
+        })
     }
 
     /// The variables, as pairs; entries without `=` are left out.
@@ -306,7 +316,8 @@ impl Image {
         let ids = &configuration.rootfs.diff_ids;
         if ids.len() != layers.len() {
             return Err(Failure::new(format!(
-                "the image has {} layers, but its configuration lists {}",
+                "the image has {} layers, but its configuration lists {}; the image is corrupt, \
+                     so rebuild it or use another tag",
                 layers.len(),
                 ids.len()
             )));

@@ -50,8 +50,11 @@ impl Layout {
     }
 
     fn image_of_index(&self, tag: Option<&str>, platform: &Platform) -> Result<Image, Failure> {
-        let index: Index = serde_json::from_slice(&self.read(Path::new("index.json"))?)
-            .map_err(|e| Failure::new(format!("cannot parse index.json: {e}")))?;
+        let index: Index = serde_json::from_slice(&self.read(Path::new("index.json"))?).map_err(|e| {
+            Failure::new(format!(
+                "cannot parse index.json: {e}; the image archive is corrupt, so export it again"
+            ))
+        })?;
         let mut chosen = self.by_tag(&index, tag, platform)?.clone();
         for _ in 0..3 {
             let bytes = self.blob(&chosen)?;
@@ -64,7 +67,9 @@ impl Layout {
                 }
             }
         }
-        Err(Failure::new("image indexes are nested too deeply"))
+        Err(Failure::new(
+            "image indexes are nested too deeply; use the digest of the image for a single platform",
+        ))
     }
 
     /// Names stand in annotations; entries without one, or with the same, are chosen by platform.
@@ -97,8 +102,12 @@ impl Layout {
     }
 
     fn image_of_docker(&self, tag: Option<&str>) -> Result<Image, Failure> {
-        let saved: Vec<Saved> = serde_json::from_slice(&self.read(Path::new("manifest.json"))?)
-            .map_err(|e| Failure::new(format!("cannot parse manifest.json: {e}")))?;
+        let saved: Vec<Saved> =
+            serde_json::from_slice(&self.read(Path::new("manifest.json"))?).map_err(|e| {
+                Failure::new(format!(
+                    "cannot parse manifest.json: {e}; the image archive is corrupt, so export it again"
+                ))
+            })?;
         let tags = |s: &Saved| s.repo_tags.clone().unwrap_or_default();
         let fits = |s: &Saved, tag: &str| tags(s).iter().any(|t| t == tag || means(tag, t));
         let chosen = match (tag, saved.as_slice()) {
@@ -140,7 +149,8 @@ impl Layout {
             .map_err(fail)?;
         match bytes.len() as u64 > MAX_DOCUMENT {
             true => Err(Failure::new(format!(
-                "{} is larger than {MAX_DOCUMENT} bytes",
+                "{} is larger than {MAX_DOCUMENT} bytes, the limit for image metadata; export \
+                     the image again",
                 path.display()
             ))),
             false => Ok(bytes),

@@ -72,14 +72,26 @@ impl Login {
         match answer.status {
             200 => {}
             400 | 401 | 403 => return Ok(None),
-            status => return Err(FetchError(format!("{realm}: the server returned HTTP {status}"))),
+            status => {
+                return Err(FetchError(format!(
+                    "cannot get a registry login token from {realm}: the server returned HTTP {status}; \
+                 try again later"
+                )))
+            }
         }
-        let answer: Answer = serde_json::from_slice(&answer.body)
-            .map_err(|e| FetchError(format!("{realm}: invalid token response: {e}")))?;
+        let answer: Answer = serde_json::from_slice(&answer.body).map_err(|e| {
+            FetchError(format!(
+                "cannot log in to the registry: {realm}: invalid token response: {e}; try again \
+                 later, or check the registry's authentication service"
+            ))
+        })?;
         let token = answer.token.or(answer.access_token);
         match token.filter(|t| t.bytes().all(|c| c.is_ascii_graphic())) {
             Some(token) => Ok(Some(token)),
-            None => Err(FetchError(format!("{realm}: the response contains no token"))),
+            None => Err(FetchError(format!(
+                "cannot log in to the registry: {realm}: the response contains no token; try again \
+                 later, or check the registry's authentication service"
+            ))),
         }
     }
 
@@ -90,7 +102,8 @@ impl Login {
         match realm.starts_with("https://") || local {
             true => Ok(()),
             false => Err(FetchError(format!(
-                "the registry's token endpoint {realm:?} is not an https URL"
+                "the registry's token endpoint {realm:?} is not an https URL, so vagga will not \
+                     log in there; configure the registry to use https"
             ))),
         }
     }

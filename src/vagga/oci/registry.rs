@@ -63,7 +63,9 @@ impl<'a> Registry<'a> {
                 }
             }
         }
-        Err(self.about(Failure::new("image indexes are nested too deeply")))
+        Err(self.about(Failure::new(
+            "image indexes are nested too deeply; use the digest of the image for a single platform",
+        )))
     }
 
     /// Fetches the layers that the cache lacks; what is there is verified too.
@@ -127,7 +129,12 @@ impl<'a> Registry<'a> {
                 )))
             }
             429 => return Err(self.too_often()),
-            status => return Err(Failure::new(format!("{url}: the server returned HTTP {status}"))),
+            status => {
+                return Err(Failure::new(format!(
+                    "cannot download the image manifest {url}: the server returned HTTP {status}; try \
+                 again later, or check the registry's status"
+                )))
+            }
         }
         if let Some(digest) = digest {
             digest.check(&Digest::of(&answer.body), url)?;

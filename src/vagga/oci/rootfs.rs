@@ -73,7 +73,7 @@ fn open(layer: &Layer) -> Result<File, Failure> {
 }
 
 fn unreadable(e: io::Error) -> Failure {
-    Failure::from(e).about("cannot read a layer")
+    Failure::from(e).about("cannot read a layer of the image")
 }
 
 fn about(n: usize, error: &ArchiveError) -> Failure {

@@ -24,7 +24,12 @@ const CRASHED: i32 = 101;
 /// and everything that it started dies with it.
 pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
     let failed = |what: &str, e: io::Error| Failure::new(format!("{what}: {e}"));
-    let (ready, go) = process::pipe().map_err(|e| failed("cannot create a pipe", e))?;
+    let (ready, go) = process::pipe().map_err(|e| {
+        failed(
+            "cannot start a worker process: cannot create a pipe (check `ulimit -n`)",
+            e,
+        )
+    })?;
     let namespaces = Namespaces::USER | Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC;
     match process::fork(namespaces)
         .map_err(|e| namespaces_refused("cannot create namespaces for the build", &e))?
@@ -38,18 +43,37 @@ pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
             drop(ready);
             let started = ids.write(child.pid).and_then(|()| {
                 let watched: Vec<i32> = ending().chain([libc::SIGCHLD]).collect();
-                let signals = Signals::new(&watched).map_err(|e| failed("cannot watch signals", e))?;
+                let signals = Signals::new(&watched).map_err(|e| {
+                    failed(
+                        "cannot set up signal handling for a worker process (check `ulimit -n`)",
+                        e,
+                    )
+                })?;
                 let told = File::from(go).write_all(b"g");
-                told.map_err(|e| failed("cannot start the builder", e))?;
+                told.map_err(|e| {
+                    failed(
+                        "vagga's worker process exited before it could start (run `vagga _doctor`)",
+                        e,
+                    )
+                })?;
                 Ok(signals)
             });
             match started {
                 Ok(signals) => {
-                    let ended =
-                        watch(child.pid, &signals).map_err(|e| failed("cannot wait for the builder", e));
-                    signals
-                        .release()
-                        .map_err(|e| failed("cannot stop watching signals", e))?;
+                    let ended = watch(child.pid, &signals).map_err(|e| {
+                        failed(
+                            "cannot wait for vagga's worker process, so the operation may be \
+                             incomplete (run the command again)",
+                            e,
+                        )
+                    });
+                    signals.release().map_err(|e| {
+                        failed(
+                            "cannot restore signal handling after a worker process exited (run the \
+                             command again)",
+                            e,
+                        )
+                    })?;
                     ended?
                 }
                 Err(failure) => {
@@ -143,7 +167,10 @@ fn child(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
         .and_then(|()| process::set_parent_death_signal(libc::SIGKILL))
         .and_then(|()| standard_streams());
     if let Err(e) = result {
-        crate::tell!("cannot set up the builder: {e}");
+        crate::tell!(
+            "cannot set up vagga's worker process in its user namespace: {e}; run `vagga _doctor` \
+             to check this host"
+        );
         return NOT_SET_UP;
     }
     // Images must not depend on the umask of the user who builds them.

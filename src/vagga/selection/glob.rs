@@ -46,7 +46,8 @@ impl Rules {
         let compile = |glob: &str, anchored: bool| {
             let start = if anchored { "^" } else { "(?:^|/)" };
             let regex = format!("(?s){start}{}$", translate(glob, crossing)?);
-            Regex::new(&regex).map_err(|_| format!("invalid rule {text:?}"))
+            Regex::new(&regex)
+                .map_err(|_| format!("invalid rule {text:?}; expected a glob pattern such as `/src/**/*.py`"))
         };
         let mut leading = Vec::new();
         if include {
@@ -121,7 +122,8 @@ impl Rule {
 
 /// A glob for whole paths whose wildcards stop at slashes, as fnmatch(3) with `FNM_PATHNAME`.
 pub fn whole_path(glob: &str) -> Result<Regex, String> {
-    Regex::new(&format!("(?s)^{}$", translate(glob, false)?)).map_err(|_| format!("invalid pattern {glob:?}"))
+    Regex::new(&format!("(?s)^{}$", translate(glob, false)?))
+        .map_err(|_| format!("invalid pattern {glob:?}; expected a glob such as `src/*.py`"))
 }
 
 /// Translates a glob into the body of a regular expression. With `crossing` the wildcards match slashes too.

@@ -85,7 +85,11 @@ impl Storage {
         match mark_used(&image.dir) {
             Ok(held) => held,
             Err(e) => {
-                log::warn!("cannot update {:?}: {e}", image.dir.join("last_use"));
+                log::warn!(
+                    "cannot update {:?}: {e}; the command still runs, but `vagga _clean` may treat \
+                     this image as unused",
+                    image.dir.join("last_use")
+                );
                 None
             }
         }

@@ -328,7 +328,11 @@ impl Export<'_> {
 
     /// Fills the directory of the image; returns the digits of its id that its name ends with.
     fn write_image(&self, target: &Path) -> Result<String, Failure> {
-        let (read, write) = process::pipe().map_err(|e| fail(format!("cannot create a pipe: {e}")))?;
+        let (read, write) = process::pipe().map_err(|e| {
+            fail(format!(
+                "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
+            ))
+        })?;
         let mut write = fs::File::from(write);
         let status = sandbox::run(self.ids, || {
             match self.fill(target).and_then(|id| write.write_all(id.as_bytes())) {
@@ -344,7 +348,7 @@ impl Export<'_> {
         match status {
             Status::Exited(0) if fs::File::from(read).read_to_string(&mut id).is_ok() => Ok(id),
             _ => Err(fail(format!(
-                "cannot copy the image of container {:?}",
+                "cannot copy the image of container {:?}; see the error above",
                 self.name
             ))),
         }
@@ -364,7 +368,8 @@ impl Export<'_> {
             let path = Path::new(CONFIG_DIR).join(format!("{process}.yaml"));
             if to.exists(&path) {
                 return Err(io::Error::other(format!(
-                    "the image already contains the file {}",
+                    "the image already contains the file {}, where vagga writes the lithos \
+                         configuration; remove it from the image",
                     path.display()
                 )));
             }

@@ -262,7 +262,10 @@ impl<'a> Encoder<'a> {
     /// Encodes steps one after another, also those of other containers; an error names the step.
     pub fn steps(&mut self, steps: &[Step]) -> Result<(), VersionError> {
         if self.depth > MAX_DEPTH {
-            return Err(VersionError::failed("containers are nested too deeply"));
+            return Err(VersionError::failed(
+                "containers are nested too deeply; at most 100 containers can be built from one \
+                 another in a chain",
+            ));
         }
         self.depth += 1;
         for step in steps {

@@ -267,7 +267,11 @@ impl<'a> Scanner<'a> {
                 break;
             }
             if !is_tag_char(c) {
-                return Err(bad(self.walk.at, "invalid character in tag name"));
+                return Err(bad(
+                    self.walk.at,
+                    "invalid character in tag name; a YAML tag such as `!Sh` ends at a space, so \
+                     add one after it, or quote a value that starts with `!`",
+                ));
             }
             self.walk.bump();
         }
@@ -294,7 +298,11 @@ impl<'a> Scanner<'a> {
     fn anchor(&mut self, start: Cursor) -> Scan<()> {
         self.name();
         if self.walk.peek().is_some_and(is_flow) {
-            return Err(bad(self.walk.at, "invalid character in anchor name"));
+            return Err(bad(
+                self.walk.at,
+                "invalid character in anchor name; a YAML `&anchor` must be followed by a space, \
+                 not by a bracket or a comma",
+            ));
         }
         if self.walk.at.offset - start.offset < 2 {
             return Err(bad(start, "expected an anchor name after `&`"));

@@ -166,7 +166,10 @@ fn read_index(path: &Path, url: &str, keys: Option<&Keys>) -> Result<Index, Fail
         .and_then(|file| file.take(index::MAX_FILE).read_to_end(&mut bytes))
         .at("read", path)?;
     let packages = index::read(&bytes, keys).map_err(|e| match e {
-        index::Error::Broken(why) => Failure::new(format!("invalid package index {url}: {why}")),
+        index::Error::Broken(why) => Failure::new(format!(
+            "invalid package index {url}: {why}; try again later, or choose another mirror with the \
+             `alpine-mirror` setting"
+        )),
         index::Error::Refused(why) => Failure::new(format!("cannot verify the package index {url}: {why}"))
             .with_hint(
             "add the repository's public key to `keys` of !AlpineRepo or to the `alpine-keys` setting; to \

@@ -357,8 +357,10 @@ impl AlpineSystem {
             .map_err(|e| e.message)
             .and_then(|all| fs::write(&path, installed::listing(&all)).map_err(|e| e.to_string()));
         if let Err(why) = written {
-            b.progress
-                .warn(&format!("cannot list the installed packages: {why}"));
+            b.progress.warn(&format!(
+                "cannot list the installed packages: {why}; only the package list saved with \
+                     the image is affected, and the build continues"
+            ));
         }
         Ok(())
     }

@@ -238,7 +238,10 @@ pub fn choose(
     let mut index = Index::default();
     for (nth, path, listed) in &indexes {
         let suite = suites.get(usize::from(*nth)).ok_or_else(|| {
-            Failure::new("internal error: a package index refers to a suite that was not loaded")
+            Failure::new(
+                "internal error: a package index refers to a suite that was not loaded; please \
+                 report this bug",
+            )
         })?;
         let file = fetch_index(store, suite, path, listed)?;
         packages::open(&file)
@@ -342,7 +345,10 @@ pub fn fetch_packages(
     let mut files = Vec::with_capacity(choices.len());
     for choice in choices {
         let suite = suites.get(usize::from(choice.archive)).ok_or_else(|| {
-            Failure::new("internal error: a selected package refers to a suite that was not loaded")
+            Failure::new(
+                "internal error: a selected package refers to a suite that was not loaded; please \
+                 report this bug",
+            )
         })?;
         let url = format!("{}/{}", suite.archive.site.url, choice.filename);
         files.push((

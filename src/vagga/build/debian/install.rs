@@ -50,7 +50,9 @@ pub fn unpack(
     run_workers(root, &queues, files, owners, scratch, &mut done)?;
     let unpacked: Vec<Unpacked> = done.into_values().collect();
     if unpacked.len() != choices.len() {
-        return Err(Failure::new("some packages were not unpacked"));
+        return Err(Failure::new(
+            "some packages were not unpacked; this is a bug in vagga, please report it",
+        ));
     }
     write_database(root, choices, &unpacked)
         .map_err(|e| Failure::new(format!("cannot write the dpkg database: {e}")))?;
@@ -144,9 +146,12 @@ fn run_workers(
         let report = File::create_new(&path).at("create", &path)?;
         let mut reader = File::open(&path).at("open", &path)?;
         fs::remove_file(&path).at("remove", &path)?;
-        match process::fork(Namespaces::empty())
-            .map_err(|e| Failure::new(format!("cannot start a process to unpack packages: {e}")))?
-        {
+        match process::fork(Namespaces::empty()).map_err(|e| {
+            Failure::new(format!(
+                "cannot start a process to unpack packages: {e}; check the process limit (`ulimit \
+                 -u`) and free memory"
+            ))
+        })? {
             Fork::Child => process::exit_now(worker(root, queue, files, owners, report)),
             Fork::Parent(child) => running.push((child.pid, move || {
                 let mut text = Vec::new();
@@ -157,7 +162,11 @@ fn run_workers(
     let mut result = Ok(());
     for (pid, read) in running {
         let outcome = process::wait(Some(pid), WaitOptions::default())
-            .map_err(|e| Failure::new(format!("cannot wait for a process that unpacks packages: {e}")))
+            .map_err(|e| {
+                Failure::new(format!(
+                    "cannot wait for a process that unpacks packages: {e}; run the build again"
+                ))
+            })
             .and_then(|_| collect(read, done));
         result = result.and(outcome);
     }
@@ -170,7 +179,7 @@ fn collect(
 ) -> Result<(), Failure> {
     let text = read().map_err(|e| {
         Failure::new(format!(
-            "cannot read the result of a process that unpacks packages: {e}"
+            "cannot read the result of a process that unpacks packages: {e}; run the build again"
         ))
     })?;
     match serde_json::from_slice(&text) {

@@ -154,7 +154,12 @@ impl Index {
     fn intern(&mut self, text: &str) -> Result<Range<u32>, String> {
         let start = self.text.len();
         self.text.push_str(text);
-        let at = |n: usize| u32::try_from(n).map_err(|_| "package indexes are too large".to_string());
+        let at = |n: usize| {
+            u32::try_from(n).map_err(|_| {
+                "the package indexes are too large (over 4 GiB of text); use fewer repository components"
+                    .to_string()
+            })
+        };
         Ok(at(start)?..at(self.text.len())?)
     }
 }

@@ -39,10 +39,16 @@ pub struct Release {
 ///
 /// Errors: what is wrong with it, in words.
 pub fn parse(text: &[u8]) -> Result<Release, String> {
-    let stanzas = deb822::parse(text).map_err(|e| format!("the Release file is malformed: {e}"))?;
+    let stanzas = deb822::parse(text).map_err(|e| {
+        format!(
+            "the Release file is malformed: {e}; the mirror's repository metadata is invalid, so try \
+         again later or use another mirror"
+        )
+    })?;
     let [stanza] = stanzas.as_slice() else {
         return Err(format!(
-            "the Release file has {} paragraphs instead of one",
+            "the Release file has {} paragraphs instead of one; the mirror's repository \
+                 metadata is invalid, so try again later or use another mirror",
             stanzas.len()
         ));
     };
@@ -52,7 +58,12 @@ pub fn parse(text: &[u8]) -> Result<Release, String> {
         stanza
             .get(name)
             .map(|text| {
-                parse_date(text).ok_or_else(|| format!("the Release file has an invalid {name}: {text:?}"))
+                parse_date(text).ok_or_else(|| {
+                    format!(
+                        "the Release file has an invalid {name}: {text:?}; the mirror's repository \
+                     metadata is invalid, so try again later or use another mirror"
+                    )
+                })
             })
             .transpose()
     };
@@ -86,8 +97,12 @@ fn parse_files(list: &str) -> Result<HashMap<String, Listed>, String> {
                 },
             ))
         })();
-        let (path, listed) =
-            entry.ok_or_else(|| format!("the Release file has an invalid SHA256 line: {line:?}"))?;
+        let (path, listed) = entry.ok_or_else(|| {
+            format!(
+                "the Release file has an invalid SHA256 line: {line:?}; the mirror's repository \
+                 metadata is invalid, so try again later or use another mirror"
+            )
+        })?;
         files.insert(path, listed);
     }
     Ok(files)
@@ -108,8 +123,8 @@ impl Release {
             return Ok(());
         }
         Err(format!(
-            "requested suite {wanted:?}, but the mirror returned a Release file for suite {:?}, codename \
-             {:?}",
+            "requested suite {wanted:?}, but the mirror returned a Release file for suite {:?}, \
+                 codename {:?}; check the codename and the mirror URL",
             self.suite, self.codename
         ))
     }

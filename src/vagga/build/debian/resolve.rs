@@ -26,7 +26,10 @@ pub fn resolve(index: &Index, arch: &str, variant: Variant, also: &[String]) -> 
         }
     }
     if chosen.order.is_empty() {
-        return Err(format!("the package index has no essential packages for {arch}"));
+        return Err(format!(
+            "the package index has no essential packages for {arch}; check the architecture, the \
+             codename and the mirror URL"
+        ));
     }
     for name in variant
         .extra()
@@ -180,7 +183,8 @@ impl<'u, 'a> Chosen<'u, 'a> {
         });
         let why = rival.map_or("which is not available".to_string(), |r| format!("but {r}"));
         format!(
-            "{} {} depends on {}, {why}",
+            "{} {} depends on {}, {why}; check the requested packages and repository \
+                 components, or try another mirror",
             package.name(),
             package.version(),
             wanted.join(" | ")
@@ -417,7 +421,8 @@ mod tests {
         );
         assert_eq!(
             missing.unwrap_err(),
-            "a 1 depends on b (>= 2) | c, which is not available"
+            "a 1 depends on b (>= 2) | c, which is not available; check the requested packages and \
+             repository components, or try another mirror"
         );
         let all = [
             ("a", "1", &*format!("{ESSENTIAL}\nConflicts: b")),

@@ -197,7 +197,8 @@ impl<'t> Store<'t> {
         if let Err(why) = check(&part, wanted) {
             remove(&part);
             return Err(Fetch::Failed(format!(
-                "{what} from {url} does not match the repository index: {why}"
+                "{what} from {url} does not match the repository index: {why}; the download was \
+                     discarded, so try again or use another mirror"
             )));
         }
         fs::rename(&part, &path).map_err(io)?;
@@ -275,7 +276,10 @@ pub enum Fetch {
 impl From<Fetch> for Failure {
     fn from(e: Fetch) -> Failure {
         match e {
-            Fetch::NotFound(url) => Failure::new(format!("{url} does not exist on the mirror")),
+            Fetch::NotFound(url) => Failure::new(format!(
+                "{url} does not exist on the mirror; check the mirror URL, or try again after the \
+                 mirror has finished syncing"
+            )),
             Fetch::Failed(why) => Failure::new(why),
         }
     }

@@ -311,8 +311,10 @@ impl AptSystem {
                 fs::write(&path, text).at("write", &path)
             }
             Err(e) => {
-                b.progress
-                    .warn(&format!("cannot list the installed packages: {e}"));
+                b.progress.warn(&format!(
+                    "cannot list the installed packages: {e}; only the package list saved with \
+                         the image is affected, and the build continues"
+                ));
                 Ok(())
             }
         }

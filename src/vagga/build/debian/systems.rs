@@ -65,10 +65,10 @@ pub(super) fn unpack(b: &mut Builder, path: &Path) -> bool {
     let Err(e) = run() else {
         return true;
     };
-    log::warn!("ignoring the corrupt cached base system {path:?}: {e}");
+    log::warn!("ignoring the corrupt cached base system {path:?}: {e}; installing it from packages instead");
     super::store::remove(path);
     if let Err(e) = b.undo() {
-        log::warn!("cannot remove the partly unpacked base system: {e}");
+        log::warn!("cannot remove the partly unpacked base system: {e}; if the build fails, run it again");
     }
     false
 }

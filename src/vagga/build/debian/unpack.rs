@@ -52,7 +52,13 @@ impl<'a> Unpacker<'a> {
             path.file_name()
                 .map_or_else(String::new, |n| n.to_string_lossy().into_owned())
         };
-        let bad = |e: io::Error| Failure::new(format!("cannot unpack package file {}: {e}", path.display()));
+        let bad = |e: io::Error| {
+            Failure::new(format!(
+                "cannot unpack package file {}: {e}; if the file is corrupt, remove it so that the next \
+             build downloads it again",
+                path.display()
+            ))
+        };
         let deb = Deb::open(path).map_err(bad)?;
         let control = deb.control().map_err(bad)?;
         let text = |name: &str| {

@@ -36,7 +36,9 @@ pub fn read(project: &Root, path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = project.read_inside(path)?;
     match file.take(MAX + 1).read_to_string(&mut text)? as u64 > MAX {
-        true => Err(io::Error::other(format!("the file is larger than {MAX} bytes"))),
+        true => Err(io::Error::other(format!(
+            "the file is larger than {MAX} bytes, which is the limit for a Dockerfile or .dockerignore"
+        ))),
         false => Ok(text),
     }
 }
@@ -45,7 +47,10 @@ impl Context {
     /// The context of a Dockerfile: a file `NAME.dockerignore` beside it comes before `.dockerignore`.
     pub fn open(project: &Root, dir: &Path, dockerfile: &Path) -> Result<Context, String> {
         let unreadable = |path: &Path, e: &io::Error| match leads_out(e) {
-            true => format!("{path:?} points outside the project"),
+            true => format!(
+                "{path:?} points outside the project; copy the files that the build needs into the \
+                 build context"
+            ),
             false => format!("cannot read {path:?}: {e}"),
         };
         let dir: PathBuf = dir
@@ -94,7 +99,12 @@ impl Context {
                     let part = part.to_string_lossy();
                     names = self.next(project, names, &part, word)?;
                 }
-                Component::ParentDir => return Err(format!("{word:?} points outside the build context")),
+                Component::ParentDir => {
+                    return Err(format!(
+                        "{word:?} points outside the build context; copy the files that the build needs \
+                     into the build context"
+                    ))
+                }
                 _ => {}
             }
         }
@@ -103,7 +113,12 @@ impl Context {
         for name in names {
             let source = match self.place(project, &name) {
                 Ok(place) => Source { name, place },
-                Err(e) if leads_out(&e) => return Err(format!("{word:?} points outside the project")),
+                Err(e) if leads_out(&e) => {
+                    return Err(format!(
+                        "{word:?} points outside the project; copy the files that the build needs into \
+                     the build context"
+                    ))
+                }
                 Err(_) => continue,
             };
             if self.selection(&source, &[])?.takes_source() || source.name.as_os_str().is_empty() {

@@ -217,7 +217,11 @@ fn from(rest: &str) -> Result<Op, String> {
     for (name, value) in flags {
         match name.as_str() {
             "platform" => platform = Some(value),
-            _ => return Err(format!("unsupported flag --{name}")),
+            _ => {
+                return Err(format!(
+                    "unsupported flag --{name}; FROM supports only --platform"
+                ))
+            }
         }
     }
     let words: Vec<&str> = rest.split_whitespace().collect();
@@ -310,7 +314,11 @@ fn run(rest: &str, documents: &[Document]) -> Result<Run, String> {
                     "--security=insecure is not supported: builds run without privileges on the host".into(),
                 )
             }
-            _ => return Err(format!("unsupported flag --{name}={value}")),
+            _ => {
+                return Err(format!(
+                    "unsupported flag --{name}={value}; remove it from this Dockerfile instruction"
+                ))
+            }
         }
     }
     Ok(run)
@@ -350,7 +358,7 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
             "gid" => gid = value.parse().map_err(|_| "--mount: gid= must be a number")?,
             "sharing" | "ro" | "readonly" | "mode" | "size" | "env" => {}
             "rw" | "readwrite" => {}
-            name => return Err(format!("--mount: unsupported option {name}")),
+            name => return Err(format!("--mount: unsupported option {name}; remove it")),
         }
     }
     if matches!(kind, "secret" | "ssh") {
@@ -364,7 +372,9 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
     }
     let target = target.ok_or("--mount: target= is missing")?.to_string();
     let kind = match kind {
-        "cache" if from.is_some() => return Err("--mount: type=cache with from= is not supported".into()),
+        "cache" if from.is_some() => {
+            return Err("--mount: type=cache with from= is not supported; remove from=".into())
+        }
         "cache" => MountKind::Cache(Cache {
             id: id.unwrap_or(&target).into(),
             uid,
@@ -419,7 +429,11 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
                 let digest = value.strip_prefix("sha256:");
                 copy.sha256 = Some(digest.ok_or("--checksum: expected sha256:DIGEST")?.into());
             }
-            _ => return Err(format!("unsupported flag --{name}")),
+            _ => {
+                return Err(format!(
+                    "unsupported flag --{name}; remove it from this Dockerfile instruction"
+                ))
+            }
         }
     }
     Ok(copy)

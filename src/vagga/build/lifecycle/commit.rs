@@ -53,7 +53,10 @@ impl Lifecycle<'_> {
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(e) => {
-                log::warn!("cannot remove {dir:?}: {e}");
+                log::warn!(
+                    "cannot remove the previous image {dir:?}: {e}; remove it later with `vagga \
+                     _clean --old`"
+                );
                 Ok(())
             }
         }
@@ -129,7 +132,7 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), Failure> {
     })?;
     match status {
         Status::Exited(0) => Ok(()),
-        _ => Err(fail(format!("cannot remove {dir:?}"))),
+        _ => Err(fail(format!("cannot remove {dir:?}; see the error above"))),
     }
 }
 

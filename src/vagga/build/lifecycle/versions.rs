@@ -72,7 +72,7 @@ impl Lifecycle<'_> {
             Ok(false) => None,
             Err(e) => {
                 if e.kind() != io::ErrorKind::NotFound {
-                    log::warn!("cannot read the ID maps of {dir:?}: {e}");
+                    log::warn!("cannot read the ID maps of {dir:?}: {e}; this image will not be reused");
                 }
                 None
             }
@@ -134,7 +134,8 @@ impl Lifecycle<'_> {
                 _ => String::new(),
             };
             return Err(fail(format!(
-                "cannot compute the version of container {name:?} even after building it{why}"
+                "cannot compute the version of container {name:?} even after building it{why}; \
+                     check that the files that its steps depend on exist"
             )));
         }
         let is_outdated = from.iter().any(|image| self.outdated.borrow().contains(image));

@@ -113,7 +113,8 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         (Status::Exited(WRONG), ()) => Ok(COMMAND.wrong("").exit),
         (Status::Exited(code), ()) => Ok(code),
         (status, ()) => Err(Failure::new(format!(
-            "_deploy: `verwalter deploy` terminated abnormally: {status:?}"
+            "_deploy: `verwalter deploy` terminated abnormally: {status:?}; the rollout may \
+                 still be running, so check the cluster's status before you deploy again"
         ))),
     }
 }

@@ -51,7 +51,7 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
         Some(child) => match child.pid {
             Some(pid) => neighbour::run(pid, parsed.after(1)),
             None => Err(Failure::new(format!(
-                "{:?} is not running (state: {})",
+                "{:?} is not running (state: {}); `vagga _logs` shows its output",
                 parsed.word(0),
                 child.state
             ))),

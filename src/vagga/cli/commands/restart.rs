@@ -36,7 +36,10 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
                 Some(state) => &state.state,
                 None => "its service group has exited",
             };
-            return Err(Failure::new(format!("service {child:?} did not restart: {how}")));
+            return Err(Failure::new(format!(
+                "service {child:?} did not restart: {how}; check its output with `vagga _logs` or \
+                 in the group's terminal"
+            )));
         }
     }
     Ok(0)

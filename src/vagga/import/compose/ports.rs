@@ -32,7 +32,9 @@ pub fn translate(list: &Item, taken: &mut BTreeSet<u16>, notes: &mut Vec<Note>) 
             None => long(item),
         };
         let Some(port) = port else {
-            note(format!("cannot parse {shown:?}"));
+            note(format!(
+                "cannot parse {shown:?}; the port was skipped, so add it to `ports` in vagga.yaml"
+            ));
             continue;
         };
         if port.protocol != "tcp" {

@@ -180,8 +180,11 @@ impl Scope<'_> {
         let (after, missing): (Vec<String>, Vec<String>) = all.into_iter().partition(runs_along);
         for other in missing {
             let text = match self.whole.get("services").and_then(|all| all.get(&other)) {
-                Some(_) => format!("depends_on: {other} does not run in the same group as {name}"),
-                None => format!("depends_on: service {other} is not defined"),
+                Some(_) => format!(
+                    "depends_on: {other} does not run in the same group as {name}, so the \
+                     dependency was dropped; check their `profiles`"
+                ),
+                None => format!("depends_on: service {other} is not defined, so the dependency was dropped"),
             };
             notes.push(Note::new(&on.at, text));
         }

@@ -39,7 +39,7 @@ pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec
             None => long(item),
         };
         let Some(mount) = mount else {
-            note("cannot parse this entry".into());
+            note("cannot parse this entry; it was skipped, so add it to `volumes` in vagga.yaml".into());
             continue;
         };
         if mount.target == "/" || Path::new(&mount.target) == Path::new("/work") {

@@ -165,10 +165,11 @@ fn file(from: PathBuf, target: PathBuf) -> Op {
 
 /// A link for each program of the busybox.
 fn applets(busybox: &Path) -> Result<Vec<Op>, Failure> {
-    let list = Command::new(busybox)
-        .arg("--list")
-        .output()
-        .map_err(|e| Failure::new(format!("cannot run {busybox:?} --list: {e}")))?;
+    let list = Command::new(busybox).arg("--list").output().map_err(|e| {
+        Failure::new(format!(
+            "cannot run {busybox:?} --list: {e}; reinstall the static busybox on the host"
+        ))
+    })?;
     let plain = |name: &&str| !["busybox", "", ".", ".."].contains(name) && !name.contains('/');
     let names = String::from_utf8_lossy(&list.stdout).into_owned();
     let link = |name| Op::Symlink {

@@ -23,7 +23,7 @@ enum Advice {
 /// Checks the limit; never fails, since the command runs in any case. `auto` is `auto-apply-sysctl`.
 pub fn check(expected: u64, auto: bool) {
     let Some(now) = fs::read_to_string(PATH).ok().and_then(|s| s.trim().parse().ok()) else {
-        log::warn!("cannot read {PATH}");
+        log::warn!("cannot read {PATH}, so `expect-inotify-limit` is not checked; the command runs anyway");
         return;
     };
     match advise(now, expected, auto) {
@@ -59,7 +59,9 @@ fn raise(expected: u64) {
     match Command::new("sudo").args(["-k", "sysctl", &setting]).status() {
         Ok(status) if status.success() => {}
         Ok(status) => log::warn!("sysctl {setting}: {status}"),
-        Err(e) => log::warn!("cannot run sudo: {e}"),
+        Err(e) => log::warn!(
+            "cannot run sudo: {e}; the inotify limit is unchanged, so run `sysctl {setting}` as root"
+        ),
     }
 }
 

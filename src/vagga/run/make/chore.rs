@@ -144,7 +144,10 @@ fn give(root: &Root, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     }
     match root.chown(name, uid, gid) {
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
-            log::warn!("the owner {uid}:{gid} of {name:?} does not exist in this container");
+            log::warn!(
+                "the owner {uid}:{gid} of {name:?} does not exist in this container, so the owner \
+                 was not changed; add these IDs to the container's `uids` and `gids`"
+            );
             Ok(())
         }
         result => result,

@@ -55,7 +55,12 @@ pub fn run(process: &ProcessSpec, link: Link, terminal: &Terminal) -> u8 {
 }
 
 fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Failure> {
-    become_first(process, &link, terminal).map_err(|e| fail(format!("cannot start the container: {e}")))?;
+    become_first(process, &link, terminal).map_err(|e| {
+        fail(format!(
+            "cannot start the container: {e}; check the process and open file limits (`ulimit -a`), or \
+         run `vagga _doctor`"
+        ))
+    })?;
     match link.next_order() {
         Ok(Some(Order::Begin)) => {}
         // The launcher is gone or has given up, and has said why.
@@ -78,7 +83,8 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
             .and_then(|()| loopback::up())
             .map_err(|e| {
                 fail(format!(
-                    "cannot create an isolated network with a loopback interface: {e}"
+                    "cannot create an isolated network with a loopback interface: {e}; run \
+                         `vagga _doctor` to check this host's network support"
                 ))
             })?;
     }
@@ -88,7 +94,12 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     let signals = (process.pid1 != Pid1Mode::exec)
         .then(|| Signals::new(&SIGNALS))
         .transpose()
-        .map_err(|e| fail(format!("cannot watch signals: {e}")))?;
+        .map_err(|e| {
+            fail(format!(
+                "cannot set up signal handling, so the command was not started: {e}; check the open \
+             file limit (`ulimit -n`)"
+            ))
+        })?;
     terminal.reconsider();
     match signals {
         Some(signals) => Init {
@@ -265,7 +276,10 @@ fn end_with(failure: &Failure) -> ! {
 }
 
 fn not_started(e: io::Error) -> Failure {
-    fail(format!("cannot start the command: {e}"))
+    fail(format!(
+        "cannot start the command: {e}; check the process and open file limits (`ulimit -a`), or \
+         run `vagga _doctor`"
+    ))
 }
 
 /// Turns this process into the command; returns only on failure.
@@ -318,8 +332,12 @@ impl Init<'_> {
         let mut deadline = None;
         loop {
             let mut events = Vec::new();
-            let ready = poll::wait(&[signals.fd(), self.link.fd()], deadline)
-                .map_err(|e| fail(format!("cannot wait for the command: {e}")))?;
+            let ready = poll::wait(&[signals.fd(), self.link.fd()], deadline).map_err(|e| {
+                fail(format!(
+                    "cannot wait for the command: {e}; the container is stopping, so check free \
+                     memory and run the command again"
+                ))
+            })?;
             if ready.get(1) == Some(&true) {
                 match self.link.next_order() {
                     Ok(Some(Order::GrantTerminal)) => events.push(Event::TerminalGranted),

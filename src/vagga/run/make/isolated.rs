@@ -23,7 +23,10 @@ pub fn network() -> Result<Place, Failure> {
         Fork::Child => {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
-                crate::tell!("vagga: cannot bring up the loopback interface: {e}");
+                crate::tell!(
+                    "vagga: cannot bring up the loopback interface: {e}; the isolated network \
+                     (isolate-network) cannot be used without it"
+                );
             }
             process::exit_now(0)
         }
@@ -81,12 +84,20 @@ fn open_to_containers() {
 fn open_namespaces(pid: i32, link: &Link) -> Result<(OwnedFd, OwnedFd), Failure> {
     match link.next_report().map_err(error)? {
         Some(Report::Ready) => {}
-        _ => return Err(Failure::new("cannot create an isolated network")),
+        _ => {
+            return Err(Failure::new(
+                "cannot create an isolated network; run `vagga _doctor` to check this host's network \
+             support",
+            ))
+        }
     }
     let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}")).map_err(error);
     Ok((open("user")?.into(), open("net")?.into()))
 }
 
 fn error(e: io::Error) -> Failure {
-    Failure::new(format!("cannot create an isolated network: {e}"))
+    Failure::new(format!(
+        "cannot create an isolated network: {e}; run `vagga _doctor` to check this host's network \
+         support"
+    ))
 }

@@ -127,10 +127,12 @@ impl Networked {
         let spaces = Spaces::create(&self.topology, &maps, self.gateway.as_ref())?;
         let mut places = Vec::new();
         for (role, process) in self.roles.iter().zip(processes) {
-            places.push(
-                self.place(*role, process, &spaces)
-                    .map_err(|e| Failure::new(format!("cannot join the network of the services: {e}")))?,
-            );
+            places.push(self.place(*role, process, &spaces).map_err(|e| {
+                Failure::new(format!(
+                    "cannot join the network of the services: {e}; run `vagga _doctor` to check \
+                         this host's network support"
+                ))
+            })?);
         }
         Ok((places, spaces))
     }

@@ -37,7 +37,9 @@ pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Resul
             drop(pid);
             let result = spawn(place, launcher, process, (&ours, theirs), File::from(report));
             if let Err(e) = &result {
-                crate::tell!("vagga: cannot start a container in its network: {e}");
+                crate::tell!(
+                    "vagga: cannot start the container in the isolated or service group network: {e}"
+                );
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }
@@ -49,7 +51,12 @@ pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Resul
             match end {
                 // Whatever was started dies with its link.
                 Some((_, Status::Exited(0))) => told.map_err(error)?,
-                _ => return Err(Failure::new("cannot start a container in its network")),
+                _ => {
+                    return Err(Failure::new(
+                        "cannot start the container in the isolated or service group network; see the \
+                     error above, and run `vagga _doctor`",
+                    ))
+                }
             }
             let pid = i32::from_ne_bytes(number);
             let pidfd = pidfd::open(pid).ok();
@@ -96,5 +103,8 @@ fn spawn(
 }
 
 fn error(e: io::Error) -> Failure {
-    Failure::new(format!("cannot start a container in its network: {e}"))
+    Failure::new(format!(
+        "cannot start the container in the isolated or service group network: {e}; check the \
+         process and open file limits (`ulimit -a`)"
+    ))
 }

@@ -82,7 +82,11 @@ impl Registry {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "json") {
                 let found = look(&path).inspect_err(|e| {
-                    log::warn!("cannot read the record of a running command from {path:?}: {e}")
+                    log::warn!(
+                        "cannot read the record of a running command from {path:?}: {e}; that \
+                         command is not affected, but `vagga _ps` and `vagga _stop` will not find \
+                         it"
+                    )
                 });
                 all.extend(found.ok().flatten());
             }

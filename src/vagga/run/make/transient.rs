@@ -186,7 +186,10 @@ fn remove(all: &Stored, name: &Path) {
     let removed = all.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
         if let Err(e) = remove_with_ids(all, name) {
-            log::warn!("cannot remove {:?}: {e}", all.join(name).full());
+            log::warn!(
+                "cannot remove {:?}: {e}; remove it later with `vagga _clean --transient`",
+                all.join(name).full()
+            );
         }
     }
 }

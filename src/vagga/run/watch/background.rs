@@ -90,7 +90,11 @@ pub fn start(
     behind: &Behind<'_>,
     run: &mut dyn FnMut(Door) -> Result<u8, Failure>,
 ) -> Result<Begun, Failure> {
-    let fail = |e: io::Error| Failure::new(format!("cannot start {name:?}: {e}"));
+    let fail = |e: io::Error| {
+        Failure::new(format!(
+            "cannot start {name:?}: {e}; check the process and open file limits (`ulimit -a`)"
+        ))
+    };
     let signals = Signals::new(&SIGNALS).map_err(fail)?;
     let (ours, theirs) = Passage::pair().map_err(fail)?;
     let shared = claim.as_ref().filter(|(_, running)| running.takes_something());
@@ -141,7 +145,12 @@ fn lead(
     behind: &Behind<'_>,
     run: &mut dyn FnMut(Door) -> Result<u8, Failure>,
 ) -> u8 {
-    let fail = |e: io::Error| Failure::new(format!("cannot run the service group in the background: {e}"));
+    let fail = |e: io::Error| {
+        Failure::new(format!(
+            "cannot run the service group in the background: {e}; check the process and open file \
+         limits (`ulimit -a`)"
+        ))
+    };
     let door = || {
         let outlives = streams.is_some();
         detach(streams)?;

@@ -79,8 +79,12 @@ impl Launcher {
         // The end of a terminal is none of ours under nohup(1): then it is not collected.
         signals.extend([libc::SIGUSR1, libc::SIGUSR2]);
         signals.extend(output.is_some().then_some(libc::SIGWINCH));
-        let signals =
-            Signals::new(&signals).map_err(|e| Failure::new(format!("cannot watch signals: {e}")))?;
+        let signals = Signals::new(&signals).map_err(|e| {
+            Failure::new(format!(
+                "cannot set up signal handling, so the command was not started: {e}; check the open \
+                 file limit (`ulimit -n`)"
+            ))
+        })?;
         Ok(Launcher {
             signals,
             terminal: Terminal::open(),
@@ -121,7 +125,12 @@ impl Launcher {
     /// Starts a process in its own namespaces. Errors: exit 121.
     pub fn start(&self, process: &ProcessSpec) -> Result<Running, Failure> {
         let fail = |what: &str, e: &io::Error| Failure::new(format!("{what}: {e}"));
-        let (ours, theirs) = Link::pair().map_err(|e| fail("cannot create a socket pair", &e))?;
+        let (ours, theirs) = Link::pair().map_err(|e| {
+            fail(
+                "cannot start the container: cannot create a socket pair (check `ulimit -n`)",
+                &e,
+            )
+        })?;
         let namespaces = Namespaces::USER | Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC;
         let fork = process::fork(process::Options {
             blocked: &SIGNALS,
@@ -134,8 +143,12 @@ impl Launcher {
         };
         drop(theirs);
         let begun = process.maps.write(child.pid).and_then(|()| {
-            ours.order(Order::Begin)
-                .map_err(|e| fail("cannot start the container", &e))
+            ours.order(Order::Begin).map_err(|e| {
+                fail(
+                    "cannot start the container: its first process exited early (run `vagga _doctor`)",
+                    &e,
+                )
+            })
         });
         if let Err(e) = begun {
             // It ends by itself when its link is closed.
@@ -164,7 +177,12 @@ impl Launcher {
     /// Starts the children as the group decides and attends to them until all have ended. Returns the status
     /// for the shell.
     pub fn attend(&mut self, group: &mut Group, roster: &mut Roster<'_>) -> Result<u8, Failure> {
-        let fail = |e: io::Error| Failure::new(format!("cannot wait for processes: {e}"));
+        let fail = |e: io::Error| {
+            Failure::new(format!(
+                "cannot monitor the running containers: {e}; check free memory and the open file limit \
+             (`ulimit -n`), then run the command again"
+            ))
+        };
         self.refresh_block(group);
         self.event(group, roster, Event::Begin);
         if roster.running.iter().any(|r| r.direct) && roster.running.len() == 1 && self.terminal.is_ours() {

@@ -57,7 +57,12 @@ struct Place {
 /// Runs a program beside the command of the container with this first process. The result is its status for the
 /// shell.
 pub fn run(first: i32, argv: &[String]) -> Result<u8, Failure> {
-    let fail = |e: io::Error| Failure::new(format!("cannot enter the container of process {first}: {e}"));
+    let fail = |e: io::Error| {
+        Failure::new(format!(
+            "cannot enter the container of process {first}: {e}; check with `vagga _ps` that it is \
+         still running"
+        ))
+    };
     let place = command_of(first).and_then(Place::of).map_err(fail)?;
     let program = Program::new(&Run::Command(argv.to_vec()), &[], &[]);
     let mut launcher = Launcher::new(None, None)?;

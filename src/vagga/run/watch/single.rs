@@ -40,7 +40,8 @@ pub fn run(
     set_banner(&mut launcher, common);
     launcher.set_door(mention());
     let mut starter = |_: &Launcher, _: usize| {
-        let again = || Failure::new("the command has already been started");
+        let again =
+            || Failure::new("internal error: the command has already been started; please report this bug");
         running.take().ok_or_else(again)
     };
     let result = launcher.attend(&mut group, &mut Roster::new(1, &mut starter));

@@ -58,8 +58,12 @@ pub fn run(
             let ports = network.ports();
             let (places, spaces) = network.places(&mut processes)?;
             let forwarder = spaces.place_of_bridge().and_then(|bridge| ports.forward(&bridge));
-            let forwarder =
-                forwarder.map_err(|e| Failure::new(format!("cannot forward ports to the services: {e}")))?;
+            let forwarder = forwarder.map_err(|e| {
+                Failure::new(format!(
+                    "cannot forward ports to the services: {e}; run `vagga _doctor` to check this \
+                     host's network support"
+                ))
+            })?;
             (places, Some((forwarder, spaces)))
         }
         None => (Vec::new(), None),

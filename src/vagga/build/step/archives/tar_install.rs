@@ -35,9 +35,12 @@ impl BuildStep for TarInstall {
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let source = (&self.url, self.sha256.as_deref());
         let (dir, summary) = unpack::fetched(b, source, |b, source| {
-            let name = source
-                .file_name()
-                .ok_or_else(|| Failure::new(format!("{}: the URL does not end in a file name", self.url)))?;
+            let name = source.file_name().ok_or_else(|| {
+                Failure::new(format!(
+                    "{}: the URL does not end in a file name; use the direct URL of the archive",
+                    self.url
+                ))
+            })?;
             let dir = Path::new("/tmp").join(name);
             let summary =
                 unpack::tar(b, source, &dir, &Options::default()).map_err(|e| e.about(&self.url))?;

@@ -129,7 +129,10 @@ impl Build {
         match b.root.mkdir(target, 0o755) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
                 if b.root.stat(target).at("read", target)?.kind() != Kind::Dir {
-                    return Err(Failure::new(format!("{target:?} exists but is not a directory")));
+                    return Err(Failure::new(format!(
+                        "{target:?} exists but is not a directory; choose another `temporary-mount` \
+                         path, or remove the file in an earlier step"
+                    )));
                 }
             }
             done => {

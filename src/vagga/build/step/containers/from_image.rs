@@ -140,7 +140,10 @@ impl FromImage {
 
 /// The first of several places that has an image. The last is the one that is meant, and its answer is shown.
 fn from_registries(b: &mut Builder, places: &[Name], platform: &Platform) -> Result<Image, Failure> {
-    let mut failure = Failure::new("no registry is configured for this image");
+    let mut failure = Failure::new(
+        "no registry is configured for this image; include the registry host in the image name, or \
+         set `image-registry` in ~/.vagga.yaml",
+    );
     for name in places {
         match from_registry(b, name, platform) {
             Ok(image) => return Ok(image),

@@ -82,7 +82,10 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
             fs::write(&path, text).at("write", &path)
         }
         Err(e) => {
-            b.progress.warn(&format!("cannot list npm packages: {e}"));
+            b.progress.warn(&format!(
+                "cannot list npm packages: {e}; only the package list saved with the image is \
+                 affected, and the build continues"
+            ));
             Ok(())
         }
     }

@@ -43,7 +43,10 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
         command.work_dir = dir;
         match b.output_of(&command) {
             Ok(list) => text.extend(list),
-            Err(e) => b.progress.warn(&format!("cannot list composer packages: {e}")),
+            Err(e) => b.progress.warn(&format!(
+                "cannot list composer packages: {e}; only the package list saved with the image is \
+                 affected, and the build continues"
+            )),
         }
     }
     let path = b.image_dir.join("composer-list.txt");

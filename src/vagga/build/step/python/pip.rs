@@ -123,7 +123,10 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
                 let path: PathBuf = b.image_dir.join(pip.family.freeze_file());
                 fs::write(&path, text).at("write", &path)?;
             }
-            Err(e) => b.progress.warn(&format!("cannot list Python packages: {e}")),
+            Err(e) => b.progress.warn(&format!(
+                "cannot list Python packages: {e}; only the package list saved with the image is \
+                 affected, and the build continues"
+            )),
         }
         let dependencies = config(b)?.dependencies;
         if dependencies != Some(true) {

@@ -163,7 +163,8 @@ fn find(program: &Program, clone: &Path, name: &str) -> Result<String, Failure> 
             };
             let url = program.url();
             Err(Failure::new(format!(
-                "{url}: there is no {what} in the repository"
+                "{url}: there is no {what} in the repository; check the revision or branch in \
+                     this step"
             )))
         }
     }

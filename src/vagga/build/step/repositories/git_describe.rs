@@ -63,7 +63,7 @@ impl GitDescribe {
             .output()
             .map_err(|e| match e.kind() {
                 std::io::ErrorKind::NotFound => "git is not installed on the host; install it".to_string(),
-                _ => format!("cannot run git: {e}"),
+                _ => format!("cannot run git: {e}; install git on the host"),
             })?;
         let text = String::from_utf8_lossy(&output.stdout).trim_end().to_string();
         if output.status.success() && !text.is_empty() {
@@ -83,7 +83,10 @@ fn repository(project: &Project, repo: &Path) -> Result<PathBuf, String> {
     let below = below_work(repo)
         .ok_or_else(|| format!("repository {repo:?} must be inside /work (the project directory)"))?;
     if below.components().any(|c| c == Component::ParentDir) {
-        return Err(format!("repository {repo:?} points outside the project"));
+        return Err(format!(
+            "repository {repo:?} points outside the project; use a repository inside the project \
+             directory"
+        ));
     }
     project.file(below).map_err(|e| e.message)
 }

@@ -94,7 +94,10 @@ impl<'a> Program<'a> {
 
     /// The error of a command that has told its reasons itself.
     pub fn failed(&self, command: &str, status: ExitStatus) -> Failure {
-        Failure::new(format!("{}: git {command} failed ({status})", self.url()))
+        Failure::new(format!(
+            "{}: git {command} failed ({status}); see git's output above",
+            self.url()
+        ))
     }
 
     fn command(&self, dir: &Path, arguments: &[&str]) -> Command {

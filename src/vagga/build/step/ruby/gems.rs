@@ -23,7 +23,10 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
             fs::write(&path, text).at("write", &path)
         }
         Err(e) => {
-            b.progress.warn(&format!("cannot list gems: {e}"));
+            b.progress.warn(&format!(
+                "cannot list gems: {e}; only the package list saved with the image is affected, and \
+                 the build continues"
+            ));
             Ok(())
         }
     }

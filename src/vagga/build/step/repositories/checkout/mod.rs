@@ -64,7 +64,10 @@ fn check_out_modules(b: &mut Builder, wanted: &Wanted, path: &Path, depth: u32) 
             continue;
         };
         if depth == 0 {
-            return Err(Failure::new(format!("{url}: submodules are nested too deeply")));
+            return Err(Failure::new(format!(
+                "{url}: submodules are nested too deeply; check .gitmodules for a submodule that \
+                 includes its own parent"
+            )));
         }
         let source = wanted.source.submodule(url, &b.project.root)?;
         if source.local && local::directory(&source.address).starts_with(&b.project.root) {
