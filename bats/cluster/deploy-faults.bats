@@ -62,7 +62,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     wait "$!"
     cat said
     grep -E ' uploading [1-6]\.[0-9]MiB to alpha' said
-    grep 'going on with 10.77.0.12' said
+    grep '; trying 10.77.0.12' said
     grep 'is running on 2 of 2 nodes' said
     run ! says beta carrier
 }
@@ -107,7 +107,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     head -c 4M /dev/urandom > image/srv/more
     on alpha sh -c 'head -c 4M /dev/zero > /srv/images/.other'
     spread image --version v2 > said 2>&1
-    grep '^alpha: not enough disk space for shop.*: it needs 4.0MiB, .* free above the reserve of 1.0MiB; .*; trying' said
+    grep '^alpha: not enough disk space for shop.*: it needs 4.0MiB, .* free above the reserve of 977KiB; .*; trying' said
     second=$(image_of "$(cat said)")
     took 60 runs "v2 $second" beta gamma
     runs "v1 $first" alpha
@@ -124,7 +124,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     on alpha sh -c 'head -c 4500k /dev/zero > /srv/images/.other'
     is_gone() { ! on alpha sh -c 'ls -d /srv/images/.carry.*'; }
     took 60 is_gone
-    took 20 says alpha 'no room'
+    took 20 says alpha 'not enough disk space'
     limit alpha 1gbit
     on alpha rm /srv/images/.other
     took 60 runs "v2 $second" alpha
@@ -143,7 +143,7 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     echo 3 > image/bin/tool
     echo 4 > other/bin/tool
     deploy image --version v3 > older &
-    took 60 grep 'not on alpha' older
+    took 60 grep 'uploading .* to alpha' older
     ENTRY=10.77.0.12 run -0 deploy other --version v4
     runs "v4 $(image_of "$output")" alpha beta
     code=0

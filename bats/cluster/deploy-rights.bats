@@ -42,7 +42,7 @@ alike() {
     took 60 knows alpha 1
     run ! port_is_open alpha
     run -1 spread image
-    [[ $output == *'nothing is taken there'* ]]
+    [[ $output == *'the deployment port is closed'* ]]
     errors() { on alpha verwalter_ctl status --json | grep -o '"carrier": .*'; }
     accept alpha 'free: much'
     took 20 errors
@@ -71,8 +71,8 @@ alike() {
         [ -z "$(find "$CLUSTER"/alpha/{lib/verwalter/carry,srv} -type f ! -name revoked.json)" ]
     }
     refused 'is a public key' --key ops.pub
-    refused 'an owner adds it' --key stranger
-    refused 'ci may deploy blog, not shop' --key ci
+    refused 'an owner must add it' --key stranger
+    refused 'ci may deploy blog, but not shop' --key ci
     sed -i 's/blog/shop/' "$key"
     refused 'not allowed with a deploy key' --key ci --set 'note=$(id)'
     refused 'cannot set variable "template" with a deploy key' --key ci --set template=proxy/v1
@@ -100,7 +100,7 @@ alike() {
     [[ $output == *'ci expired at 2020-02-03'* ]]
     rm "$key"
     run -1 spread image --key ci
-    [[ $output == *'an owner adds it'* ]]
+    [[ $output == *'an owner must add it'* ]]
 }
 
 @test "configuration gets to empty machines, a key is taken back at one for all, and what it has deployed stays" {
@@ -136,7 +136,7 @@ alike() {
     mv scheduler etc/
     [ -e "$CLUSTER/beta/etc/verwalter/.keys.former/ci.yaml" ]
     ENTRY=10.77.0.12 run -1 spread image --key ci --version v2
-    [[ $output == *'an owner adds it'* ]]
+    [[ $output == *'an owner must add it'* ]]
     took 60 runs "new v1 $first" alpha beta
 
     machine_start gamma
@@ -170,7 +170,7 @@ alike() {
     [[ $output == 'keys: ci.yaml removed'*'gamma is unreachable and may still accept the revoked key ci'* ]]
     for entry in 10.77.0.11 10.77.0.12; do
         ENTRY=$entry run -1 spread image --key ci
-        [[ $output == *'an owner adds it'* ]]
+        [[ $output == *'an owner must add it'* ]]
     done
     run -11 configure --wait 0
     machine_start gamma
@@ -245,7 +245,7 @@ alike() {
     run -1 on alpha verwalter_ctl init --owner /srv/ops
     [[ $output == *'/srv/ops: '* && $output != *PRIVATE*KEY*b3Bl* ]]
     run -0 on alpha verwalter_ctl init --owner /srv/ops.pub
-    [[ ${lines[-1]} == *'verwalter_ctl join 10.77.0.11' ]]
+    [[ ${lines[-1]} == *'verwalter join 10.77.0.11' ]]
     key=$(cat "$CLUSTER/alpha/etc/orchestration.key")
     run -0 on alpha verwalter_ctl init --owner /srv/ops.pub
     [[ $output != *wrote* && $(cat "$CLUSTER/alpha/etc/orchestration.key") == "$key" ]]
@@ -253,7 +253,7 @@ alike() {
     [[ $output == *'/etc/default/verwalter already exists with different content'* ]]
 
     run -1 on beta verwalter_ctl join alpha
-    [[ $output == *'/etc/orchestration.key is missing: copy it from alpha'* ]]
+    [[ $output == *'/etc/orchestration.key is missing; copy it from alpha'* ]]
     (umask 077; echo 'the key of another cluster' > "$CLUSTER/beta/etc/orchestration.key")
     run -1 on beta verwalter_ctl join alpha
     [[ $output == *'different cluster key'* && ! -e $CLUSTER/beta/etc/default/cantal ]]

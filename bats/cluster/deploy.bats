@@ -107,7 +107,7 @@ teardown() { carriers_end; }
     chmod 4755 image/bin/tool
     setcap cap_net_bind_service=p image/srv/data
     run -11 deploy image --wait 3s
-    [[ $output == *'beta has 0 %: sandbox shop maps ids otherwise'* ]]
+    [[ $output == *'beta has received 0 %: sandbox shop has different ID maps'* ]]
     cd "$CLUSTER/alpha/srv/images/$(image_of "$output")"
     [ "$(stat -c '%u:%g %a' srv/data bin/tool | xargs)" = '310000:310001 644 65534:310001 755' ]
     [[ $(getcap srv/data) == *cap_net_bind_service* ]]
@@ -134,7 +134,7 @@ SH
     run outside "$VAGGA_BATS/as" ranges sh -ec "$(cat script)" < ops
     echo "$output"
     [ "$status" = 0 ]
-    [[ $output == *'--to ADDRESS is required'*'code 122'* && $output != *.deploy* ]]
+    [[ $output == *'no cluster address; pass --to ADDRESS'*'code 122'* && $output != *.deploy* ]]
     [ "$(stat -c '%u:%g %a' "$CLUSTER/alpha/srv/images/$(image_of "$output")"/{own,bin/busybox} | xargs)" = '310005:310006 600 310000:310000 755' ]
     grep -F "\"commit\":\"${lines[0]}\",\"daemons\":{\"run-web\":{\"config\":\"/config/run-web.yaml\"}}" "$CLUSTER"/alpha/lib/verwalter/carry/versions/shop/*
 }

@@ -42,7 +42,7 @@ teardown() {
     on gamma verwalter_ctl roles | grep -E '^  beta +web is in a crash loop: signal 9'
     on gamma verwalter_ctl roles | grep -E '^  beta +[|] its last words'
     on gamma verwalter_ctl roles | grep -E '^site .* [45] of 6$'
-    took 20 on beta sh -c 'cantal alerts | grep -E "^critical: crash-loop: site/web crashes: signal 9, [0-9]+ restarts"'
+    took 20 on beta sh -c 'cantal alerts | grep -E "^critical: crash-loop: site/web is in a crash loop: signal 9, [0-9]+ restarts"'
     on beta rm /run/kills
     wait "$killer"
     took 30 well
@@ -89,6 +89,6 @@ LUA
     machine_start alpha
     announce v1
     alert() { on alpha cantal alerts | grep "$1"; }
-    took 30 alert '^warning: not-ready: site/web is not ready in its time'
+    took 30 alert '^warning: not-ready: site/web did not pass its readiness check in time'
     took 10 says 'Error: site/web on alpha .*not ready' alpha
 }

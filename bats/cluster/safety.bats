@@ -77,7 +77,7 @@ has_logged() { on "$1" verwalter_ctl logs | grep -q "$2"; }
     read -r second third < <(printf '%s\n' alpha beta gamma | grep -vx "$home" | xargs)
 
     run -10 on "$second" verwalter_ctl drain "$home"
-    [[ $output == *"$home has db/main: it stays with its persistent volume"*"action db move daemon=main from=$home"* ]]
+    [[ $output == *"$home still runs db/main: it stays with its persistent volume"*"action db move daemon=main from=$home"* ]]
     is_running db "$home"
     on "$second" verwalter_ctl drain --undo "$home"
 

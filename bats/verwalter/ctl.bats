@@ -73,7 +73,7 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     ctl restore a
     eventually grep -qx one note
     run -0 ctl status
-    [[ "$output" == *'an earlier state holds'* ]]
+    [[ "$output" == *'restored to an earlier state'* ]]
     ctl render a --all
     eventually grep -qx two note
     ctl logs | grep -q ': text is two$'
@@ -114,7 +114,7 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     [ "${#lines[@]}" = 1 ]
     daemon
     run -1 ctl restore nope
-    [[ "$output" == *'no role "nope"'* ]]
+    [[ "$output" == *'role "nope" is not scheduled'* ]]
     run -1 ctl logs nope
     [[ "$output" == *'no such log'* ]]
     run -1 ctl balance nope

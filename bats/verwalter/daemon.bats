@@ -274,7 +274,7 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     eventually grep -qx run note.a
     eventually says 1 schedule 'data\.nodes\.n1\.roles\.a\.text = "run"'
     run -0 bin/verwalter_plan --config-dir conf "$NET.1:8379"
-    [ "$output" = 'Nothing changes.' ]
+    [ "$output" = 'No changes.' ]
     cp -r conf draft
     sed -i 's/"run"/"walk"/; s/{ a = /{ b = {}, a = /' draft/scheduler/v1/main.lua
     run -10 bin/verwalter_plan --config-dir draft "$NET.1:8379"

@@ -156,14 +156,14 @@ out/web.a 644' ]
         run --separate-stderr verwalter_render --config-dir conf --log-dir log "${@:3}"
         [ "$status" -eq "$1" ] && [[ "$stderr" == *"$2"* ]] || { echo "$status $stderr"; return 1; }
     }
-    refused 3 'variables are needed'
-    refused 3 'not an object' '[]'
+    refused 3 'no variables given'
+    refused 3 'must be a JSON object' '[]'
     refused 3 'none.json' --vars-file none.json
-    refused 3 'no variable role' '{}'
+    refused 3 'variable role is missing' '{}'
     refused 3 'invalid role name' '{"role": "../x", "verwalter_version": "x"}'
-    refused 5 'restart the daemon' '{"role": "web", "verwalter_version": "v0.0.1", "deployment_id": "D"}'
-    refused 4 'variable template' "{\"role\": \"web\", \"verwalter_version\": \"$version\", \"deployment_id\": \"D\"}"
-    refused 4 'variable template' "$(vars | sed 's|web/v1|../x|')"
+    refused 5 'restart the verwalter daemon' '{"role": "web", "verwalter_version": "v0.0.1", "deployment_id": "D"}'
+    refused 4 'variable `template`' "{\"role\": \"web\", \"verwalter_version\": \"$version\", \"deployment_id\": \"D\"}"
+    refused 4 'variable `template`' "$(vars | sed 's|web/v1|../x|')"
     refused 81 nowhere "$(vars)" --log-dir nowhere
     refused 2 'Unknown option' --nope
     echo 'log-dirs: []' > conf/sandbox/logs.yaml
@@ -221,7 +221,7 @@ out/web.a 644' ]
     # Not by `run`: its shell has no such child, and knows the status only if it has ended already.
     code=0; wait $! || code=$?
     [ "$code" -eq 20 ]
-    grep -q 'got SIGTERM' err
+    grep -q 'received SIGTERM' err
     gone
     [ ! -e out/ran ]
     [ -z "$(ls -A tmp)" ]
