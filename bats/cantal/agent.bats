@@ -77,7 +77,7 @@ PY
     agent 1
     code() { curl -s -o body -w '%{http_code}' "http://$(at 1)$1" "${@:2}"; }
     [ "$(code /query.json -d nonsense)" = 400 ]
-    grep -q 'not JSON: expected .* at line 1 column 2' body
+    grep -q 'not valid JSON: expected .* at line 1 column 2' body
     [ "$(code /add_host.json -d '{"addr": "alpha:1"}')" = 400 ]
     [ "$(code /add_host.json -d "{\"addr\": \"$(at 2)\"}")" = 409 ]
     grep -q -e --cluster-name body

@@ -87,7 +87,7 @@ Y
     agent 1 --config-dir "$PWD/config"
     grep -q 'alerts.yaml: rule full needs `above` or `below`, or `missing`; 0 alert rules are active' 1.log
     run cantal alerts --agent "$(at 1)"
-    [[ $status != 0 && $output == *'warning: rules-refused: alerts.yaml cannot be used'* ]]
+    [[ $status != 0 && $output == *'warning: rules-refused: cannot load alerts.yaml'* ]]
 }
 
 @test "a misspelt metric is told at once" {

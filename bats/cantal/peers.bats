@@ -41,7 +41,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
         printf 'nonsense' > "/dev/udp/$NET.1/$PORT"
         head -c 9000 /dev/zero > "/dev/udp/$NET.1/$PORT"
     done
-    eventually grep -q 'of another cluster, "bank"' 1.log
+    eventually grep -q 'belongs to another cluster, "bank"' 1.log
     eventually grep -q 'has the same machine ID as this node' 1.log
     eventually grep -q 'malformed gossip packet' 1.log
     holds 1 /all_peers.json 'a["peers"] == []'

@@ -15,7 +15,7 @@ ask() { cantal "$1" --agent "$(at 1)" "${@:2}"; }
     agent 2 --cluster-name shop --join "$(at 1)"
     eventually holds 1 /status.json 'a["num_peers"] == 1 and a["time"] - a["startup_time"] > 2000'
     ask top > top
-    grep -qE '^n1 +load [0-9.]+ +[0-9]+ processes$' top
+    grep -qE '^n1 +load average [0-9.]+ +[0-9]+ processes$' top
     grep -qE "^ *[0-9.]+ +[0-9.]+[KM]iB +${AGENTS[0]}  cantal-agent --host" top
     ask top --json | python3 -c 'import json, sys; assert json.load(sys.stdin)["processes"][0]["process"]["pid"]'
     ask query memory.MemTotal | grep -qE '^ +[0-9.]+[GT]iB  metric=memory.MemTotal$'
