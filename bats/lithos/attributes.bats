@@ -82,7 +82,7 @@ zones() { [ -e /usr/share/zoneinfo/Europe/Berlin ] || skip 'no time zones here';
     sandbox <<< 'sysctls: {kernel.shmmni: many}'
     run inside p
     [ "$status" -ne 0 ]
-    contains "$output$(cat "$L/log/app.log")" 'sysctls: kernel.shmmni cannot be "many": Invalid argument'
+    contains "$output$(cat "$L/log/app.log")" 'sysctls: cannot set kernel.shmmni to "many": Invalid argument'
 }
 
 # bats test_tags=root

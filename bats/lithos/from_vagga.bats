@@ -93,7 +93,7 @@ YAML
     cp -a out/images/. "$L/images/"
     rm "$L/sandboxes/app.yaml"
     # The machine has what the first line of the file says, elsewhere.
-    grep -q '^# Once .* /var/lib/lithos-data/site$' out/sandboxes/site.yaml
+    grep -q '^# Run once on each node: mkdir .* /var/lib/lithos-data/site$' out/sandboxes/site.yaml
     mkdir "$L/data"
     sed "s|^image-dir: .*|image-dir: $L/images|; s|/var/lib/lithos-data/site|$L/data|" out/sandboxes/site.yaml > "$L/sandboxes/site.yaml"
     # Another one has no processes file yet.

@@ -112,7 +112,7 @@ T
     eventually running 1
     reload
     # Once for what ran before, once for each configuration.
-    count=$(grep -c 'metrics: /proc/none/metrics' "$L/log/master.log")
+    count=$(grep -c 'metrics files: /proc/none/metrics' "$L/log/master.log")
     [ "$count" -ge 1 ]
     [ "$count" -le 3 ]
 }
