@@ -168,7 +168,7 @@ array() { printf 'md%s : active raid1 %s\n      1046528 blocks super 1.2 %s\n\n'
 { array 0 'sdb1[1] sda1[0]' '[2/2] [UU]'; array 1 'sda2[0]' '[2/1] [U_]'; } > /proc/mdstat
 cantal-agent --interval 200 --config-dir none 2> inner.log &
 says() { cantal alerts | grep -F "$1"; }
-eventually says "warning: raid-degraded: The array md1 lacks 1 of its disks"
+eventually says "warning: raid-degraded: RAID array md1 is missing 1 of its disks"
 not says md0
 S
     unshare --net --mount --propagation private --pid --fork --kill-child --mount-proc bash -e inner 3>&-
