@@ -18,7 +18,7 @@ setup() { setup_lithos; }
     eventually five
     # Four pauses: never less than a second together, one of them less than a second alone.
     awk 'NR > 1 { gap = $1 - last; if (gap < 1) short = 1 } NR == 1 { first = $1 } NR == 5 { all = $1 - first } { last = $1 }
-        END { exit !(short && all > 0.9) }' "$L/host/data/starts"
+        END { exit !(short && all > 0.9) }' "$L/host/data/starts" || { cat "$L/host/data/starts" "$L/log/master.log"; false; }
     : | processes
     reload
     eventually grep -q 'did not respond to SIGTERM in 200ms' "$L/log/stderr/app.log"
