@@ -244,7 +244,7 @@ YAML
         contains "$stderr" "$part"
     done <<'CASES'
 FROBNICATE x|Dockerfile:2: unknown Dockerfile instruction FROBNICATE
-RUN --frob x|Dockerfile:2: RUN: --frob=true is not known
+RUN --frob x|Dockerfile:2: RUN: unsupported flag --frob=true
 COPY nosuch /x|Dockerfile:2: "nosuch" is not in the build context "."
 COPY ../x /x|points outside the build context
 COPY leads-out /x|points outside the project
@@ -252,7 +252,7 @@ COPY $HOME_OF_IMAGE/x /x|set HOME_OF_IMAGE with an earlier ARG or ENV
 RUN <<END\nx|Dockerfile:2: unterminated here-document
 RUN --security=insecure x|builds run without privileges
 WORKDIR /work|/work is reserved
-ENV A=${A|has no end
+ENV A=${A|has no closing brace
 FROM scratch AS x/../../../../pictures|Dockerfile:2: FROM: invalid stage name
 CASES
     printf 'FROM scratch AS first\n' > Dockerfile

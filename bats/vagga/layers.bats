@@ -447,7 +447,7 @@ YAML
     age
     echo 'containers: { b: { setup: [ !Tar { url: ./busybox.tar }, !Sh "true" ] } }' > vagga.local.yaml
     run vagga _build b
-    contains "$output" 'Removed 2 layers ('
+    contains "$output" 'Removed 2 cached layers ('
     contains "$output" 'that were unused for a week'
     [ -d .vagga/.roots/$old/root ]
     [ "$(vagga _layers c | grep -c "part of.*$old")" -ge 1 ]
@@ -462,7 +462,7 @@ YAML
     run flock -s .vagga/.layers/.lock vagga _build --force b
     lacks "$output" Removed
     run vagga _build --force b
-    contains "$output" 'Removed 1 layers'
+    contains "$output" 'Removed 1 cached layers'
 }
 
 @test "_clean removes layers by age and size, and leftovers; images stay" {

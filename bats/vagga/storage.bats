@@ -94,7 +94,7 @@ YAML
     cp -a "$PROJECT" ../copy && cp -a "$PROJECT" ../second && cd ../copy
     run --separate-stderr vagga _clean --everything
     [ "$status" -eq 0 ]
-    contains "$stderr" "stay"
+    contains "$stderr" "keeping the images and volumes of"
     [ ! -e .vagga ]
     [ "$(ls "$storage")" = project ]
     cd ../second
