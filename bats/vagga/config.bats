@@ -360,7 +360,7 @@ YAML
     write_project <<'YAML'
 containers: { c: { setup: [ !Tar { url: x, subdir: ../a } ] } }
 YAML
-    refused '/../'
+    refused 'path must not contain `..`'
     write_project <<'YAML'
 containers: { c: { setup: [], uids: [5-1] } }
 YAML

@@ -37,7 +37,7 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     eventually sh -c 'vagga _ps | grep -v "not ready" | grep -Eq "web .* ready .* 8000|web .* ready .*:8000"'
     run --separate-stderr vagga _ps
     [ "$status" -eq 0 ]
-    [[ "${lines[0]}" =~ ^COMMAND\ +CHILD\ +PID\ +SINCE\ +STATE\ +PORTS$ ]]
+    [[ "${lines[0]}" =~ ^COMMAND\ +SERVICE\ +PID\ +SINCE\ +STATE\ +PORTS$ ]]
     [[ "$output" =~ up\ +setup\ +-\ +-\ +finished ]]
     [[ "$output" =~ up\ +web\ +[0-9]+\ +[0-9:]+\ +ready\ +.*:8000 ]]
 

@@ -126,7 +126,7 @@ YAML
     [ "${lines[1]}" = "src/it's module_05000.py" ]
     run --separate-stderr vagga other "${files[@]}"
     [ "$status" -eq 124 ]
-    contains "$stderr" 'FILES has '
+    contains "$stderr" 'FILES is too large'
     contains "$stderr" 'hint: write `run` as a string'
 }
 

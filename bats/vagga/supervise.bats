@@ -149,5 +149,5 @@ YAML
     run vagga _check
     [ "$status" -eq 0 ]
     contains "$output" '`epilog` of service "b" of command "banners" has no effect; set it on the service group instead'
-    contains "$output" '`accepts-arguments` of child "b"'
+    contains "$output" '`accepts-arguments` of service "b"'
 }
