@@ -83,9 +83,9 @@ alike() {
     [[ $output == *'only an owner key may deploy the configuration' ]]
     echo 'image-keys: [/etc/release.pub]' >> "$CLUSTER/alpha/etc/lithos/sandboxes/shop.yaml"
     cp stranger.pub "$CLUSTER/alpha/etc/release.pub"
-    refused 'use --sign-key'
+    refused 'pass such a key with --sign-key'
     "$CLUSTER/bin/lithos_crypt" sign -i ci image
-    refused 'use --sign-key'
+    refused 'pass such a key with --sign-key'
     run -0 spread image --key ci --sign-key stranger
     "$CLUSTER/bin/lithos_crypt" verify -k stranger.pub "$CLUSTER/alpha/srv/images/$(image_of "$output")"
     "$CLUSTER/bin/lithos_crypt" sign -i stranger image

@@ -90,5 +90,5 @@ LUA
     announce v1
     alert() { on alpha cantal alerts | grep "$1"; }
     took 30 alert '^warning: not-ready: site/web did not pass its readiness check in time'
-    took 10 says 'Error: site/web on alpha .*not ready' alpha
+    took 10 says 'Error: site/web on alpha .*did not become ready' alpha
 }

@@ -32,7 +32,7 @@ names_in() { (shopt -s dotglob; cd "$1" && echo *); }
     # A wrong name is found before anything runs.
     sites='{"a": 5, "../x": 2}' render
     [ "$status" -eq 10 ]
-    [[ "$stderr" == *'a.render.yaml: sites.trm: line 1: "../x" does not fit'* ]]
+    [[ "$stderr" == *'a.render.yaml: sites.trm: line 1: section name "../x" does not match'* ]]
     [ "$(cat out/a.conf)" = 'listen 1;' ]
     # Nothing at all is more often a mistake than a wish, unless the role is gone.
     render

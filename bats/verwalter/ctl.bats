@@ -78,7 +78,7 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     eventually grep -qx two note
     ctl logs | grep -q ': text is two$'
     run -1 ctl rollback hourly-none
-    [[ "$output" == *'no such backup'* ]]
+    [[ "$output" == *'no such schedule backup'* ]]
     eventually ctl rollback "$(ctl diff list | head -n 1)"
     eventually grep -qx one note
     sleep 1

@@ -53,7 +53,7 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
     echo 'commands: [!Cmd [sleep, "100"]]' > conf/templates/note/v1/note.render.yaml
     agent 1
     daemon 1 --time-limit 1
-    within 30 says 1 status 'own_roles\[0\]\.error = .*may take 1s.*'
+    within 30 says 1 status 'own_roles\[0\]\.error = .*timeout of 1s.*'
     script 'return { nodes = { n1 = { rolls = { a = {} } } } }'
     within 30 says 1 status 'errors\.schedule = "nodes.n1 has rolls instead of roles.*'
 }
