@@ -77,7 +77,12 @@ impl Agent {
     /// Listens and is ready. Errors are for the user.
     pub fn start(options: Options) -> Result<Agent, String> {
         monotonic::count_sleep();
-        let poller = Poller::new().map_err(|e| format!("cannot create an epoll instance: {e}"))?;
+        let poller = Poller::new().map_err(|e| {
+            format!(
+                "the agent cannot start: cannot create an epoll instance: {e}; check the limits on open \
+             files and memory"
+            )
+        })?;
         let mut server = Server::new(&poller, 1, Limits::default()).below(&options.proxy_path);
         let taken = |address: SocketAddr| {
             move |e: io::Error| {
@@ -105,8 +110,12 @@ impl Agent {
                 started: now.steady,
                 gossip: None,
                 keys: Keys::find(options.secret.as_deref())?,
-                challenges: Challenges::new()
-                    .map_err(|e| format!("cannot get random numbers from the kernel: {e}"))?,
+                challenges: Challenges::new().map_err(|e| {
+                    format!(
+                        "the agent cannot start: cannot get random numbers from the kernel: {e}; \
+                         check that no seccomp filter blocks getrandom(2)"
+                    )
+                })?,
                 scan: Scan::new(Path::new("/"), descriptors() / 3)
                     .map_err(|e| format!("cannot read /proc: {e}"))?,
                 history: History::new(history::Limits {
@@ -203,10 +212,19 @@ impl Agent {
     /// Goes on until a signal asks for the end, or the system does not let it. Errors are for the user.
     pub fn run(&mut self) -> Result<(), String> {
         let mut events = Events::new();
-        let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP])
-            .map_err(|e| format!("cannot set up signal handling: {e}"))?;
+        let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP]).map_err(|e| {
+            format!(
+                "the agent cannot start: cannot set up signal handling: {e}; check the limits on open \
+                 files and memory"
+            )
+        })?;
         let added = self.poller.add(signals.fd(), SIGNALS, Interest::Read);
-        added.map_err(|e| format!("cannot add the signal descriptor to epoll: {e}"))?;
+        added.map_err(|e| {
+            format!(
+                "the agent cannot start: cannot watch for signals: {e}; check free memory and the sysctl \
+             fs.epoll.max_user_watches"
+            )
+        })?;
         loop {
             let deadlines = [
                 Some(self.next_scan),
@@ -219,9 +237,12 @@ impl Agent {
                 self.known.storage.as_ref().and_then(Storage::deadline),
             ];
             let deadline = deadlines.into_iter().flatten().min();
-            self.poller
-                .wait(&mut events, deadline)
-                .map_err(|e| format!("cannot wait for events (epoll): {e}"))?;
+            self.poller.wait(&mut events, deadline).map_err(|e| {
+                format!(
+                    "the agent is exiting because it cannot wait for network events (epoll): {e}; \
+                     restart it, and report a bug if this happens again"
+                )
+            })?;
             if events.iter().any(|event| event.token == SIGNALS) {
                 match signals.drain()[..] {
                     [] => {}
@@ -402,7 +423,10 @@ impl Agent {
         self.last_scan = now;
         self.known.history.begin(now.steady);
         if let Err(e) = self.known.scan.pass(&mut self.known.history) {
-            self.say("/proc", &format!("cannot read /proc: {e}"));
+            self.say(
+                "/proc",
+                &format!("cannot read /proc: {e}; metrics are missing until /proc is readable again"),
+            );
         }
         if let unseen @ 1.. = self.known.scan.unseen() {
             let text = format!(
@@ -482,7 +506,11 @@ impl Agent {
             if let Some(Err(e)) = sent {
                 self.say(
                     "send errors",
-                    &format!("cannot send a gossip packet to {}: {e}", packet.to),
+                    &format!(
+                        "cannot send a gossip packet to {}: {e}; that node may appear unreachable, so \
+                         check the route and the firewall",
+                        packet.to
+                    ),
                 );
             }
         }

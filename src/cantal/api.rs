@@ -114,9 +114,10 @@ impl Known {
             Call::Query => self.query(&request.body, ending, now),
             Call::Prometheus => self.prometheus(Format::of(request.headers.get("accept")), now),
             // They were answered before.
-            Call::Everywhere(_) | Call::AddHost | Call::RemoveHost => {
-                Response::error(500, "internal error: the request reached the wrong handler")
-            }
+            Call::Everywhere(_) | Call::AddHost | Call::RemoveHost => Response::error(
+                500,
+                "internal error: the request reached the wrong handler; this is a bug, please report it",
+            ),
             Call::Start => Response::json(&json!({ "ok": true })),
             Call::Remote => self.remote(ending, now),
             Call::Description => Response::json(&ROUTES.openapi("cantal", env!("CARGO_PKG_VERSION"))),

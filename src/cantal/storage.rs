@@ -51,14 +51,24 @@ fn save(
         serde_json::to_vec(peers)
             .map_err(io::Error::other)
             .and_then(|text| replace(&file, &text, 0o644))
-            .map_err(|e| format!("cannot save the peer list to {}: {e}", file.display()))?;
+            .map_err(|e| {
+                format!(
+                    "cannot save the peer list to {}: {e}; after a restart, the agent may have to \
+                 discover the other nodes again",
+                    file.display()
+                )
+            })?;
     }
     let size = history.map(|history| history.save(file, now)).transpose();
     size.map_err(|e| lost(file, &e))
 }
 
 fn lost(file: &Path, why: &dyn std::fmt::Display) -> String {
-    format!("cannot save the metric history to {}: {why}", file.display())
+    format!(
+        "cannot save the metric history to {}: {why}; monitoring continues, but a restart would lose \
+         the unsaved history",
+        file.display()
+    )
 }
 
 /// See the module.
@@ -144,7 +154,12 @@ impl Storage {
         let file = self.file.with_file_name(ALERTS);
         let alerts = self.alerts.as_ref().map(|text| replace(&file, text, 0o644));
         let size = save(&self.file, history, self.addresses(), now)?;
-        let lost = |e| format!("cannot save the alert state to {}: {e}", file.display());
+        let lost = |e| {
+            format!(
+                "cannot save the alert state to {}: {e}; after a restart, notifications may be sent again",
+                file.display()
+            )
+        };
         alerts.transpose().map(|_| size).map_err(lost)
     }
 

@@ -260,7 +260,8 @@ impl Lines {
             }
             if self.reading.len() > LONGEST {
                 return Err(io::Error::other(
-                    "a message between verwalter and its image distribution process is too long",
+                    "a message between verwalter and its image distribution process is too long; \
+                         this is a bug, please report it",
                 ));
             }
         }

@@ -52,9 +52,9 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
             configuration"
         )
     })?;
-    let until: u64 = until
-        .parse()
-        .map_err(|_| "the Authorization header of the request is malformed")?;
+    let until: u64 = until.parse().map_err(|_| {
+        "the Authorization header of the request is malformed; send the request with `verwalter deploy`"
+    })?;
     let signature = base64::decode(signature).and_then(|bytes| bytes.as_slice().try_into().ok());
     let signed = message(&request.method.to_string(), &request.path, until, &request.body);
     if !signature.is_some_and(|signature| who.key.has_signed(&signed, &signature)) {

@@ -94,7 +94,10 @@ impl Record {
     /// Reads both lines. Errors: what is wrong with them.
     pub fn read(text: &str) -> Result<Record, String> {
         if text.len() > LONGEST {
-            return Err("the release manifest is larger than 64 KiB".into());
+            return Err(
+                "the release manifest is larger than 64 KiB; pass fewer or shorter variables with --set"
+                    .into(),
+            );
         }
         let (line, rest) = text.split_once('\n').unwrap_or_default();
         if rest.trim_end_matches('\n').contains('\n') || rest.is_empty() {

@@ -146,16 +146,22 @@ pub fn value(mut answer: Answer) -> Result<Value, String> {
     if answer.headers.get("content-encoding") == Some("gzip") {
         let mut text = Vec::new();
         let mut packed = GzDecoder::new(answer.body.as_slice()).take(LARGEST as u64);
-        packed
-            .read_to_end(&mut text)
-            .map_err(|e| format!("cannot decompress the response: {e}"))?;
+        packed.read_to_end(&mut text).map_err(|e| {
+            format!(
+                "cannot decompress the response: {e}; try again, and check any proxy between this \
+                 host and the node"
+            )
+        })?;
         answer.body = text;
     }
     match answer.status {
         204 => Ok(Value::Null),
-        200 => {
-            serde_json::from_slice(&answer.body).map_err(|e| format!("the response is not valid JSON: {e}"))
-        }
+        200 => serde_json::from_slice(&answer.body).map_err(|e| {
+            format!(
+                "the response is not valid JSON: {e}; check that the address and port belong to the \
+                 right daemon"
+            )
+        }),
         _ => Err(refusal(&answer)),
     }
 }
@@ -165,7 +171,11 @@ pub fn refusal(answer: &Answer) -> String {
     let value: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match value.get("error").and_then(Value::as_str) {
         Some(sentence) => sentence.to_string(),
-        None => format!("the server responded with HTTP status {}", answer.status),
+        None => format!(
+            "the server responded with HTTP status {}; check the address and port, and see the log of \
+             the daemon on that node",
+            answer.status
+        ),
     }
 }
 

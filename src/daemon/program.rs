@@ -7,11 +7,15 @@ use std::path::PathBuf;
 /// Errors: /proc is not there, or the path is not text.
 pub fn own() -> Result<PathBuf, String> {
     let link = "/proc/self/exe";
-    let path = std::fs::read_link(link)
-        .map_err(|e| format!("cannot find this program's executable: {link}: {e}"))?;
-    let text = path
-        .to_str()
-        .ok_or_else(|| format!("the path of this program's executable is not valid UTF-8: {path:?}"))?;
+    let path = std::fs::read_link(link).map_err(|e| {
+        format!("cannot find this program's executable: {link}: {e}; check that /proc is mounted")
+    })?;
+    let text = path.to_str().ok_or_else(|| {
+        format!(
+            "the path of this program's executable is not valid UTF-8: {path:?}; install it in \
+             another directory"
+        )
+    })?;
     // So the kernel marks a file that was replaced.
     Ok(text.strip_suffix(" (deleted)").unwrap_or(text).into())
 }

@@ -91,7 +91,10 @@ pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
     };
     let fields = planner.select(root, &[fields], 0)?;
     match fields.len() > MOST_AT_TOP {
-        true => Err(format!("the query has more than {MOST_AT_TOP} top-level fields").into()),
+        true => Err(format!(
+            "the query has more than {MOST_AT_TOP} top-level fields; split it into several requests"
+        )
+        .into()),
         false => Ok(Plan { root, fields }),
     }
 }
@@ -225,7 +228,10 @@ impl<'a> Planner<'a> {
         for item in &set.items {
             self.steps += 1;
             if self.steps > MOST {
-                return Err(format!("the query selects more than {MOST} fields").into());
+                return Err(format!(
+                    "the query selects more than {MOST} fields; split it into several requests"
+                )
+                .into());
             }
             match item {
                 Selection::Field(field) if self.includes(&field.directives)? => {

@@ -66,8 +66,11 @@ impl Exchange {
     pub fn end(&mut self) -> Result<Answer, &'static str> {
         match &self.answer {
             Some((_, body)) if body.ends_here() => self.finish().ok_or("no response was received"),
-            Some(_) => Err("the response is truncated"),
-            None => Err("the connection was closed without a response"),
+            Some(_) => Err("the response is truncated: the connection was closed early; try again"),
+            None => Err(
+                "the connection was closed without a response; check that the server is still \
+                 running, and try again",
+            ),
         }
     }
 
@@ -89,8 +92,15 @@ impl Exchange {
         let end = match parsed.parse(self.input.rest()) {
             Ok(httparse::Status::Complete(end)) if end <= HEAD => end,
             Ok(httparse::Status::Partial) if self.input.rest().len() <= HEAD => return Ok(false),
-            Ok(_) => return Err("the response headers are too large"),
-            Err(_) => return Err("the server did not send a valid HTTP response"),
+            Ok(_) => {
+                return Err(
+                    "the response headers are too large (the limit is 16 KiB); check that the address and \
+                 port are correct",
+                )
+            }
+            Err(_) => return Err(
+                "the server did not send a valid HTTP response; check that the address and port are correct",
+            ),
         };
         let (status, version) = (
             parsed.code.unwrap_or_default(),
@@ -101,7 +111,11 @@ impl Exchange {
         match status {
             100 | 102..=199 => return Ok(true),
             200..=599 => {}
-            _ => return Err("the response has an invalid status code"),
+            _ => {
+                return Err(
+                    "the response has an invalid status code; check that the address and port are correct",
+                )
+            }
         }
         let framing = match headers.framing(version).map_err(|r| r.1)? {
             _ if self.head_only || matches!(status, 204 | 304) => Framing::Length(0),

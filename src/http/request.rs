@@ -153,7 +153,12 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     let mut parsed = httparse::Request::new(&mut lines);
     match parsed.parse(head) {
         Ok(httparse::Status::Complete(_)) => {}
-        Err(httparse::Error::TooManyHeaders) => return Err(Refusal(431, "the request has too many headers")),
+        Err(httparse::Error::TooManyHeaders) => {
+            return Err(Refusal(
+                431,
+                "the request has too many headers (the limit is 100)",
+            ))
+        }
         Err(httparse::Error::Version) => return Err(Refusal(505, "only HTTP/1.1 and 1.0 are supported")),
         _ => return Err(Refusal(400, "the request line or the headers are malformed")),
     }

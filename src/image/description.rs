@@ -142,10 +142,15 @@ impl Writer {
             excess: self.excess,
         };
         if self.entries > MOST_ENTRIES {
-            all.excess = Some("the image has more than 1,000,000 entries");
+            all.excess = Some(
+                "the image has more than 1,000,000 entries; remove files, or use a squashfs or erofs image",
+            );
         }
         if all.index.len() + all.attributes.len() > LONGEST {
-            all.excess = Some("the image's file index is larger than 32 MiB");
+            all.excess = Some(
+                "the image's file index is larger than 32 MiB; remove files, or use a squashfs or \
+                 erofs image",
+            );
         }
         all
     }

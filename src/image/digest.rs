@@ -99,7 +99,9 @@ pub fn of_file(
     }
     match file.read(&mut [0])? {
         0 => Ok(out),
-        _ => Err(io::Error::other("the file grew while it was being read")),
+        _ => Err(io::Error::other(
+            "the file grew while it was being read; try again when nothing is writing to it",
+        )),
     }
 }
 

@@ -192,7 +192,7 @@ impl Layout {
                 self.blocks.extend(digests.map(|digest| Block { entry, digest }));
                 What::File { size, content, first }
             }
-            _ => return Err("the index and the attributes have different file types for this entry"),
+            _ => return Err("the entry has two conflicting file types, so the list of files is corrupt"),
         };
         self.entries.push(Entry {
             path: path.into(),

@@ -49,7 +49,11 @@ pub fn describe_file(file: &File) -> io::Result<Description> {
     let fits = BLOCKS_OF_FILES
         .into_iter()
         .find(|block| size / block < MOST_BLOCKS);
-    let block_size = fits.ok_or_else(|| io::Error::other("the image file is larger than 500 GB"))?;
+    let block_size = fits.ok_or_else(|| {
+        io::Error::other(
+            "the image file is larger than 500 GB, which is the limit; move data out of the image",
+        )
+    })?;
     let mut seal = Sha256::new_with_prefix(super::seal::OF_FILE);
     let (mut file, mut block) = (file.try_clone()?, vec![0; block_size as usize]);
     let blocks = digest::of_file(&mut file, size, HashKind::Blake2b, &mut block, &mut |part| {

@@ -40,7 +40,7 @@ pub enum BadKey {
 impl fmt::Display for BadKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BadKey::NoKey => write!(f, "no OpenSSH key found"),
+            BadKey::NoKey => write!(f, "no OpenSSH key found; generate one with ssh-keygen -t ed25519"),
             BadKey::Kind(kind) => write!(
                 f,
                 "{kind} keys are not supported; create a key with `ssh-keygen -t ed25519`"
@@ -49,7 +49,11 @@ impl fmt::Display for BadKey {
                 f,
                 "the key is protected by a passphrase; remove it with `ssh-keygen -p -N ''`"
             ),
-            BadKey::Damaged(what) => write!(f, "the key is corrupt: {what}"),
+            BadKey::Damaged(what) => write!(
+                f,
+                "the key is corrupt: {what}; restore the file from a backup, or generate a new key \
+                 with ssh-keygen -t ed25519"
+            ),
             BadKey::Number(n, bad) => write!(f, "key {n}: {bad}"),
         }
     }

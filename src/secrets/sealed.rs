@@ -58,12 +58,24 @@ impl fmt::Display for Reason {
             Reason::Version(version) => {
                 write!(f, "unsupported format version {version:?}; only v2 is supported")
             }
-            Reason::Base64 => write!(f, "the payload is not valid base64"),
-            Reason::Short => write!(f, "the payload is too short"),
+            Reason::Base64 => write!(
+                f,
+                "the payload is not valid base64; copy the whole output of lithos crypt encrypt"
+            ),
+            Reason::Short => write!(
+                f,
+                "the payload is too short; copy the whole output of lithos crypt encrypt"
+            ),
             Reason::OtherKey(hash) => write!(f, "it was encrypted for a different key (key hash {hash})"),
-            Reason::Tampered => write!(f, "the payload is corrupt or was modified"),
-            Reason::NoNamespace => write!(f, "the decrypted payload contains no namespace"),
-            Reason::Hash(of) => write!(f, "the {of} hash does not match"),
+            Reason::Tampered => write!(
+                f,
+                "the payload is corrupt or was modified; encrypt the secret again"
+            ),
+            Reason::NoNamespace => write!(
+                f,
+                "the decrypted payload contains no namespace; encrypt the secret again"
+            ),
+            Reason::Hash(of) => write!(f, "the {of} hash does not match; encrypt the secret again"),
             Reason::Namespace(name) => write!(
                 f,
                 "its namespace {name:?} is not allowed; add it to secrets-namespaces in the sandbox"

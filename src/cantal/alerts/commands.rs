@@ -84,12 +84,16 @@ impl Commands {
             };
             match command.spawn() {
                 Ok(child) => self.running.push((id, child, now)),
-                Err(e) => say(&id.0, format!("cannot be started: {e}")),
+                Err(e) => say(
+                    &id.0,
+                    format!("cannot be started: {e}; check `run` in alerts.yaml"),
+                ),
             }
         }
         if let lost @ 1.. = std::mem::take(&mut self.lost) {
             lines.push(format!(
-                "skipped {lost} alert notification commands because {WAITING} are already queued"
+                "skipped {lost} alert notification commands because {WAITING} are already queued; \
+                     check why the `run` command in alerts.yaml is slow"
             ));
         }
         lines

@@ -217,7 +217,10 @@ impl Gossip {
         let packet = match Packet::decode(bytes) {
             Ok(packet) => packet,
             Err(why) => {
-                let text = format!("ignoring a malformed gossip packet from {from}: {why}");
+                let text = format!(
+                    "ignoring a malformed gossip packet from {from}: {why}; check that the sender is \
+                     a cantal agent of a compatible version"
+                );
                 return self.log.push(("malformed packets", text));
             }
         };
@@ -288,7 +291,8 @@ impl Gossip {
     fn hear(&mut self, from: SocketAddr, packet: &Packet, now: Now) -> bool {
         let Some(peer) = self.peers.known_or_new(packet.me.id, true, now.steady) else {
             let text = format!(
-                "ignoring {from}: the limit of {} known nodes has been reached",
+                "ignoring {from}: the limit of {} known nodes has been reached; remove nodes that \
+                     no longer exist with cantal remove-host",
                 peers::MAX_PEERS
             );
             self.log.push(("the node limit", text));

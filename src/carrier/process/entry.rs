@@ -102,9 +102,13 @@ pub(super) fn index(
     who(carrier, application_of(image).unwrap_or_default(), request, now)?;
     let wrong = |why: String| (400, why);
     let number = |text: &str| text.parse::<usize>().ok().filter(|number| *number <= LONGEST);
-    let (offset, length) = number(offset)
-        .zip(number(length))
-        .ok_or_else(|| wrong("the image index is larger than 32 MiB".into()))?;
+    let (offset, length) = number(offset).zip(number(length)).ok_or_else(|| {
+        wrong(
+            "the image index is larger than 32 MiB; reduce the number of files, or deploy a squashfs \
+             or erofs image"
+                .into(),
+        )
+    })?;
     let mut bytes = take(&mut carrier.uploads.begun, image).unwrap_or_default();
     // After a gap it is asked for once more. Two that send the same image send the same bytes.
     let new = bytes
@@ -116,7 +120,12 @@ pub(super) fn index(
         true => put(
             &mut carrier.uploads.whole,
             image,
-            Layout::read(&String::from_utf8_lossy(&bytes)).map_err(wrong)?,
+            Layout::read(&String::from_utf8_lossy(&bytes)).map_err(|why| {
+                wrong(format!(
+                    "the uploaded list of the image's files is invalid ({why}); deploy again with the same \
+                     verwalter version as the nodes"
+                ))
+            })?,
         ),
         false => put(&mut carrier.uploads.begun, image, bytes),
     }
@@ -144,7 +153,11 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
         return Ok(Response::json(&Lacks::Description));
     };
     if layout.id != image.id {
-        return Err((400, "the image index does not match the release manifest".into()));
+        return Err((
+            400,
+            "the uploaded list of files (image index) does not match the release manifest; deploy again"
+                .into(),
+        ));
     }
     sandbox
         .permit(&layout, &record)
@@ -183,7 +196,9 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
     if !record.is_by(&who.key) || carrier.rules.who(&said.key) != Some(who) {
         return Err((
             403,
-            "the release manifest and the request are signed with different keys".into(),
+            "the release manifest and the request are signed with different keys; deploy again \
+                 with a single --key"
+                .into(),
         ));
     }
     if !who.is_owner() {
@@ -258,7 +273,11 @@ pub(super) fn follow(
         .versions
         .get(&format!("{application}/{version}"))
         .cloned();
-    let record = record.ok_or((404, "this node does not have the requested version".to_string()))?;
+    let record = record.ok_or((
+        404,
+        "this node does not have the requested version; `verwalter images` lists the deployed versions"
+            .to_string(),
+    ))?;
     let mut course = reports::course(carrier, &record);
     if record.is_configuration() {
         configuration::complete_status(carrier, &record, &mut course);

@@ -81,13 +81,19 @@ pub(super) fn answered(carrier: &mut Carrier, id: CallId, answer: io::Result<Ans
         Err(_) => Came::Silence,
         Ok(answer) => match answer.status {
             200 => learn(carrier, &ask, &answer.body, now).unwrap_or_else(|why| {
-                log::warn!("{}: {why}", ask.machine());
+                log::warn!(
+"discarding invalid deployment data from node {}: {why}; if this repeats, check the disk \
+                     and the verwalter version of that node", ask.machine());
                 Came::Wrong
             }),
             404 => Came::Nothing,
             503 => Came::Busy,
             _ => {
-                log::warn!("{}: {}", ask.machine(), remote::refusal(&answer));
+                log::warn!(
+                    "cannot fetch deployment data from node {}: {}",
+                    ask.machine(),
+                    remote::refusal(&answer)
+                );
                 Came::Silence
             }
         },
@@ -160,7 +166,8 @@ fn version(carrier: &mut Carrier, record: Record) -> Result<(), String> {
     let (said, versions) = (&record.said, &mut carrier.stock.versions);
     if record.is_configuration() && !carrier.rules.is_by_owner(&record) {
         let why = format!(
-            "rejected configuration {}: key {} is not listed under `owners` in accept.yaml",
+            "rejected configuration {}: key {} is not listed under `owners` in accept.yaml; \
+                 deploy it again with an owner's key",
             said.version, said.key
         );
         versions.decline(&record);

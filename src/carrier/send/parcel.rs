@@ -49,9 +49,12 @@ impl Parcel {
         if let Some(why) = described.excess {
             return Err(fail(&why));
         }
-        let mut layout = Layout::read(&(described.index + &described.attributes)).map_err(|e| fail(&e))?;
+        let mut layout = Layout::read(&(described.index + &described.attributes))
+            .map_err(|e| fail(&format!("these files cannot be deployed: {e}")))?;
         if is_configuration && layout.size() > LARGEST_CONFIGURATION {
-            return Err(fail(&"the configuration is larger than the limit of 32 MiB"));
+            return Err(fail(
+                &"the configuration is larger than the limit of 32 MiB; move large files into an image",
+            ));
         } else if is_configuration {
             // It is root's, whoever has checked it out, when, and with which umask.
             layout = layout.with_attributes(|file| {
@@ -153,8 +156,13 @@ impl Parcel {
             signed,
             supersedes: is_image,
         };
-        let record = Record::new(said, key)
-            .ok_or_else(|| format!("cannot sign the release with key {}", of.key.display()))?;
+        let record = Record::new(said, key).ok_or_else(|| {
+            format!(
+                "cannot sign the release with key {}; use an OpenSSH ed25519 private key without a \
+                 passphrase",
+                of.key.display()
+            )
+        })?;
         Ok((Record::read(&record.text)?, layout))
     }
 }

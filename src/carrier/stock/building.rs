@@ -347,7 +347,10 @@ impl Building {
     /// Removes what is there of it.
     pub fn abandon(&self) {
         if let Err(e) = self.images.remove_all(self.temporary()) {
-            log::warn!("{}: {e}", self.path().display());
+            log::warn!(
+                "cannot remove the temporary image files in {}: {e}",
+                self.path().display()
+            );
         }
     }
 }

@@ -125,9 +125,10 @@ impl Installer {
 fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<(), String> {
     let image = record.image();
     let found = stock.path(&image.name).zip(rules.directories().get(name));
-    let ((from, target), layout) = found
-        .zip(stock.layouts.get(image))
-        .ok_or("the image index is missing")?;
+    let ((from, target), layout) = found.zip(stock.layouts.get(image)).ok_or(
+        "the list of files of the received configuration is missing on this node; deploy the \
+             configuration again if this error persists",
+    )?;
     let sandboxes = Sandbox::names()
         .into_iter()
         .filter_map(|name| Sandbox::read(&name).ok());
@@ -138,7 +139,7 @@ fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<
         // Without it, it comes again.
         let _ = crate::sys::fs::remove_tree(&from);
         return Err(format!(
-            "{} was modified on disk after it was received",
+            "{} was modified on disk after it was received; it is discarded and fetched again",
             from.display()
         ));
     }

@@ -176,7 +176,9 @@ impl Keeping {
                 .args(["--delete-unused", "--versions-max", "1"])
                 .stdin(Stdio::null());
             command.args(free.into_iter().flat_map(|image| ["--only", image]));
-            self.cleaner = Some(command.spawn().map_err(|e| format!("lithos_clean: {e}"))?);
+            self.cleaner = Some(command.spawn().map_err(|e| {
+                format!("cannot start lithos_clean to remove old images: {e}; check that lithos is installed")
+            })?);
         }
         if self.cleaner.is_some() {
             self.again = Some(now + LOOK);

@@ -294,7 +294,9 @@ impl Stock {
             }
         }
         for path in old {
-            remove_tree(&path).unwrap_or_else(|e| log::warn!("{}: {e}", path.display()));
+            remove_tree(&path).unwrap_or_else(|e| {
+                log::warn!("cannot remove {}, which is no longer needed: {e}", path.display())
+            });
         }
     }
 
@@ -411,7 +413,13 @@ impl Stock {
             here.into_iter()
                 .try_for_each(|number| reader.read(number, &mut body))
         });
-        read.inspect_err(|e| log::warn!("{}: {e}", path.display())).ok()?;
+        read.inspect_err(|e| {
+            log::warn!(
+                "cannot read image {} to send it to another node: {e}",
+                path.display()
+            )
+        })
+        .ok()?;
         Some(body)
     }
 
@@ -491,7 +499,7 @@ fn load<T: DeserializeOwned + Default>(file: &Path) -> T {
     let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
     let value = value
         .transpose()
-        .inspect_err(|e| log::warn!("{}: {e}", file.display()));
+        .inspect_err(|e| log::warn!("ignoring the corrupt state file {}: {e}", file.display()));
     value.ok().flatten().unwrap_or_default()
 }
 

@@ -36,10 +36,14 @@ impl Versions {
             match read.and_then(|text| Record::read(&text)) {
                 Ok(record) if dir.join(record.name()) == path => versions.know(record),
                 Ok(_) => log::warn!(
-                    "ignoring {}: the release name in the file does not match the file name",
+                    "ignoring {}: the release name in the file does not match the file name; the \
+                         file is damaged or was renamed, so delete it",
                     path.display()
                 ),
-                Err(why) => log::warn!("{}: {why}", path.display()),
+                Err(why) => log::warn!(
+                    "ignoring the unreadable release manifest {}: {why}",
+                    path.display()
+                ),
             }
         }
         versions

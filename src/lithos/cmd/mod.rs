@@ -153,7 +153,8 @@ impl Command {
                 "the command ran out of memory; files in !Tmpfs volumes and /dev/shm count against memory-limit".into(),
             ),
             End::Unknown => {
-                Err("the command has no exit code: its container was killed, or could not be started".into())
+                Err("the command has no exit code: its container was killed, or could not be started; \
+                     see the log of the sandbox".into())
             }
         }
     }
@@ -203,12 +204,18 @@ impl Command {
     fn clean(&self) {
         let name = self.name.to_string();
         if let Err(e) = state::remove(&self.master.state_dir(), &name) {
-            complain(&format!("cannot remove the state directory of {name}: {e}\n"));
+            complain(&format!(
+                "cannot remove the state directory of {name}: {e}; the command has finished, so you \
+                 can delete the directory by hand\n"
+            ));
         }
         let record = self.master.runtime_dir.join("knots").join(format!("{name}.exit"));
         let _ = std::fs::remove_file(record);
         if let Err(e) = self.remove_group(&name) {
-            complain(&format!("cannot remove the cgroup of {name}: {e}\n"));
+            complain(&format!(
+                "cannot remove the cgroup of {name}: {e}; check whether processes of the command are \
+                 still running\n"
+            ));
         }
     }
 

@@ -59,7 +59,9 @@ fn sign(parsed: &Parsed<Opt>) -> Result<i32, String> {
         .digest()
         .map_err(|e| format!("cannot read image {name:?}: {e}"))?;
     let signature = keys.first().and_then(|key| Signature::make(key, &digest));
-    let signature = signature.ok_or("the key file contains no key that can be used for signing")?;
+    let signature = signature.ok_or(
+        "the key file contains no key that can be used for signing; use an OpenSSH ed25519 private key",
+    )?;
     let path = dir.path().join(format!("{name}.sig"));
     replace(&path, signature.to_string().as_bytes(), 0o644)
         .map_err(|e| format!("cannot write {path:?}: {e}"))?;
@@ -118,7 +120,9 @@ fn check_key(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let sealed = Sealed::parse(value.trim()).map_err(|e| format!("invalid secret: {e}"))?;
     match sealed.is_for(&key) {
         true => Ok(0),
-        false => Err("the secret was encrypted for a different key".to_string()),
+        false => Err(
+            "the secret was encrypted for a different key; encrypt it again with this public key".to_string(),
+        ),
     }
 }
 

@@ -51,7 +51,9 @@ pub fn begin() -> Vec<String> {
             remarks.push(format!("cannot intercept Ctrl-Alt-Delete, so it will reboot the host without stopping the containers: {e}"));
         }
         if let Err(e) = loopback::up() {
-            remarks.push(format!("cannot bring up the loopback interface: {e}"));
+            remarks.push(format!(
+                "cannot bring up the loopback interface: {e}; services on this host cannot use 127.0.0.1"
+            ));
         }
     }
     remarks

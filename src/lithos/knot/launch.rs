@@ -250,7 +250,13 @@ impl Launch {
         });
         match cloned {
             Err(e) => (
-                self.fail(channel.as_ref(), format!("cannot create namespaces: {e}")),
+                self.fail(
+                    channel.as_ref(),
+                    format!(
+                        "cannot create namespaces: {e}; check that lithos runs as root, and check the \
+                     limits in /proc/sys/user/max_*_namespaces"
+                    ),
+                ),
                 true,
             ),
             Ok((Fork::Child, read, write)) => {
@@ -291,7 +297,12 @@ impl Launch {
         if self.loaded.is_of_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
             let null = root.null_device();
             self.sockets.push((
-                null.map_err(|e| format!("cannot open /dev/null as standard input: {e}"))?,
+                null.map_err(|e| {
+                    format!(
+                        "cannot open /dev/null as standard input: {e}; check that devfs-dir was created \
+                     with lithos mkdev"
+                    )
+                })?,
                 0,
             ));
         }
@@ -380,7 +391,12 @@ impl Launch {
             }
             (opened, _) => opened,
         };
-        made.map_err(|e| format!("cannot open the exit status file {}: {e}", path.display()))
+        made.map_err(|e| {
+            format!(
+                "cannot open the exit status file {}: {e}; check free space and permissions in runtime-dir",
+                path.display()
+            )
+        })
     }
 
     fn inner(self, channel: Option<Passage>, made: Made) -> Inner {
@@ -437,8 +453,12 @@ impl Launch {
         let alone = channel.is_none();
         let group = scope.filter(|_| alone);
         let done = self.equip(child.pid, group).and_then(|claim| {
-            let released = nix::unistd::write(&go, b"x")
-                .map_err(|e| format!("cannot resume the container's init process after setup: {e}"));
+            let released = nix::unistd::write(&go, b"x").map_err(|e| {
+                format!(
+                    "cannot resume the container's init process after setup: {e}; it was probably \
+                     killed, so check the kernel log for the OOM killer"
+                )
+            });
             released.map(|_| claim)
         });
         let claim = match done {
@@ -470,7 +490,7 @@ impl Launch {
         let ids = &self.design.ids;
         if ids.is_mapped() {
             write_maps(pid, &ids.uid_map, &ids.gid_map, &MapMethod::Direct)
-                .map_err(|e| format!("cannot set up the user namespace: {e}"))?;
+                .map_err(|e| format!("cannot set up the user namespace: {e}; check uid-map and gid-map"))?;
         }
         if let Some(group) = group {
             group

@@ -198,7 +198,9 @@ fn content(path: &Path) -> Result<(Vec<u8>, u32), String> {
 
 fn sandbox(name: &str, master: &Master, master_path: &Path) -> Result<Sandbox, String> {
     if !super::instance::is_component(name) {
-        return Err(format!("invalid sandbox name {name:?}"));
+        return Err(format!(
+            "invalid sandbox name {name:?}: use the name of a sandbox file, without a directory or .yaml"
+        ));
     }
     let file = master.sandboxes_dir(master_path).join(format!("{name}.yaml"));
     config::read(&file).map_err(|problems| format!("sandbox {name}: {problems}"))

@@ -36,7 +36,9 @@ pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String>
     let mut problems = Vec::new();
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(known) => lifecycle.restore(known),
-        Err(e) => problems.push(format!("cannot read the last good configuration: {e}")),
+        Err(e) => problems.push(format!(
+            "cannot read the last good configuration: {e}; this preview does not use the saved copy"
+        )),
     }
     let knot = program::sibling("lithos_knot").unwrap_or_default();
     let records = Records::new(&loaded.master.runtime_dir);

@@ -207,10 +207,12 @@ impl Publisher {
             .map(|(key, index)| Metric::state(&format!("{key}.{index}")));
         metrics.extend(states);
         self.instances = instances.into_iter().map(|name| (name, None)).collect();
-        self.writer = Some(
-            Writer::open(&self.prefix, &metrics)
-                .map_err(|e| format!("cannot create the metrics files: {e}"))?,
-        );
+        self.writer = Some(Writer::open(&self.prefix, &metrics).map_err(|e| {
+            format!(
+                "cannot create the metrics files: {e}; containers keep running, but their status \
+                     is not reported to cantal and verwalter"
+            )
+        })?);
         Ok(())
     }
 }

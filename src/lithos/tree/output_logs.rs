@@ -160,7 +160,9 @@ impl OutputLogs {
 
     /// A look has come to nothing.
     fn lost(&mut self, why: &str, journal: &Journal) {
-        journal.error(&format!("cannot rotate logs: {why}"));
+        journal.error(&format!(
+            "cannot rotate logs: {why}; containers keep running, and rotation will be retried"
+        ));
         self.rotation.forget();
         self.growth.look_again(Instant::now());
     }

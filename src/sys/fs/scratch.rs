@@ -42,7 +42,7 @@ impl Scratch {
         }
         Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "cannot find an unused temporary name",
+            "cannot find an unused temporary name; remove leftover temporary files from the directory",
         ))
     }
 

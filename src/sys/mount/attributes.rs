@@ -67,7 +67,12 @@ pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
     let text = std::fs::read_to_string(path)?;
     let line = text.lines().find_map(|line| line.strip_prefix("mnt_id:"));
     let id = line.and_then(|id| id.trim().parse().ok());
-    id.ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, "the kernel does not report mount IDs"))
+    id.ok_or_else(|| {
+        io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the kernel does not report mount IDs; check that /proc is a real procfs, or use a newer kernel",
+        )
+    })
 }
 
 /// `mount(2)` replaces all flags of a mount, so those it has are read first.

@@ -96,7 +96,8 @@ fn by_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
 fn understand(answer: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result<Option<OwnedFd>> {
     let Some((text, fds)) = answer else {
         return Err(io::Error::other(
-            "the helper process that mounts the directory exited unexpectedly",
+            "the helper process that mounts the directory exited unexpectedly; check the kernel \
+                 log for the OOM killer",
         ));
     };
     if let Some(fd) = fds.into_iter().next() {

@@ -68,7 +68,10 @@ impl Journal {
 
     fn warn(&mut self, written: io::Result<()>) {
         if let Err(e) = written {
-            log::warn!("deployment log: {e}");
+            log::warn!(
+                "cannot write the deployment log: {e}; roles are still applied, but check free space \
+                 and permissions in the log directory"
+            );
             self.error = Some(format!("cannot write the deployment logs: {e}"));
         }
     }

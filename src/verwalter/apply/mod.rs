@@ -409,12 +409,20 @@ impl Apply {
         }
         let input = self.input(role, &source, &whole)?;
         let work = Work::start(&self.settings, &input, purpose, now);
-        let work = work.map_err(|e| format!("cannot start verwalter_render: {e}"))?;
+        let work = work.map_err(|e| {
+            format!(
+                "cannot start verwalter_render: {e}; the role is not applied, so check that verwalter is \
+             installed completely"
+            )
+        })?;
         if let Some(Err(e)) = work
             .fd()
             .map(|fd| self.poller.add(fd, self.token, Interest::Read))
         {
-            log::warn!("cannot poll verwalter_render: {e}");
+            log::warn!(
+                "cannot watch the process that applies a role (verwalter_render): {e}; its result may \
+                 be noticed late, so check the limits on open files and memory"
+            );
         }
         Ok(Task {
             work,

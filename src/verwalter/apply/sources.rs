@@ -95,9 +95,12 @@ impl Sources {
         };
         // Back to what the schedule says is no exception from it.
         states.hold = Some(hold).filter(|hold| hold.source != self.scheduled(role, variables, schedule));
-        self.history
-            .keep(role, &states)
-            .map_err(|e| format!("cannot save the earlier state of the role: {e}"))?;
+        self.history.keep(role, &states).map_err(|e| {
+            format!(
+                "cannot save the earlier state of the role: {e}; check free space and permissions in \
+                 the storage directory"
+            )
+        })?;
         self.holds.remove(role);
         self.holds
             .extend(states.hold.map(|hold| (role.to_string(), hold)));
@@ -141,7 +144,10 @@ impl Sources {
 
     fn keep(&self, role: &str, states: &super::records::States) {
         if let Err(e) = self.history.keep(role, states) {
-            log::warn!("role {role:?}: cannot save its state for rollbacks: {e}");
+            log::warn!(
+                "role {role:?}: cannot save its state for rollbacks: {e}; check free space and \
+                 permissions in the storage directory"
+            );
         }
     }
 }

@@ -142,7 +142,12 @@ impl Work {
         match self.child.try_wait() {
             Ok(None) => {}
             Ok(Some(status)) => return Some(self.result(status)),
-            Err(e) => return Some(Err(touched(format!("cannot wait for the process: {e}")))),
+            Err(e) => {
+                return Some(Err(touched(format!(
+                    "cannot get the exit status of verwalter_render: {e}; the role may be partly applied, \
+                 so see its deployment log"
+                ))))
+            }
         }
         if now >= self.until {
             self.end();
@@ -160,7 +165,10 @@ impl Work {
             _ => kill_group(pid, libc::SIGKILL),
         };
         if let Err(e) = sent {
-            log::warn!("cannot kill verwalter_render (process {pid}): {e}");
+            log::warn!(
+                "cannot kill verwalter_render (process {pid}): {e}; the commands of the role may \
+                 still be running, so stop that process by hand"
+            );
         }
         self.asked = self.asked.saturating_add(1);
     }

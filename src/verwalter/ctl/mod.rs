@@ -232,8 +232,9 @@ fn status(node: &mut Node, is_json: bool) -> Result<i32, String> {
 
 fn data(schedule: &Value) -> Result<Map<String, Value>, String> {
     let data = schedule.get("data").and_then(Value::as_object);
-    data.cloned()
-        .ok_or_else(|| "the response is not a valid schedule".into())
+    data.cloned().ok_or_else(|| {
+        "the response is not a valid schedule; check that the address belongs to a verwalter daemon".into()
+    })
 }
 
 fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> {
@@ -348,7 +349,9 @@ fn tell(node: &mut Node, what: &str, role: &str, on_all: bool) -> Result<i32, St
             continue;
         }
         let address = machine["primary_addr"].as_str().and_then(remote::address);
-        let told = address.ok_or("the address of this node is unknown".to_string());
+        let told = address.ok_or(
+            "the address of this node is unknown; check its status with `verwalter nodes`".to_string(),
+        );
         if let Err(e) = told.and_then(|address| node.remote.post(address, &path, &Value::Null)) {
             failed.push(format!("{name}: {e}"));
         }

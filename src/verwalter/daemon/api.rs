@@ -246,7 +246,9 @@ fn module(daemon: &Daemon, name: &str) -> Result<Response, Response> {
     let file = root
         .filter(|_| is_known)
         .and_then(|root| root.open_read(name).ok());
-    let file = file.ok_or_else(|| missing("no such WebAssembly module"))?;
+    let file = file.ok_or_else(|| {
+        missing("no such WebAssembly module; only scheduler.wasm and query.wasm in scheduler/v1 are served")
+    })?;
     Response::file("application/wasm", file).map_err(|e| Response::error(500, &e.to_string()))
 }
 

@@ -120,10 +120,12 @@ impl Carrier {
                  pass --cluster-key"
                     .into(),
             ),
-            Ok(_) if now >= self.start_at => self
-                .start(options)
-                .err()
-                .map(|e| format!("cannot start the image distribution process: {e}")),
+            Ok(_) if now >= self.start_at => self.start(options).err().map(|e| {
+                format!(
+                    "cannot start the image distribution process: {e}; this node cannot receive \
+                     deployments until it starts"
+                )
+            }),
             Ok(_) => self.error.take(),
         };
     }

@@ -40,7 +40,12 @@ impl OwnMetrics {
         let path = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute());
         let writer = path.map(|path| Writer::open(path.as_ref(), &metrics));
         let writer = writer.and_then(|writer| {
-            let complain = |e| log::warn!("cannot write metrics for cantal: {e}");
+            let complain = |e| {
+                log::warn!(
+                    "cannot write metrics for cantal: {e}; verwalter keeps running without publishing \
+                 metrics, so check the directory in CANTAL_PATH"
+                )
+            };
             writer.map_err(complain).ok()
         });
         OwnMetrics {

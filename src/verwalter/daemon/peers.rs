@@ -194,7 +194,9 @@ struct Entry {
 ///
 /// Errors: it is no such list at all.
 pub fn read(answer: &[u8], me: MachineId, port: u16) -> Result<List, String> {
-    let reply: Reply = serde_json::from_slice(answer).map_err(|e| format!("invalid peer list: {e}"))?;
+    let reply: Reply = serde_json::from_slice(answer).map_err(|e| {
+        format!("invalid peer list: {e}; check that --cantal is the address of a cantal agent")
+    })?;
     let entries = reply
         .peers
         .into_iter()

@@ -103,7 +103,11 @@ impl Daemon {
             Some(Question::Schedule(from)) => {
                 let schedule = answer.and_then(|body| Schedule::read(&body));
                 if let Err(e) = &schedule {
-                    log::warn!("cannot fetch the schedule from {}: {e}", self.name_of(from));
+                    log::warn!(
+                        "cannot fetch the schedule from {}: {e}; this node keeps its current schedule \
+                         and will try again",
+                        self.name_of(from)
+                    );
                 }
                 self.network.fetched(from, schedule.ok().map(Rc::new), now.steady);
             }
@@ -152,7 +156,10 @@ fn unpacked(answer: Answer) -> Result<Vec<u8>, String> {
     let mut packed = GzDecoder::new(&*answer.body).take(MAX_SIZE as u64 + 1);
     let size = packed.read_to_end(&mut body).map_err(|e| e.to_string())?;
     match size > MAX_SIZE {
-        true => Err("the response is too large".into()),
+        true => Err(format!(
+            "the decompressed response exceeds the limit of {} MiB",
+            MAX_SIZE >> 20
+        )),
         false => Ok(body),
     }
 }

@@ -179,7 +179,11 @@ impl Logs {
             });
         };
         if matches!(stream, Stream::Role(role) if !is_role_name(role)) {
-            let text = format!("invalid role name {:?}", stream.folder());
+            let text = format!(
+                "invalid role name {:?}: use 1 to 200 bytes, no `/` or control characters, and do not \
+                 start with a dot",
+                stream.folder()
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         let (segment, file) = segment::text(root, stream.folder(), full, Date::now())?;

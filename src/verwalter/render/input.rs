@@ -57,7 +57,13 @@ impl Input {
         }
         let role = text(&variables, "role")?;
         if !is_role_name(&role) {
-            return refuse(exit::ARGUMENTS, format!("invalid role name {role:?}"));
+            return refuse(
+                exit::ARGUMENTS,
+                format!(
+                    "invalid role name {role:?}: use 1 to 200 bytes, no `/` or control characters, and do \
+                 not start with a dot"
+                ),
+            );
         }
         let version = text(&variables, "verwalter_version")?;
         if version != VERSION {

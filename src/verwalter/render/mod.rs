@@ -147,12 +147,18 @@ fn queue(logs: &Logs, input: &Input) -> Result<Lock, Refusal> {
             Ok(None) if Instant::now() < end => thread::sleep(Duration::from_millis(100)),
             Ok(None) => {
                 let text = format!(
-                    "timed out after {QUEUE:?} waiting for another process to finish rendering role {role:?}"
+                    "timed out after {QUEUE:?} waiting for another process to finish rendering \
+                         role {role:?}; try again when that process has exited"
                 );
                 return refuse(exit::ARGUMENTS, text);
             }
             Ok(Some(held)) => return Ok(held),
-            Err(e) => return refuse(exit::LOGS, format!("cannot lock role {role:?}: {e}")),
+            Err(e) => {
+                return refuse(
+                    exit::LOGS,
+                    format!("cannot lock role {role:?}: {e}; check that its template directory is readable"),
+                )
+            }
         }
     }
 }

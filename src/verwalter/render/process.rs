@@ -50,7 +50,8 @@ impl Runner {
         let program = find(name)?;
         if Instant::now() >= self.end {
             return Err(format!(
-                "{name}: not started because the commands of the role reached their timeout of {:?}",
+                "{name}: not started because the commands of the role reached their timeout of \
+                     {:?}; raise it with --time-limit",
                 self.limit
             ));
         }
@@ -122,7 +123,9 @@ fn reap(pid: i32) -> Result<Option<Status>, String> {
         nohang: true,
         ..WaitOptions::default()
     };
-    let ended = process::wait(Some(pid), options).map_err(|e| format!("cannot wait for the process: {e}"))?;
+    let ended = process::wait(Some(pid), options).map_err(|e| {
+        format!("cannot get the exit status of the command: {e}; the role may be partly applied")
+    })?;
     Ok(ended.map(|(_, status)| status))
 }
 

@@ -41,7 +41,13 @@ pub fn keep(storage: &Path, schedule: &Schedule, now: Date) -> Result<(), String
         let mut files = missing.iter().map(|name| dir.join(format!("{name}{ENDING}")));
         files.try_for_each(|file| replace(&file, &packed, disk::MODE))
     });
-    done.map_err(|e| format!("cannot back up the schedule to {}: {e}", dir.display()))?;
+    done.map_err(|e| {
+        format!(
+            "cannot back up the schedule to {}: {e}; scheduling continues, but check free space and \
+         permissions in that directory",
+            dir.display()
+        )
+    })?;
     for (kind, count) in KINDS {
         let old: Vec<String> = names(storage)
             .into_iter()

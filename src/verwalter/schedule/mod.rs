@@ -81,7 +81,8 @@ impl Schedule {
         if schedule.stamp.hash != envelope.hash {
             let (is, claims) = (&schedule.stamp.hash, shorten(&envelope.hash));
             return Err(format!(
-                "the schedule declares hash {claims:?}, but its data has hash {is}"
+                "the schedule declares hash {claims:?}, but its data has hash {is}; it is corrupt \
+                     or was edited"
             ));
         }
         Ok(schedule)

@@ -56,7 +56,8 @@ impl Frame {
         let Some(length) = length.filter(|_| text.len() <= MAX_SIZE) else {
             let limit = MAX_SIZE >> 20;
             return Err(io::Error::other(format!(
-                "a message for the scheduler process exceeds the limit of {limit} MiB"
+                "a message for the scheduler process exceeds the limit of {limit} MiB; reduce the \
+                     size of the schedule or of the runtime metadata"
             )));
         };
         let mut bytes = Vec::with_capacity(HEAD + text.len());
@@ -77,7 +78,8 @@ impl Frame {
         let wrong = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "unknown message from the scheduler process",
+                "unknown message from the scheduler process; restart verwalter if it was \
+                     upgraded, otherwise report this as a bug",
             )
         };
         if length == 0 || length > MAX_SIZE + 1 {

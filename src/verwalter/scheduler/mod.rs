@@ -335,7 +335,13 @@ impl Scheduler {
         });
         match started {
             Ok(process) => self.loading = Some((process, now)),
-            Err(e) => self.refused(now, format!("cannot start the scheduler process: {e}")),
+            Err(e) => self.refused(
+                now,
+                format!(
+                    "cannot start the scheduler process: {e}; verwalter will try again, but check the \
+                 limits on processes, open files and memory"
+                ),
+            ),
         }
     }
 
@@ -356,7 +362,11 @@ impl Scheduler {
                     let limit = seconds(self.limits);
                     self.refused(
                         now,
-                        format!("loading the scheduler and the runtime metadata timed out after {limit} s"),
+                        format!(
+                            "loading the scheduler and the runtime metadata timed out after {limit} \
+                             s; check for an endless loop in the scheduler, or a file system that \
+                             does not respond"
+                        ),
                     );
                 }
                 Ok(None) => return,
@@ -404,9 +414,12 @@ impl Scheduler {
                     self.shown.runtime = String::new();
                 }
             }
-            Kind::Run | Kind::Preview | Kind::Result => {
-                self.refused(now, "unexpected message from the scheduler process".into())
-            }
+            Kind::Run | Kind::Preview | Kind::Result => self.refused(
+                now,
+                "unexpected message from the scheduler process; restart verwalter if it was \
+                     upgraded, otherwise report this as a bug"
+                    .into(),
+            ),
         }
     }
 
@@ -460,7 +473,15 @@ impl Scheduler {
     fn report(&mut self, now: u64, frame: &Frame) -> Option<Event> {
         let report: Report = match serde_json::from_str(&frame.text) {
             Ok(report) => report,
-            Err(e) => return self.failed(now, &format!("invalid response from the scheduler process: {e}")),
+            Err(e) => {
+                return self.failed(
+                    now,
+                    &format!(
+                        "invalid response from the scheduler process: {e}; restart verwalter if it was \
+                 upgraded, otherwise report this as a bug"
+                    ),
+                )
+            }
         };
         self.shown.log = report.log;
         let Some(data) = report.schedule else {

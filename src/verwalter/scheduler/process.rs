@@ -187,7 +187,9 @@ impl Process {
             Some(signal) => format!(
                 "the scheduler process was killed by signal {signal}; it crashed or ran out of memory"
             ),
-            None => format!("the scheduler process exited with code {code}"),
+            None => format!(
+                "the scheduler process exited with code {code}; see the log of verwalter for the cause"
+            ),
         }
     }
 

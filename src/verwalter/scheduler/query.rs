@@ -65,7 +65,9 @@ impl<T> Queries<T> {
             (Kind::Run, &text),
             now,
         );
-        let process = begun.map_err(|e| format!("cannot start the process for {FILE}: {e}"))?;
+        let process = begun.map_err(|e| {
+            format!("cannot start the process for {FILE}: {e}; check the process and memory limits")
+        })?;
         self.running.push((what, process));
         Ok(())
     }

@@ -20,12 +20,14 @@ pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<C
     };
     let netns = File::open(format!("/proc/{init}/ns/net"))
         .map_err(|e| format!("cannot open the container's network namespace: {e}"))?;
-    let claim = attachment
-        .connect(netns.as_fd())
-        .map_err(|e| format!("cannot set up the container's network: {e}"))?;
+    let claim = attachment.connect(netns.as_fd()).map_err(|e| {
+        format!("cannot set up the container's network: {e}; check bridged-network in the sandbox file")
+    })?;
     let (words, unknown) = network::arguments(hook, attachment.address.ip);
     for name in unknown {
-        let text = format!("after-setup-command: unknown variable @{{{name}}}");
+        let text = format!(
+            "after-setup-command: unknown variable @{{{name}}}; correct the command in the sandbox file"
+        );
         report.say(Level::Warn, &text);
     }
     let stderr = std::io::stderr();
@@ -44,7 +46,8 @@ pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, repo
         Ok(Some(other)) => {
             let other = other.map(|byte| format!("{byte:02x}")).join(":");
             let text = format!(
-                "{name}: IP address conflict: {ip} is also used by the host with MAC address {other}"
+                "{name}: IP address conflict: {ip} is also used by the host with MAC address \
+                     {other}; change one of the two addresses"
             );
             report.say(Level::Error, &text);
         }
@@ -52,7 +55,10 @@ pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, repo
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NetworkDown) => {}
         Err(e) => report.say(
             Level::Warn,
-            &format!("{name}: cannot announce its IP address {ip} on the network: {e}"),
+            &format!(
+                "{name}: cannot announce its IP address {ip} on the network: {e}; the container keeps \
+                 running, but other hosts may not reach it until their ARP caches expire"
+            ),
         ),
     }
 }

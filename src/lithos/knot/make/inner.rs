@@ -89,7 +89,9 @@ impl Inner {
             // An earlier death of the parent sends no signal.
             let tree = self.init.channel.as_ref().map(AsFd::as_fd);
             if tree.is_some_and(poll::has_hung_up) {
-                return Err(io::Error::other("the container's parent process has exited"));
+                return Err(io::Error::other(
+                    "the supervisor or lithos cmd exited while the container was starting",
+                ));
             }
         }
         Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])

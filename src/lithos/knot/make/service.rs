@@ -124,7 +124,10 @@ fn become_service(
             let program = program.insert(words);
             if process.seccomp {
                 if let Err(e) = profile::install() {
-                    return ("cannot install the seccomp filter".into(), e);
+                    return (
+                        "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
+                        e,
+                    );
                 }
             }
             (format!("cannot execute {:?}", process.program), program.exec())

@@ -95,7 +95,7 @@ fn split(name: &str) -> io::Result<(&str, &str)> {
         Some((sandbox, instance)) if plain(sandbox) && plain(instance) => Ok((sandbox, instance)),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
-            format!("invalid container name {name:?}"),
+            format!("invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"),
         )),
     }
 }
@@ -128,7 +128,8 @@ pub fn make_directory(directory: &Directory) -> io::Result<()> {
     let fd = at::open_dir(place.dir(), place.name)?;
     if !directory.always && !at::list(fd.as_fd())?.is_empty() {
         return Err(io::Error::other(
-            "another process replaced the directory while it was being created",
+            "another process replaced the directory while it was being created; check whether \
+                 another container writes to its parent directory",
         ));
     }
     let here = OsStr::new(".");

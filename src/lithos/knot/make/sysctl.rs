@@ -54,7 +54,8 @@ impl Settings {
         process::wait(Some(child.pid), WaitOptions::default())?;
         done.unwrap_or_else(|| {
             Err(io::Error::other(
-                "sysctls: the helper process that sets them was killed",
+                "sysctls: the helper process that sets them was killed; check the kernel log for \
+                     the OOM killer",
             ))
         })
     }

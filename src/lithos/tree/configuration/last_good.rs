@@ -41,7 +41,12 @@ pub fn rotation(runtime: &Path, mut rules: Rules, readings: &Readings) -> (Rules
             true => Ok(()),
             false => replace(&path, &now, 0o600),
         });
-    let failed = |e: io::Error| format!("cannot save the last good log rotation settings: {e}");
+    let failed = |e: io::Error| {
+        format!(
+            "cannot save the last good log rotation settings: {e}; check free space and permissions in \
+         runtime-dir"
+        )
+    };
     (rules, written.err().map(failed))
 }
 

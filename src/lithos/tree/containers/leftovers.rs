@@ -39,13 +39,19 @@ pub struct Leftovers {
 impl Leftovers {
     /// Removes those of one container. Errors: a line for the log.
     pub fn clean(&mut self, name: &str, for_good: bool) -> Result<(), String> {
-        let state = self
-            .remove_state(name)
-            .map_err(|e| format!("cannot remove the state directory of {name}: {e}"));
+        let state = self.remove_state(name).map_err(|e| {
+            format!(
+                "cannot remove the state directory of {name}: {e}; the container has exited, but its \
+                 temporary files remain under state-dir"
+            )
+        });
         let group = match for_good {
-            true => self
-                .remove_last_group(name)
-                .map_err(|e| format!("cannot remove the cgroup of {name}: {e}")),
+            true => self.remove_last_group(name).map_err(|e| {
+                format!(
+                    "cannot remove the cgroup of {name}: {e}; check whether processes of the \
+                     container are still running"
+                )
+            }),
             false => Ok(()),
         };
         state.and(group)
@@ -161,7 +167,10 @@ impl Leftovers {
                 Ok(()) => remarks.push(format!(
                     "removed the state directory of {name}, which is not running"
                 )),
-                Err(e) => remarks.push(format!("cannot remove the state directory of {name}: {e}")),
+                Err(e) => remarks.push(format!(
+                    "cannot remove the state directory of {name}: {e}; the container is not running, \
+                     so you can delete the directory by hand"
+                )),
             }
         }
         if let Some(pid) = self.other_tree() {
@@ -176,7 +185,10 @@ impl Leftovers {
         let (scopes, others) = scopes.unwrap_or_default();
         for name in scopes.iter().filter(|name| !is_kept(name)) {
             if let Err(e) = self.remove_group(name) {
-                remarks.push(format!("cannot remove the cgroup of {name}: {e}"));
+                remarks.push(format!(
+                    "cannot remove the cgroup of {name}: {e}; check whether processes of the \
+                     container are still running"
+                ));
             }
         }
         remarks.extend(

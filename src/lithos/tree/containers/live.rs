@@ -109,7 +109,11 @@ impl Live {
             match channel.receive() {
                 Ok(Some((packet, _))) => match message::parse(&packet) {
                     Some(message) => events.extend(self.take(name, message, journal)),
-                    None => journal.warn(&format!("{name}: its lithos_knot sent an unknown message")),
+                    None => journal.warn(&format!(
+                        "{name}: ignoring an unknown message from the container's init process \
+                         (lithos_knot); the container is not affected, but check that all lithos \
+                         programs are of the same version"
+                    )),
                 },
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 Ok(None) | Err(_) => self.channel = None,

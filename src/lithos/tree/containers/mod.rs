@@ -170,7 +170,8 @@ impl Containers {
             self.lives.remove(name);
             events.push(self.not_started(
                 name,
-                "the helper process that starts the container exited unexpectedly",
+                "the helper process that starts the container exited unexpectedly; check the \
+                     sandbox's log, and the kernel log for the OOM killer",
                 journal,
             ));
         }
@@ -318,7 +319,9 @@ impl Containers {
     fn after_signal(&self, name: &str, sent: io::Result<()>, journal: &Journal) {
         match sent {
             Err(e) if e.raw_os_error() != Some(libc::ESRCH) => {
-                journal.error(&format!("cannot stop {name}: {e}"));
+                journal.error(&format!(
+                    "cannot stop {name}: {e}; the container may still be running, so check with lithos ps"
+                ));
             }
             _ => self.leftovers.thaw(name),
         }
@@ -333,14 +336,21 @@ impl Containers {
             ..record
         };
         if let Err(e) = self.records.write(&record) {
-            journal.error(&format!("cannot write the container record of {name}: {e}"));
+            journal.error(&format!(
+                "cannot write the container record of {name}: {e}; the container keeps running, but a \
+                 restarted supervisor uses this file to find it, so check free space and permissions \
+                 in runtime-dir"
+            ));
         }
     }
 
     /// Removes what is left of a container.
     pub fn clean(&mut self, name: &str, for_good: bool, journal: &Journal) {
         if let Err(e) = self.records.remove(name) {
-            journal.warn(&format!("cannot remove the container record of {name}: {e}"));
+            journal.warn(&format!(
+                "cannot remove the container record of {name}: {e}; the container has exited, so you \
+                 can delete the file from knots/ in runtime-dir"
+            ));
         }
         if let Err(e) = self.leftovers.clean(name, for_good) {
             journal.warn(&e);
@@ -386,7 +396,11 @@ impl Containers {
         let lost: Vec<(String, i32)> = inits.filter(|(name, _)| !self.records.has(name)).collect();
         for (name, _) in &lost {
             if let Err(e) = self.records.prepare(name) {
-                journal.error(&format!("cannot create the container record of {name}: {e}"));
+                journal.error(&format!(
+                    "cannot create the container record of {name}: {e}; the container keeps running, \
+                     but a restarted supervisor uses this file to find it, so check free space and \
+                     permissions in runtime-dir"
+                ));
             }
         }
         lost

@@ -158,7 +158,10 @@ impl Supervisor {
         let ready = match poll::wait(&fds, self.deadline()) {
             Ok(ready) => ready,
             Err(e) => {
-                self.journal.error(&format!("poll failed: {e}"));
+                self.journal.error(&format!(
+                    "the supervisor cannot wait for events (poll failed: {e}); containers keep \
+                     running while it retries, but check the limits on open files and memory"
+                ));
                 // No loop without pause, whatever is wrong.
                 std::thread::sleep(Duration::from_millis(100));
                 return vec![Ready::Signal];
@@ -346,8 +349,11 @@ impl Supervisor {
         self.logs.set(rules, &self.loaded.master);
         let actions = self.lifecycle.configure(&read.readings, monotonic::millis());
         if let Err(e) = last_good::write(runtime, &self.lifecycle) {
-            self.journal
-                .error(&format!("cannot save the last good configuration: {e}"));
+            self.journal.error(&format!(
+                "cannot save the last good configuration: {e}; the new configuration is active, \
+                     but a restarted supervisor cannot fall back to it, so check free space and \
+                     permissions in runtime-dir"
+            ));
         }
         // `lithos_switch --wait` reads the instance states as soon as it sees the report.
         self.publish();
@@ -361,8 +367,11 @@ impl Supervisor {
         };
         for (sandbox, line) in &read.history {
             if let Err(e) = history::append(dir, sandbox, line) {
-                self.journal
-                    .error(&format!("cannot write the deployment history of {sandbox}: {e}"));
+                self.journal.error(&format!(
+                    "cannot write the deployment history of {sandbox}: {e}; lithos clean uses \
+                         this history to decide which images to keep, so check free space and \
+                         permissions in config-log-dir"
+                ));
             }
         }
     }
@@ -371,7 +380,8 @@ impl Supervisor {
     fn answer(&self, answer: &Report) {
         if let Err(e) = report::write(&self.loaded.master.runtime_dir, answer) {
             self.journal.warn(&format!(
-                "cannot report the result of this reload to lithos switch: {e}"
+                "cannot report the result of this reload to lithos switch: {e}; that command may \
+                     time out, so check free space and permissions in runtime-dir"
             ));
         }
     }

@@ -63,8 +63,11 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
         // Whatever the starter left open would be kept open by us for years. Nothing of ours is open yet.
         close_from(3).map_err(|e| fatal(format!("cannot close inherited file descriptors: {e}")))?;
     }
-    let signals =
-        Signals::with_hangup(&SIGNALS).map_err(|e| fatal(format!("cannot set up signal handling: {e}")))?;
+    let signals = Signals::with_hangup(&SIGNALS).map_err(|e| {
+        fatal(format!(
+            "cannot set up signal handling: {e}; check the limits on open files and memory"
+        ))
+    })?;
     if !nix::unistd::geteuid().is_root() {
         return Err(fatal("lithos_tree must be run as root".into()));
     }
@@ -75,7 +78,11 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
         Vec::new()
     };
     let program = program::own().map_err(fatal)?;
-    recover_from_faults(&program).map_err(|e| fatal(format!("cannot set up signal handling: {e}")))?;
+    recover_from_faults(&program).map_err(|e| {
+        fatal(format!(
+            "cannot set up signal handling: {e}; check the limits on open files and memory"
+        ))
+    })?;
     let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
     let missing = require(&loaded.master, state.is_some())?;
     // The variable tells a reload from a first start, since the state itself may be unreadable.
@@ -86,7 +93,10 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     let pid_file = pid_file(&loaded.master, state.as_ref()).map_err(fatal)?;
     begun.iter().for_each(|remark| journal.warn(remark));
     if let Err(e) = log::umask::publish(&loaded.master.runtime_dir) {
-        journal.error(&format!("cannot save the log umask for lithos cmd: {e}"));
+        journal.error(&format!(
+            "cannot save the log umask for lithos cmd: {e}; log files that lithos cmd creates may get \
+             different permissions, so check free space and permissions in runtime-dir"
+        ));
     }
     let problems = remark.iter().chain(&missing);
     problems.for_each(|problem| journal.error(problem));

@@ -154,7 +154,8 @@ fn add_unrecorded(findings: &mut Findings, seen: Vec<KnotLike>) {
         };
         names.insert(like.name.clone());
         findings.remarks.push(format!(
-            "found running container {} (pid {}) without a container record",
+            "found running container {} (pid {}) without a container record; it was identified \
+                 from its process instead",
             like.name, like.pid
         ));
         let found = Found {
@@ -182,7 +183,10 @@ fn settled(master: &Path, knot: &Path, patience: Duration, remarks: &mut Vec<Str
         return seen;
     }
     remarks.extend(ended.iter().map(|KnotLike { name, pid, .. }| {
-        format!("{name} (pid {pid}) was killed because its setup took more than {patience:?}")
+        format!(
+            "{name} (pid {pid}) was killed because its setup took more than {patience:?}; check that \
+             the file systems of its image and volumes respond"
+        )
     }));
     // A container that one of them has let go is there now.
     look()

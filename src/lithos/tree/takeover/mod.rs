@@ -20,7 +20,10 @@ use crate::sys::monotonic;
 pub fn restore(lifecycle: &mut Lifecycle, runtime: &Path, journal: &Journal) {
     match last_good::read(runtime) {
         Ok(known) => lifecycle.restore(known),
-        Err(e) => journal.error(&format!("cannot read the last good configuration: {e}")),
+        Err(e) => journal.error(&format!(
+            "cannot read the last good configuration: {e}; a sandbox with invalid files has no saved \
+             configuration to fall back to, so check the files with lithos check"
+        )),
     }
 }
 
@@ -45,7 +48,10 @@ pub fn adopt(
     lifecycle.figures.unknown = findings.strays.len() as u64;
     for name in &findings.stale {
         if let Err(e) = containers.records().remove(name) {
-            journal.warn(&format!("cannot remove the container record of {name}: {e}"));
+            journal.warn(&format!(
+                "cannot remove the container record of {name}: {e}; the container has exited, so you \
+                 can delete the file from knots/ in runtime-dir"
+            ));
         }
     }
     let adopted = findings.adopted.into_iter();
@@ -78,7 +84,9 @@ fn adopt_one(
     }
     if let Err(e) = former::rename_files(containers.states(), containers.records().dir(), &name) {
         journal.warn(&format!(
-            "cannot rename the state files of adopted container {name}: {e}"
+            "container {name} was taken over from the previous supervisor and stays supervised, \
+                 but its files {name}~* in state-dir and runtime-dir cannot be renamed: {e}; restart \
+                 the container to recreate them"
         ));
     }
     Some((name, pid))

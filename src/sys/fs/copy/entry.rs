@@ -67,7 +67,8 @@ impl<'a> Writer<'a> {
         let stat = at::fstat(source.as_fd())?;
         if stat.kind() != Kind::File {
             return Err(io::Error::other(
-                "the file was replaced while it was being copied",
+                "the file was replaced while it was being copied; try again when nothing is \
+                     writing to it",
             ));
         }
         let mut copy = File::from(displace(to, || {

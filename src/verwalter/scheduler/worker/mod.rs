@@ -295,7 +295,10 @@ fn run(environment: &mut Environment, asked: &Frame, link: &mut Link) -> io::Res
 }
 
 fn missing() -> io::Error {
-    io::Error::other("the file descriptors from the verwalter daemon are missing")
+    io::Error::other(
+        "the file descriptors from the verwalter daemon are missing; this internal process cannot be \
+         started by hand",
+    )
 }
 
 impl Link {

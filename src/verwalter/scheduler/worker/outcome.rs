@@ -78,7 +78,8 @@ pub fn answers_of(value: Value) -> Result<Answers, String> {
     };
     match canonical::text(&answers).len() > MAX_ANSWERS {
         true => Err(format!(
-            "the responses to actions exceed the limit of {} KiB",
+            "the responses to actions exceed the limit of {} KiB; make the scheduler return \
+                 shorter responses",
             MAX_ANSWERS >> 10
         )),
         false => Ok(answers.into_iter().collect()),

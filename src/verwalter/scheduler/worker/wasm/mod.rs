@@ -122,7 +122,10 @@ impl Module {
         let written = self
             .memory
             .write(&mut *store, at as u32 as usize, input.as_bytes());
-        written.map_err(|_| "`alloc` returned an address outside the memory of the module")?;
+        written.map_err(|_| {
+            "`alloc` returned an address outside the memory of the module; fix that function in the \
+             WebAssembly module"
+        })?;
         let result = function
             .call(&mut *store, (at, length))
             .map_err(|e| explain(e, store))?;
