@@ -43,10 +43,10 @@ render() { run --separate-stderr verwalter_render --config-dir conf --log-dir lo
 index() { sed -n 's/.*\]},\(.*\)]$/\1/p' log/.index/latest; }
 # Ended; whether somebody has noticed does not matter.
 gone() { ! grep -qs '^State:[[:space:]]*[^[:space:]ZX]' "/proc/$(cat out/pid)/status"; }
-as_root() { [ "$(id -u)" = 0 ] || skip 'calls sudo as another user'; }
 
+# For any other user, the renderer calls sudo.
+# bats test_tags=root
 @test "a role is rendered and its command run; log and index tell about it (§18, 66)" {
-    as_root
     printf 12345 > out/web.log
     render
     [ "$status" -eq 0 ]
@@ -69,8 +69,9 @@ YAML
     [ -z "$(ls -A tmp)" ]
 }
 
+# For any other user, the renderer calls sudo.
+# bats test_tags=root
 @test "a role that is gone has empty lists and objects, or commands of its own" {
-    as_root
     render
     grep -q http: out/web.yaml
     render --remove
