@@ -288,5 +288,5 @@ LUA
     run -1 ctl action b balance
     [[ $output == *'unknown role "b"'* ]]
     run -0 ctl action a balance
-    [[ $output == *'the schedule did not change' ]]
+    [[ $output == *'the schedule did not change; either nothing needed to change or the scheduler ignores this action' ]]
 }

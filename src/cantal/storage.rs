@@ -214,7 +214,10 @@ impl Storage {
                     return None;
                 }
                 Ok(Err(why)) => why,
-                Err(_) => lost(&self.file, &"the writer process exited unexpectedly"),
+                Err(_) => lost(
+                    &self.file,
+                    &"the writer process exited unexpectedly (check the kernel log for the OOM killer)",
+                ),
             };
             // They are tried again at the next look.
             self.peers = SavedPeers::default();

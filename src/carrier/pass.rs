@@ -133,8 +133,12 @@ mod tests {
         let pass = sign(&keys[0], "PUT", "/v1/x", b"5", 1000).unwrap();
         assert_eq!(ask(&pass, "/v1/x", b"5", 1000), Ok("test-key".into()));
         assert_eq!(ask(&pass, "/v1/x", b"5", 1060), Ok("test-key".into()));
-        assert!(ask(&pass, "/v1/x", b"6", 1000).unwrap_err().contains("modified in transit"));
-        assert!(ask(&pass, "/v1/y", b"5", 1000).unwrap_err().contains("modified in transit"));
+        assert!(ask(&pass, "/v1/x", b"6", 1000)
+            .unwrap_err()
+            .contains("modified in transit"));
+        assert!(ask(&pass, "/v1/y", b"5", 1000)
+            .unwrap_err()
+            .contains("modified in transit"));
         assert!(ask(&pass.replace("1060", "2060"), "/v1/x", b"5", 1000).is_err());
         assert!(ask(&pass, "/v1/x", b"5", 1120)
             .unwrap_err()

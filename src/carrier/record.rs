@@ -101,7 +101,11 @@ impl Record {
         }
         let (line, rest) = text.split_once('\n').unwrap_or_default();
         if rest.trim_end_matches('\n').contains('\n') || rest.is_empty() {
-            return Err("invalid release manifest: expected two lines".into());
+            return Err(
+                "invalid release manifest: expected two lines (the release and its signature); deploy \
+                 the release again with `verwalter deploy`"
+                    .into(),
+            );
         }
         let value: Value =
             serde_json::from_str(line).map_err(|e| format!("invalid release manifest: {e}"))?;
@@ -183,7 +187,8 @@ fn plain(variable: &str, value: &Value) -> Result<(), String> {
                      digits, spaces and ._/:@+,=~-"
                 )),
                 None if text.len() > LONGEST_TEXT => Err(format!(
-                    "variable {variable:?} is longer than {LONGEST_TEXT} bytes"
+                    "variable {variable:?} is longer than {LONGEST_TEXT} bytes; shorten it, or put the \
+                     value in a file in the image"
                 )),
                 None => Ok(()),
             }
@@ -216,12 +221,17 @@ fn check(said: &Said) -> Result<(), String> {
         ));
     }
     let [image] = &said.images[..] else {
-        return Err("invalid release manifest: expected exactly one image".into());
+        return Err(
+            "invalid release manifest: expected exactly one image; deploy again with the same verwalter \
+             version as the nodes"
+                .into(),
+        );
     };
     let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
     if !is_id || image.name != image_name(&said.application, &image.id) {
         return Err(format!(
-            "invalid image name {:?}: it must consist of the application name and the image ID",
+            "invalid image name {:?}: it must consist of the application name and the image ID; deploy \
+             again with `verwalter deploy`",
             image.name
         ));
     }
@@ -333,7 +343,8 @@ pub(super) mod tests {
         assert!(refused(&|said| said.images[0].name = "../x".into()).contains("invalid image name"));
         assert!(refused(&|said| said.images[0].id = "../x".into()).contains("invalid image name"));
         assert!(refused(&|said| said.images.clear()).contains("one image"));
-        assert!(refused(&|said| said.directories.push("..".into())).contains("invalid configuration directory name"));
+        assert!(refused(&|said| said.directories.push("..".into()))
+            .contains("invalid configuration directory name"));
         assert!(refused(&|said| said.format = 2).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
             assert!(Record::read(text).is_err(), "{text:?}");

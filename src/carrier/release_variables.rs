@@ -48,12 +48,15 @@ fn check(record: &Record, name: &str, value: &Value) -> Result<(), String> {
     }
     if name == "image" && value.as_str() != Some(&record.image().name) {
         return Err(format!(
-            "it must name the uploaded image, {}",
+            "it must name the uploaded image, {}; omit this variable or set it to that name",
             record.image().name
         ));
     }
     if PROCESS_TABLES.contains(&name) {
-        let processes = value.as_object().ok_or("it must be a table of processes")?;
+        let processes = value.as_object().ok_or(
+            "it must be a table of processes; set a single value instead, as in --set \
+             daemons/PROCESS/KEY=VALUE",
+        )?;
         for (process, settings) in processes {
             check_process(&record.said.application, process, settings)?;
         }
@@ -67,7 +70,9 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
     let is_plain_path =
         |text: &str| text.bytes().all(is_path_byte) && text.split('/').all(|part| part != "..");
     if name.is_empty() || name.contains('/') || !is_plain_path(name) {
-        return Err(format!("{name:?} is not a valid process name"));
+        return Err(format!(
+            "{name:?} is not a valid process name; use only letters, digits and ._@+=~-"
+        ));
     }
     if settings
         .get("config")
@@ -93,9 +98,9 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
 fn check_strings(application: &str, value: &Value) -> Result<(), String> {
     match value {
         // Nodes fetch, keep and wait for every image that the variables of a role name.
-        Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => {
-            Err(format!("{text} is an image of another application"))
-        }
+        Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => Err(
+            format!("{text} is an image of another application; use an image of {application}"),
+        ),
         Value::String(text) if adds_yaml_key(text) => Err(format!(
             "{text:?} would add a key to a rendered YAML mapping; remove the comma or the colon after it"
         )),

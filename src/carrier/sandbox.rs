@@ -128,7 +128,8 @@ impl Sandbox {
         };
         if get("image_dir_levels", &LEVELS)?.is_some_and(|levels| levels != Value::Number(1)) {
             return Err(format!(
-                "{}: deploying images is not supported with nested image directories (image-dir-levels)",
+                "{}: deploying images is not supported with nested image directories \
+                 (image-dir-levels); set image-dir-levels to 1, or copy the images yourself",
                 path.display()
             ));
         }

@@ -23,9 +23,9 @@ pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String>
     };
     let read = handover::claim(number).and_then(|fd| handover::read_text(fd, LARGEST));
     let state = read.and_then(|text| Ok(serde_json::from_slice(&text)?));
-    state
-        .map(Some)
-        .map_err(|e| format!("cannot read the state saved before the reload: {e}"))
+    state.map(Some).map_err(|e| {
+        format!("cannot read the state saved before the reload: {e}; continuing as after a fresh start")
+    })
 }
 
 /// Executes `program` in place of this one, with the same arguments and environment but for the variables in

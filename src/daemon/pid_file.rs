@@ -31,7 +31,11 @@ impl PidFile {
         match claim(path, program) {
             Ok(Ok(lock)) => Ok(PidFile { lock, program }),
             Ok(Err(pid)) => Err(runs(program, pid, path)),
-            Err(e) => Err(format!("cannot use PID file {}: {e}", path.display())),
+            Err(e) => Err(format!(
+                "cannot use PID file {}: {e}; check that its directory exists and is writable by this \
+                 user",
+                path.display()
+            )),
         }
     }
 

@@ -93,7 +93,8 @@ impl Syslog {
              logging to files instead")
         })?;
         Ok(Syslog {
-            socket: Socket::datagrams().map_err(|e| format!("cannot create a socket for syslog: {e}"))?,
+            socket: Socket::datagrams()
+                .map_err(|e| format!("cannot create a socket for syslog: {e}; logging to files instead"))?,
             by_path: true,
             facility,
             tag,

@@ -12,10 +12,12 @@ pub type Variables = Map<String, Json>;
 /// What a value in a query is. Errors: a variable that the operation does not declare.
 pub fn literal<'a>(value: &Value<'a, &'a str>, variables: &Variables) -> Result<Json, String> {
     Ok(match value {
-        Value::Variable(name) => variables
-            .get(*name)
-            .cloned()
-            .ok_or_else(|| format!("variable \"${name}\" is not declared"))?,
+        Value::Variable(name) => variables.get(*name).cloned().ok_or_else(|| {
+            format!(
+                "variable \"${name}\" is not declared; declare it in the operation, as in \
+                 query(${name}: TYPE)"
+            )
+        })?,
         Value::Int(number) => json!(number.as_i64()),
         Value::Float(number) => json!(number),
         Value::String(text) => json!(text),

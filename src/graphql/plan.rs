@@ -81,7 +81,7 @@ pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
         .find(|(_, own, ..)| name.is_none() || *own == name)
         .ok_or_else(|| match name {
             Some(name) => format!("unknown operation \"{name}\""),
-            None => "the query has no operation".into(),
+            None => "the query has no operation; add a query, mutation or subscription".into(),
         })?;
     let mut planner = Planner {
         schema,
@@ -106,7 +106,11 @@ fn parse(text: &str) -> Result<Query<'_>, Problem> {
     // The parser would cut such a character in two when it removes the indentation, and panic.
     let blank = |c: char| c.is_whitespace() && !c.is_ascii();
     if text.contains("\"\"\"") && text.contains(blank) {
-        return Err("a query with a block string (\"\"\") must not contain non-ASCII whitespace".into());
+        return Err(
+            "a query with a block string (\"\"\") must not contain non-ASCII whitespace; replace it \
+             with ordinary spaces"
+                .into(),
+        );
     }
     graphql_parser::parse_query(text).map_err(|e| {
         let text = e.to_string();
@@ -298,7 +302,7 @@ impl<'a> Planner<'a> {
         depth: usize,
     ) -> Result<Asked, Problem> {
         let Some(field) = fields.first() else {
-            return Err("the selection has no fields".into());
+            return Err("the selection has no fields; list at least one field between the braces".into());
         };
         let at = |why: String| Problem(why, Some(field.position));
         if fields
@@ -342,7 +346,10 @@ impl<'a> Planner<'a> {
         let sets = fields.iter().map(|field| &field.selection_set);
         let sets: Vec<&Fields<'_>> = sets.filter(|set| !set.items.is_empty()).collect();
         if !sets.is_empty() && self.schema.object(kind).is_none() {
-            return Err(at(format!("field \"{}\" has no subfields", field.name)));
+            return Err(at(format!(
+                "field \"{}\" has no subfields; remove the braces after it",
+                field.name
+            )));
         }
         Ok(asked(arguments, kind, self.select(kind, &sets, depth + 1)?))
     }

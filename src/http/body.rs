@@ -146,7 +146,13 @@ impl Body {
                     _ => Place::Trailer,
                 }
             }
-            _ => return Err(Refusal(400, "the request body has a malformed chunk")),
+            _ => {
+                return Err(Refusal(
+                    400,
+                    "the request body has a malformed chunk; check the chunked encoding of the client, or \
+                 send Content-Length instead",
+                ))
+            }
         })
     }
 }

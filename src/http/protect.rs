@@ -38,7 +38,12 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
         // No page can write this line.
         Some("same-origin") => return Ok(()),
         None | Some("none") => {}
-        Some(_) => return refuse("cross-site requests are not allowed"),
+        Some(_) => {
+            return refuse(
+                "cross-site requests are not allowed; open the web UI of this server directly, or use a \
+             client such as curl",
+            )
+        }
     }
     let origin = headers
         .get("origin")

@@ -160,12 +160,21 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
             ))
         }
         Err(httparse::Error::Version) => return Err(Refusal(505, "only HTTP/1.1 and 1.0 are supported")),
-        _ => return Err(Refusal(400, "the request line or the headers are malformed")),
+        _ => {
+            return Err(Refusal(
+                400,
+                "the request line or the headers are malformed; check that the client uses plain HTTP/1.1 \
+             and not HTTPS",
+            ))
+        }
     }
     let version = parsed.version.unwrap_or_default();
     let name = parsed.method.unwrap_or_default();
     let Some((_, method)) = Method::ALL.iter().find(|(known, _)| *known == name) else {
-        return Err(Refusal(501, "the HTTP method is not supported"));
+        return Err(Refusal(
+            501,
+            "the HTTP method is not supported; use a standard method such as GET or POST",
+        ));
     };
     let mut headers = Headers::new(parsed.headers);
     // One without any is answered, against RFC 9112 §3.2: checks that are written by hand ask so.
@@ -184,7 +193,11 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     };
     let request = Request {
         method: *method,
-        path: decoded_path(path).ok_or(Refusal(400, "the request path is malformed"))?,
+        path: decoded_path(path).ok_or(Refusal(
+            400,
+            "the request path is malformed; it must start with /, use valid percent-encoding, and \
+             contain no . or .. segments, encoded slashes or control characters",
+        ))?,
         query: query.to_owned(),
         headers,
         body: Vec::new(),

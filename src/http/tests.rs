@@ -439,7 +439,7 @@ fn curl_is_content() {
         (&["-d", "12345", "-H", "Transfer-Encoding: chunked"], "5 bytes"),
         (
             &["-X", "BREW"],
-            "{\"error\":\"the HTTP method is not supported\"}",
+            "{\"error\":\"the HTTP method is not supported; use a standard method such as GET or POST\"}",
         ),
         (
             &["--data-binary", &big, "-H", "Expect:"],

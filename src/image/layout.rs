@@ -91,7 +91,11 @@ impl Layout {
     /// Reads both texts, one after the other. Errors: which line of which text is wrong.
     pub fn read(texts: &str) -> Result<Layout, String> {
         if texts.len() > LONGEST {
-            return Err("the image's file index is larger than 32 MiB".into());
+            return Err(
+                "the image's file index is larger than 32 MiB; remove files, or use a squashfs or erofs \
+                 image"
+                    .into(),
+            );
         }
         // No line of the first text can begin so: names are escaped, and stand behind a slash or two blanks.
         let at = texts

@@ -116,7 +116,9 @@ impl Description {
 pub fn parse(text: &str) -> Result<Vec<Field>, MetaError> {
     let whole = |why| MetaError { line: 0, why };
     if text.len() > MAX_TEXT {
-        return Err(whole("the metrics metadata is larger than 1 MiB"));
+        return Err(whole(
+            "the metrics metadata is larger than 1 MiB; publish fewer metrics or use shorter names",
+        ));
     }
     match parse_first(text)? {
         (fields, false) => Ok(fields),

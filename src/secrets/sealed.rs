@@ -184,7 +184,7 @@ fn seal_with(ephemeral: &[u8; 32], key: &PublicKey, namespace: &str, secret: &st
     let recipient = key.montgomery();
     let nonce = nonce(&sender, &recipient);
     let boxed = SalsaBox::new(&recipient, &ephemeral).encrypt(&nonce, plain.as_bytes());
-    let boxed = boxed.map_err(|_| io::Error::other("the secret is too long"))?;
+    let boxed = boxed.map_err(|_| io::Error::other("the secret is too long; use a shorter secret"))?;
     let payload = [sender.as_bytes(), boxed.as_slice()].concat();
     let hashes = [
         hash(key.ed25519()),

@@ -67,7 +67,13 @@ fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
     let parsed = text.trim().split_once(':');
     parsed
         .and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
-        .ok_or_else(|| io::Error::other(format!("{}/../dev contains no device number", own.display())))
+        .ok_or_else(|| {
+            io::Error::other(format!(
+                "{}/../dev contains no device number, so the disk of this partition is unknown; check that \
+             sysfs is mounted on /sys",
+                own.display()
+            ))
+        })
 }
 
 #[cfg(test)]

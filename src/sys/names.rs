@@ -29,7 +29,7 @@ pub fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
             found if !found.is_empty() => Ok(found.into_iter().map(|ip| (ip, port).into()).collect()),
             _ => failed.and(Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "the name does not resolve to any address",
+                "the name does not resolve to any address; check its spelling, DNS and /etc/hosts",
             ))),
         },
     }

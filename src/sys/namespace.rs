@@ -98,7 +98,11 @@ impl IdMap {
                 _ => {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
-                        format!("line {}: invalid ID mapping: {line:?}", n + 1),
+                        format!(
+                            "line {}: invalid ID mapping: {line:?}; expected three numbers: inside ID, \
+                             outside ID and count",
+                            n + 1
+                        ),
                     ));
                 }
             }

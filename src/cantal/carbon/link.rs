@@ -98,9 +98,11 @@ impl Link {
         let result = match &self.state {
             State::Pausing(until) if now >= *until => self.look_up(now),
             State::Asking(..) | State::Connecting(..) if event.is_some() => self.go_on(now),
-            State::Asking(_, until) | State::Connecting(_, until) if now >= *until => {
-                Err("the connection attempt timed out".into())
-            }
+            State::Asking(_, until) | State::Connecting(_, until) if now >= *until => Err(
+                "the connection attempt timed out; check `host`, `port` and any firewall between \
+                     this node and the server"
+                    .into(),
+            ),
             State::Open(..) if event.is_some_and(|event| event.readable) => self.heard(),
             State::Open(_, moved) if !self.rest.is_empty() && now >= moved + PATIENCE => {
                 Err("timed out while sending: the server is not reading data".into())
@@ -186,7 +188,10 @@ impl Link {
                 let output = child.wait_with_output().map_err(|e| e.to_string())?;
                 let text = String::from_utf8_lossy(&output.stdout);
                 self.untried = names::listed(&text).into_iter().rev().collect();
-                let address = self.untried.pop().ok_or("cannot resolve the host name")?;
+                let address = self.untried.pop().ok_or(
+                    "cannot resolve the host name; check `host` in the carbon configuration and the DNS \
+                     settings of this node",
+                )?;
                 self.connect(address, now)
             }
             State::Connecting(stream, until) => match connect::is_connected(&stream) {
@@ -217,7 +222,11 @@ impl Link {
             return Ok(());
         };
         match stream.read(&mut [0; 512]) {
-            Ok(0) => Err("the server closed the connection".into()),
+            Ok(0) => Err(
+                "the server closed the connection; the agent will reconnect, but check the server's log \
+                 if this repeats"
+                    .into(),
+            ),
             Ok(_) => {
                 Err("the server sent data, so it is not a carbon server; check `host` and `port`".into())
             }

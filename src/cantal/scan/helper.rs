@@ -146,7 +146,8 @@ impl Helper {
             };
             if self.ending.len() >= STUCK.1 {
                 return Err(io::Error::other(
-                    "too many helper processes are already blocked on reads",
+                    "too many helper processes are already blocked on reads; check for an unresponsive \
+                     file system, such as an NFS or FUSE mount",
                 ));
             }
             let running = match &mut self.running {

@@ -76,7 +76,9 @@ fn find(word: &str) -> Result<Vec<(String, Value)>, String> {
     let prefixes = prefixes(pid).map_err(|e| wrong(&e))?;
     if prefixes.is_empty() {
         return Err(wrong(
-            &"the process publishes no metrics: it has no CANTAL_PATH environment variable and no open metrics file",
+            &"the process publishes no metrics: it has no CANTAL_PATH environment variable and no \
+                 open metrics file; check that the program uses a cantal client library and was started \
+                 with CANTAL_PATH",
         ));
     }
     let mut all = Vec::new();

@@ -58,12 +58,18 @@ fn errors_have_a_place() {
         ("rate: 5", "accept.yaml:2:7: "),
         ("applications: {a: {keep: 0}}", "accept.yaml:2:"),
         ("configuration: {a: /}", "would also replace"),
-        ("configuration: {a: /etc}", "would also replace /etc/orchestration.key"),
+        (
+            "configuration: {a: /etc}",
+            "would also replace /etc/orchestration.key",
+        ),
         (
             "configuration: {a: /var/lib/verwalter/x}",
             "would also replace /var/lib/verwalter",
         ),
-        ("configuration: {a: /srv/a, b: /srv/a/b}", "would also replace /srv/a/b"),
+        (
+            "configuration: {a: /srv/a, b: /srv/a/b}",
+            "would also replace /srv/a/b",
+        ),
         ("configuration: {a: /srv/a/..}", "absolute path"),
         ("configuration: {a/b: /srv/a}", "the name may contain only"),
         (

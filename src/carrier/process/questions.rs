@@ -90,7 +90,8 @@ pub(super) fn answered(carrier: &mut Carrier, id: CallId, answer: io::Result<Ans
             503 => Came::Busy,
             _ => {
                 log::warn!(
-                    "cannot fetch deployment data from node {}: {}",
+                    "cannot fetch deployment data from node {}: {}; this node will try again, but check \
+                     the verwalter log of that node if this repeats",
                     ask.machine(),
                     remote::refusal(&answer)
                 );

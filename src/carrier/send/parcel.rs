@@ -49,8 +49,11 @@ impl Parcel {
         if let Some(why) = described.excess {
             return Err(fail(&why));
         }
-        let mut layout = Layout::read(&(described.index + &described.attributes))
-            .map_err(|e| fail(&format!("these files cannot be deployed: {e}")))?;
+        let mut layout = Layout::read(&(described.index + &described.attributes)).map_err(|e| {
+            fail(&format!(
+                "these files cannot be deployed: {e}; remove or change the files that break this rule"
+            ))
+        })?;
         if is_configuration && layout.size() > LARGEST_CONFIGURATION {
             return Err(fail(
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
@@ -179,7 +182,11 @@ fn image(path: &Path) -> io::Result<Description> {
             Kind::Fifo => "a named pipe",
             _ => "a socket",
         };
-        complain(&format!("skipping {}: it is {what}\n", path.display()));
+        complain(&format!(
+            "skipping {}: it is {what}; only regular files, directories and symbolic links are \
+             deployed\n",
+            path.display()
+        ));
         Ok(())
     })?;
     describe(&root, &|uid, gid| (uid, gid))

@@ -152,10 +152,12 @@ impl Keeping {
     ) -> Result<(), String> {
         if lists(stock, reasons).values().any(|(_, free)| !free.is_empty()) {
             self.again = Some(now + AGAIN);
-            for image in scheduled
-                .images()
-                .map_err(|why| format!("cannot remove old images: {why}"))?
-            {
+            for image in scheduled.images().map_err(|why| {
+                format!(
+                    "cannot remove old images: {why}; the images are kept and use disk space until this \
+                     is fixed"
+                )
+            })? {
                 reasons.entry(image).or_insert("scheduled in the last day");
             }
         }

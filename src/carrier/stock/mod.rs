@@ -295,7 +295,11 @@ impl Stock {
         }
         for path in old {
             remove_tree(&path).unwrap_or_else(|e| {
-                log::warn!("cannot remove {}, which is no longer needed: {e}", path.display())
+                log::warn!(
+                    "cannot remove {}, which is no longer needed: {e}; it only uses disk space, so you \
+                     can delete it by hand",
+                    path.display()
+                )
             });
         }
     }
@@ -415,7 +419,8 @@ impl Stock {
         });
         read.inspect_err(|e| {
             log::warn!(
-                "cannot read image {} to send it to another node: {e}",
+                "cannot read image {} to send it to another node: {e}; check the disk, and whether the \
+                 image was modified or deleted",
                 path.display()
             )
         })
@@ -497,9 +502,13 @@ fn list(dir: &Path) -> Vec<PathBuf> {
 /// The JSON of a file of ours; nothing if there is none.
 fn load<T: DeserializeOwned + Default>(file: &Path) -> T {
     let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
-    let value = value
-        .transpose()
-        .inspect_err(|e| log::warn!("ignoring the corrupt state file {}: {e}", file.display()));
+    let value = value.transpose().inspect_err(|e| {
+        log::warn!(
+            "ignoring the corrupt state file {}: {e}; continuing without its content, but check the \
+             disk if this repeats",
+            file.display()
+        )
+    });
     value.ok().flatten().unwrap_or_default()
 }
 

@@ -41,7 +41,8 @@ impl Versions {
                     path.display()
                 ),
                 Err(why) => log::warn!(
-                    "ignoring the unreadable release manifest {}: {why}",
+                    "ignoring the unreadable release manifest {}: {why}; if the file is damaged, delete \
+                     it and deploy that release again",
                     path.display()
                 ),
             }

@@ -201,7 +201,7 @@ impl<'a> View<'a> {
                 links += 1;
                 if links > MOST_LINKS {
                     return Err(Fault::Wrong(format!(
-                        "{}: too many levels of symbolic links",
+                        "{}: too many levels of symbolic links; check for a link that points to itself",
                         path.display()
                     )));
                 }

@@ -90,7 +90,10 @@ fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String>
     running::knots(&snapshot).for_each(|pid| held.add_root(pid));
     let of_process = |(sandbox, json): (String, String)| Container {
         image: image(&json).map_err(|e| {
-            format!("cannot determine the image of a running container in sandbox {sandbox}: {e}")
+            format!(
+                "cannot determine the image of a running container in sandbox {sandbox}: {e}; its \
+                 images are kept, so stop or restart that container and run lithos clean again"
+            )
         }),
         sandbox,
     };
@@ -99,8 +102,12 @@ fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String>
         .map(of_process)
         .collect();
     all.extend(records(&runtime.join("knots"))?);
-    let known = last_good::read(runtime)
-        .map_err(|e| format!("cannot read the last good configuration in {runtime:?}: {e}"))?;
+    let known = last_good::read(runtime).map_err(|e| {
+        format!(
+            "cannot read the last good configuration in {runtime:?}: {e}; images in use cannot be \
+             identified without it, so reload the supervisor to rewrite it and try again"
+        )
+    })?;
     all.extend(known.iter().filter_map(|(key, entry)| {
         Some(Container {
             sandbox: key.split('/').next()?.to_string(),
@@ -218,9 +225,10 @@ impl Host<'_> {
             }
             Ok(history) => history,
             Err(e) => {
-                return area
-                    .trouble
-                    .push(format!("cannot read the deployment history in {dir:?}: {e}"))
+                return area.trouble.push(format!(
+                    "cannot read the deployment history in {dir:?}: {e}; no images are deleted \
+                         without it, so check the files in that directory"
+                ))
             }
         };
         match retention::select(&history, rules, calendar::now()) {

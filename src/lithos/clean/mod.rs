@@ -134,10 +134,15 @@ fn clean(options: &Options, area: &Area, held: &Held) -> i32 {
 }
 
 fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
-    let root = Root::open(&area.dir).map_err(|e| format!("cannot open the directory: {e}"))?;
+    let root = Root::open(&area.dir)
+        .map_err(|e| format!("cannot open the directory: {e}; check image-dir in the sandbox file"))?;
     let since = options.recent.and_then(|age| SystemTime::now().checked_sub(age));
-    let found = candidates::list(&root, area.levels, area.image_files, since)
-        .map_err(|e| format!("cannot list the directory: {e}"))?;
+    let found = candidates::list(&root, area.levels, area.image_files, since).map_err(|e| {
+        format!(
+            "cannot list the directory: {e}; check its permissions and image-dir-levels in the sandbox \
+             file"
+        )
+    })?;
     let is_free = |image: &&PathBuf| !area.uses(image) && !held.holds(&area.dir, image);
     let is_meant = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
     for image in found.iter().filter(is_meant).filter(is_free) {

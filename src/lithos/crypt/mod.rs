@@ -46,8 +46,12 @@ fn encrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
             "the secret contains a NUL byte, which is not allowed in an environment variable".to_string(),
         );
     }
-    let secret =
-        secrets::seal(&key, namespace, &data).map_err(|e| format!("cannot encrypt the secret: {e}"))?;
+    let secret = secrets::seal(&key, namespace, &data).map_err(|e| {
+        format!(
+            "cannot encrypt the secret: {e}; the public key is valid, so check that getrandom(2) is \
+             allowed in this environment"
+        )
+    })?;
     write(&(secret + "\n"))
 }
 
@@ -74,7 +78,12 @@ fn verify(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let fail = |e: &dyn std::fmt::Display| format!("image {name:?} {e}");
     let signature = trust::signature(&dir, &name).map_err(|e| fail(&e))?;
     let signed = signature.digest_by(&key);
-    let signed = signed.ok_or_else(|| fail(&"is signed with a different key"))?;
+    let signed = signed.ok_or_else(|| {
+        fail(
+            &"is signed with a different key; pass the public key of the signer, or sign the image again \
+         with lithos crypt sign",
+        )
+    })?;
     match image.digest().map_err(|e| fail(&e))? == signed {
         true => Ok(0),
         false => Err(fail(&trust::ANOTHER)),

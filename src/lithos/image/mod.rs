@@ -154,7 +154,10 @@ pub fn read(image: &Root, path: &Path) -> Result<(String, Vec<u8>), String> {
         .and_then(|file| file.take(LARGEST + 1).read_to_end(&mut bytes))
         .map_err(|e| format!("{shown}: {e}"))?;
     match bytes.len() as u64 > LARGEST {
-        true => Err(format!("{shown}: the file is larger than 1 MiB")),
+        true => Err(format!(
+            "{shown}: the file is larger than 1 MiB, which is the limit for configuration files in an \
+             image; shorten it and rebuild the image"
+        )),
         false => Ok((shown, bytes)),
     }
 }

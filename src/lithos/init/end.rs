@@ -54,7 +54,8 @@ pub fn end(how: End) -> ! {
         };
         let error = machine::set_power(power);
         complain(&format!(
-            "lithos_tree: cannot power off or reboot the host: {error}\n"
+            "lithos_tree: cannot power off or reboot the host: {error}; all processes have been \
+             stopped, so reset the host manually\n"
         ));
     }
     exit_now(0)
@@ -99,17 +100,22 @@ fn complete_disks() {
     machine::sync();
     let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_else(|e| {
         complain(&format!(
-            "lithos_tree: cannot remount the file systems read-only: {e}\n"
+            "lithos_tree: cannot remount the file systems read-only: /proc/self/mountinfo: {e}; \
+             shutdown continues, but they may need a check (fsck) at the next boot\n"
         ));
         Vec::new()
     });
     let points = on_disks(&mounts);
     if let Ok(root) = Root::open("/") {
-        let failed = points.iter().rev().map(|point| mount::seal(&root, point));
-        let failed: Vec<io::Error> = failed.filter_map(Result::err).collect();
-        for error in failed {
+        let failed: Vec<(&PathBuf, io::Error)> = points
+            .iter()
+            .rev()
+            .filter_map(|point| Some((point, mount::seal(&root, point).err()?)))
+            .collect();
+        for (point, error) in failed {
             complain(&format!(
-                "lithos_tree: cannot remount a file system read-only: {error}\n"
+                "lithos_tree: cannot remount {point:?} read-only: {error}; shutdown continues, but that \
+                 file system may need a check (fsck) at the next boot\n"
             ));
         }
     }

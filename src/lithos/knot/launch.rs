@@ -203,7 +203,12 @@ impl Launch {
         let mut keep = known.to_vec();
         keep.extend(sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(channel.map(AsFd::as_fd));
-        close_all_but(3, &keep).map_err(|e| format!("cannot close inherited file descriptors: {e}"))?;
+        close_all_but(3, &keep).map_err(|e| {
+            format!(
+                "cannot close inherited file descriptors: {e}; the container was not started; this is \
+             probably a bug, please report it"
+            )
+        })?;
         for socket in design.sockets.iter().filter(wanted) {
             if !sockets.iter().any(|(_, fd)| *fd == socket.fd) {
                 let fd = listen::tcp(socket.address, &socket.options)
@@ -493,9 +498,12 @@ impl Launch {
                 .map_err(|e| format!("cannot set up the user namespace: {e}; check uid-map and gid-map"))?;
         }
         if let Some(group) = group {
-            group
-                .add(pid)
-                .map_err(|e| format!("cannot add the container to its cgroup: {e}"))?;
+            group.add(pid).map_err(|e| {
+                format!(
+                    "cannot add the container to its cgroup: {e}; the container was not started, so \
+                     check that nothing else modifies the cgroups of lithos"
+                )
+            })?;
         }
         bridged::connect(&self.design.network, pid, &self.report)
     }

@@ -164,7 +164,9 @@ impl Aside {
             None => return None,
             Some(Ok(0)) => "the disk is nearly full; delete that file if you do not need it".to_string(),
             Some(Ok(lost)) => format!("the disk was full, so its last {lost} bytes were dropped"),
-            Some(Err(e)) => format!("the disk is nearly full, and that file cannot be truncated: {e}"),
+            Some(Err(e)) => format!(
+                "the disk is nearly full, and that file cannot be truncated: {e}; free some disk space"
+            ),
         };
         Some(format!(
             "{log} has grown beyond {} MiB and was renamed to {aside}: {what} (to change the limit for output \

@@ -74,7 +74,9 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
         Some((_, Status::Signaled(signal))) => {
             Err(named(io::Error::other(format!("killed by signal {signal}"))))
         }
-        _ => Err(named(io::Error::other("cannot determine its exit status"))),
+        _ => Err(named(io::Error::other(
+            "cannot determine its exit status; this is a bug, please report it",
+        ))),
     }
 }
 

@@ -86,7 +86,8 @@ impl Arrival {
                 Ok(_) => return not_there("the supervisor has since loaded a different configuration"),
                 Err(e) => {
                     return not_there(&format!(
-                        "the supervisor's active configuration cannot be read: {e}"
+                        "the supervisor's active configuration cannot be read: {e}; check the \
+                         containers with lithos ps"
                     ))
                 }
             };
@@ -110,7 +111,10 @@ impl Arrival {
                 }
                 Ok(_) => {}
                 Err(e) => {
-                    return not_there(&format!("the state of the containers cannot be determined: {e}"))
+                    return not_there(&format!(
+                        "the state of the containers cannot be determined: {e}; check them with lithos \
+                         ps"
+                    ))
                 }
             }
         }

@@ -76,7 +76,9 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let once = std::env::var(ONCE_VARIABLE).ok();
     let once_files = OnceFiles::new(name, &target, &master.runtime_dir);
     if let Err(error) = once_files.record_switch(once.as_deref(), &processes) {
-        return Ok(not_taken(&format!("the supervisor was not reloaded: {error}")));
+        return Ok(not_taken(&format!(
+            "the supervisor was not reloaded: {error}; fix this and run lithos switch again"
+        )));
     }
     let arrival = Arrival::of(name, &processes, &master.runtime_dir, &master_path, patience);
     let arrival = Some(arrival).filter(|_| parsed.has(Opt::Wait));
@@ -264,7 +266,8 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
     let text = match fs::read_to_string(&file) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => {
             return Err(format!(
-                "the supervisor's PID file cannot be read: {}: {e}",
+                "the supervisor's PID file cannot be read: {}: {e}; fix this and run lithos tree \
+                 --reload",
                 file.display()
             ))
         }
@@ -277,14 +280,22 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
     // number.
     let process = match pidfd::open(pid) {
         Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return none(&format!("process {pid} has exited")),
-        opened => opened.map_err(|e| format!("process {pid} cannot be inspected: {e}"))?,
+        opened => opened.map_err(|e| {
+            format!(
+                "process {pid} cannot be inspected: {e}; run lithos tree --reload as root to apply the file"
+            )
+        })?,
     };
     match running_name(pid).as_deref() {
         Some(TREE) => {}
         other => return none(&format!("process {pid} is {:?}", other.unwrap_or("gone"))),
     }
-    pidfd::send_signal(process.as_fd(), libc::SIGQUIT)
-        .map_err(|e| format!("the supervisor (process {pid}) cannot be signalled: {e}"))?;
+    pidfd::send_signal(process.as_fd(), libc::SIGQUIT).map_err(|e| {
+        format!(
+            "the supervisor (process {pid}) cannot be signalled: {e}; run lithos tree --reload as root \
+             to apply the file"
+        )
+    })?;
     if verbose {
         complain(&format!(
             "lithos_switch: reloading the supervisor (process {pid})\n"

@@ -37,14 +37,17 @@ pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String>
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(known) => lifecycle.restore(known),
         Err(e) => problems.push(format!(
-            "cannot read the last good configuration: {e}; this preview does not use the saved copy"
+            "cannot read the last good configuration: {e}; this preview does not use the saved copy, so \
+             it may be wrong for sandboxes with invalid files; check them with lithos check"
         )),
     }
     let knot = program::sibling("lithos_knot").unwrap_or_default();
     let records = Records::new(&loaded.master.runtime_dir);
     let findings = adoption::find(&records, &loaded.path, &knot, None);
     if let Some(why) = findings.hidden {
-        return Err(format!("cannot list the running containers: {why}"));
+        return Err(format!(
+            "cannot list the running containers: {why}; run this command as root"
+        ));
     }
     let mut origins = BTreeMap::new();
     for one in findings.adopted {

@@ -36,7 +36,7 @@ const HELPER: &CStr = c"lithos_helper";
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::start::begin() {
         complain(&format!(
-            "Fatal error: cannot set up stdin, stdout and stderr: {e}\n"
+            "Fatal error: cannot set up stdin, stdout and stderr: {e}; check that /dev/null exists\n"
         ));
         return 1;
     }

@@ -87,7 +87,10 @@ impl Sources {
     ) -> Result<(), String> {
         let mut states = self.history.states(role);
         let earlier = states.earlier(&self.of(role, variables, schedule)).cloned();
-        let source = earlier.ok_or("this node has no earlier state of the role to roll back to")?;
+        let source = earlier.ok_or(
+            "this node has no earlier state of the role to roll back to; deploy a working version \
+             instead",
+        )?;
         let against = self.fingerprints.get(role).map(|print| print.own.clone());
         let hold = Hold {
             against: against.unwrap_or_default(),

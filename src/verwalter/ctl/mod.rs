@@ -265,7 +265,10 @@ fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> 
     }
     // A custom scheduler may ignore an action or have nothing to do for it; both look the same from here.
     if before.is_some() && schedule_hash(node) == before {
-        complain("note: the scheduler received the action, but the schedule did not change\n");
+        complain(
+            "note: the scheduler received the action, but the schedule did not change; either nothing \
+             needed to change or the scheduler ignores this action\n",
+        );
     }
     Ok(0)
 }

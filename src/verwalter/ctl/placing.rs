@@ -48,7 +48,8 @@ impl Drain<'_> {
         let is_drained = Left::of(node, host)?.is_some();
         match (self.is_undone, is_drained) {
             (true, true) | (false, false) => Err(
-                "the scheduler does not support this command; it must use plan:spread of toolbox/cluster"
+                "the scheduler does not support this command; it must use plan:spread of \
+                 toolbox/cluster in scheduler/v1/main.lua"
                     .into(),
             ),
             (true, false) => {
@@ -68,7 +69,13 @@ impl Drain<'_> {
         let mut polls_with_errors = 0;
         loop {
             match Left::of(node, self.host) {
-                Ok(None) => return Err(format!("the drain of {} was cancelled", self.host)),
+                Ok(None) => {
+                    return Err(format!(
+                        "the drain of {} was cancelled; the node is no longer marked as drained, so run \
+                     `verwalter drain` again if you still need it",
+                        self.host
+                    ))
+                }
                 Ok(Some(left)) => {
                     let text = left.text(self.host);
                     if text != said {

@@ -70,7 +70,12 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
     )?;
     files.push((ACCEPT, rules + TAKES, 0o644));
     if !Path::new(KEY_FILE).exists() {
-        let secret = random::bytes::<32>().map_err(|e| format!("cannot generate random numbers: {e}"))?;
+        let secret = random::bytes::<32>().map_err(|e| {
+            format!(
+                "cannot generate random numbers: {e}; no cluster key was created, so check that no seccomp \
+             filter blocks getrandom(2)"
+            )
+        })?;
         files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
     }
     if install(&files)? {
@@ -101,7 +106,9 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     let requested = Subnet::parse_options(&parsed.values(Opt::Network))?;
     let mut candidates = addresses(other)?;
     candidates.sort_by_key(|address| is_public(address.ip()));
-    let mut found = Err(format!("cannot resolve {other} to an address"));
+    let mut found = Err(format!(
+        "cannot resolve {other} to an address; check the name, or pass the IP address of the node"
+    ));
     for address in candidates {
         found = found.or_else(|_| contact(&mut remote, &key, address, &requested));
     }
@@ -204,7 +211,13 @@ fn contact(
     let welcome = welcome(remote, key, carrier)?;
     let status = remote
         .get(SocketAddr::new(ip, CANTAL), "/status.json")
-        .map_err(|reason| format!("cannot query cantal on {}: {reason}", welcome.machine))?;
+        .map_err(|reason| {
+            format!(
+                "cannot query cantal on {}: {reason}; check that cantal is running there and that its port \
+             is reachable",
+                welcome.machine
+            )
+        })?;
     // Version 0.10 does not report networks.
     let reported = status["networks"].as_array().into_iter().flatten();
     let networks: Vec<Subnet> = reported
@@ -212,7 +225,8 @@ fn contact(
         .collect::<Result<_, String>>()
         .map_err(|reason| {
             format!(
-                "cantal on {} reports an invalid network {reason}",
+                "cantal on {} reports an invalid network {reason}; check --network of the cantal agent \
+                 on that node",
                 welcome.machine
             )
         })?;

@@ -222,7 +222,12 @@ fn missing(what: &str) -> Response {
 
 fn last(daemon: &Daemon) -> Result<&Rc<Schedule>, Response> {
     let last = daemon.network.exchange().last();
-    last.ok_or_else(|| missing("there is no schedule yet"))
+    last.ok_or_else(|| {
+        missing(
+            "there is no schedule yet; wait for a leader to compute one, and check `verwalter status` if \
+         this persists",
+        )
+    })
 }
 
 fn old_schedule(daemon: &Daemon, name: &str, request: &Request) -> Result<Response, Response> {
@@ -345,7 +350,12 @@ fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Resp
 fn containers(role: &str) -> Result<Response, Response> {
     let file = Root::open(instances::log::DIR).and_then(|root| root.open_read(format!("{role}.log")));
     let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));
-    answer.map_err(|_| missing("no such log in /var/log/lithos/stderr"))
+    answer.map_err(|_| {
+        missing(
+            "no such log in /var/log/lithos/stderr; check the role name, and that the role has run on this \
+         node",
+        )
+    })
 }
 
 fn external(daemon: &Daemon, name: &str, path: &str) -> Result<Response, Response> {
@@ -355,7 +365,8 @@ fn external(daemon: &Daemon, name: &str, path: &str) -> Result<Response, Respons
     answer.map_err(|e| match e.kind() {
         ErrorKind::PermissionDenied => Response::error(
             403,
-            "this name is not in any log-dirs in sandbox/, or the file is unreadable",
+            "this name is not in any log-dirs in sandbox/, or the file is unreadable; add its directory \
+             to log-dirs, or check the file's permissions",
         ),
         _ => missing("no such log; it may not have been written yet"),
     })

@@ -220,8 +220,12 @@ impl Daemon {
             ask_at: now.steady,
             cantal: Err("no response yet".into()),
             key_error: None,
-            challenges: Challenges::new()
-                .map_err(|e| fail(format!("cannot generate random numbers: {e}")))?,
+            challenges: Challenges::new().map_err(|e| {
+                fail(format!(
+                    "cannot generate random numbers: {e}; verwalter cannot start, so check that no \
+                     seccomp filter blocks getrandom(2)"
+                ))
+            })?,
             own_metrics: OwnMetrics::open(),
             started: now,
             served: api::Served::default(),

@@ -100,10 +100,18 @@ impl Network {
         poller.add(&socket, token, Interest::Read).map_err(taken)?;
         let last_vote = LastVote::new(&options.storage);
         let durable = last_vote.load().unwrap_or_else(|e| {
-            log::error!("{e}; starting without the saved election vote");
+            log::error!(
+                "{e}; starting without the saved election vote; the next vote replaces the file, so no \
+                 action is needed unless this repeats"
+            );
             Durable::default()
         });
-        let seed = random::bytes().map_err(|e| format!("cannot generate random numbers: {e}"))?;
+        let seed = random::bytes().map_err(|e| {
+            format!(
+                "cannot generate random numbers: {e}; verwalter cannot start, so check that no seccomp \
+             filter blocks getrandom(2)"
+            )
+        })?;
         let mut random = Random::new(u64::from_ne_bytes(seed));
         let codec = Codec {
             cluster: options.cluster.clone(),

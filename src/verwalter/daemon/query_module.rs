@@ -108,7 +108,8 @@ impl QueryModule {
         if !self.is_there() {
             return Err(Response::error(
                 500,
-                "this request needs scheduler/v1/query.wasm, which does not exist",
+                "this request needs scheduler/v1/query.wasm, which does not exist; add that module to \
+                 the configuration directory",
             ));
         }
         if self.queries.all().count() >= MOST {

@@ -185,7 +185,8 @@ impl Scheduling {
                 }
                 Event::SetAside(action) => {
                     log::warn!(
-                        "skipped action {} because the scheduler failed on it: {}",
+                        "skipped action {} because the scheduler failed on it: {}; fix the action or \
+                         the scheduler, then send the action again",
                         action.id,
                         action.error
                     );

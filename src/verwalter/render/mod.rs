@@ -127,8 +127,12 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
     session.run(&jobs)?;
     if parsed.has(Opt::Report) && !input.dry_run {
         // The role is applied; without the report, later changes of its files go unnoticed.
-        report::print(session.written)
-            .unwrap_or_else(|e| complain(&format!("warning: cannot print the report: {e}\n")));
+        report::print(session.written).unwrap_or_else(|e| {
+            complain(&format!(
+                "warning: cannot print the report: {e}; the role was applied, but later changes to its \
+                 files will not be detected\n"
+            ))
+        });
     }
     Ok(())
 }

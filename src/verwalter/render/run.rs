@@ -234,7 +234,8 @@ impl Session<'_> {
             }
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
                 self.note(&format!(
-                    "Log {name:?}: this name is not in any log-dirs in sandbox/, or the log is unreadable"
+                    "Log {name:?}: this name is not in any log-dirs in sandbox/, or the log is \
+                     unreadable; add its directory to log-dirs, or check the file's permissions"
                 ));
             }
             Err(e) => self.note(&format!("Log {name:?}: {e}")),
@@ -269,7 +270,10 @@ fn warn(written: io::Result<()>) {
 
 /// Says that something is missing in the logs.
 pub fn lost(e: &io::Error) {
-    crate::cli::output::complain(&format!("warning: cannot write the deployment logs: {e}\n"));
+    crate::cli::output::complain(&format!(
+        "warning: cannot write the deployment logs: {e}; rendering continues, but check free space and \
+         permissions in the log directory\n"
+    ));
 }
 
 /// The folders around it are ours alone, and new.

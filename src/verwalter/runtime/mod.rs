@@ -169,7 +169,10 @@ fn content(root: &Root, path: &Path) -> Result<String, String> {
     let read = file.take(MAX_SIZE as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|e| format!(" {e}"))?;
     if bytes.len() > MAX_SIZE {
-        return Err(format!(" the file is larger than {} KiB", MAX_SIZE >> 10));
+        return Err(format!(
+            " the file is larger than {} KiB; split it into smaller files",
+            MAX_SIZE >> 10
+        ));
     }
     // Tools on Windows begin files with a mark.
     if bytes.starts_with(b"\xef\xbb\xbf") {

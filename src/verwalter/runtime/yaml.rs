@@ -87,7 +87,8 @@ impl Builder {
             }
             Event::Alias(anchor) => {
                 let found = self.anchors.get(&anchor);
-                let (_, weight) = found.ok_or("the alias refers to a value that contains it")?;
+                let (_, weight) = found
+                    .ok_or("the alias refers to a value that contains it; remove the circular reference")?;
                 // Before it is copied.
                 self.count(*weight)?;
                 let (value, weight) = self.anchors.get(&anchor).cloned().unwrap_or_default();
@@ -109,7 +110,9 @@ impl Builder {
 
     fn begin(&mut self, anchor: usize, items: Items) -> Result<(), String> {
         if self.open.len() >= MAX_DEPTH {
-            return Err(format!("nested deeper than {MAX_DEPTH} levels"));
+            return Err(format!(
+                "nested deeper than {MAX_DEPTH} levels; flatten the structure"
+            ));
         }
         if self.awaits_key() {
             return Err("a list or mapping cannot be a key".into());
@@ -145,7 +148,10 @@ impl Builder {
     fn count(&mut self, weight: usize) -> Result<(), String> {
         self.total += weight;
         match self.total > MAX_NODES {
-            true => Err(format!("more than {MAX_NODES} values after expanding aliases")),
+            true => Err(format!(
+                "more than {MAX_NODES} values after expanding aliases; use fewer aliases or split the \
+                 file"
+            )),
             false => Ok(()),
         }
     }

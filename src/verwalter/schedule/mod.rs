@@ -70,10 +70,16 @@ impl Schedule {
     /// nested deeper than 128, no JSON of this shape, another hash.
     pub fn read(bytes: &[u8]) -> Result<Schedule, String> {
         if bytes.len() > MAX_SIZE {
-            return Err(format!("the schedule is larger than {} MiB", MAX_SIZE >> 20));
+            return Err(format!(
+                "the schedule is larger than {} MiB; make the scheduler store less data in it",
+                MAX_SIZE >> 20
+            ));
         }
         if values(bytes) > MAX_VALUES {
-            return Err(format!("the schedule has more than {MAX_VALUES} values"));
+            return Err(format!(
+                "the schedule has more than {MAX_VALUES} values; make the scheduler store less data in \
+                 it"
+            ));
         }
         let envelope: Envelope =
             serde_json::from_slice(bytes).map_err(|e| format!("invalid schedule: {e}"))?;

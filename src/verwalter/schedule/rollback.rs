@@ -27,7 +27,10 @@ pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<S
                 data[rollout::KEY][role] = json!(settle(restored, current));
             }
             (Err(error), _) | (_, Err(error)) => {
-                log::warn!("{error}; the earlier state is restored unchanged")
+                log::warn!(
+                    "{error}; the earlier state is restored unchanged, so check the rollout of the role \
+                     with `verwalter roles`"
+                )
             }
             _ => {}
         }

@@ -59,7 +59,10 @@ impl OneShot {
                 },
                 Ok(None) if now >= self.deadline() => {
                     let (name, limit) = (self.name, seconds(self.limits));
-                    Some(Err(format!("{name} timed out after {limit} s and was killed")))
+                    Some(Err(format!(
+                        "{name} timed out after {limit} s and was killed; check its code for an \
+                         infinite loop, and check the load on this node"
+                    )))
                 }
                 Ok(None) => None,
                 Err(why) => Some(Err(why)),

@@ -119,7 +119,8 @@ impl Trial {
                 Some(_) => {}
                 None if millis() >= end => {
                     return Err(format!(
-                        "the scheduler timed out after {} s and was killed",
+                        "the scheduler timed out after {} s and was killed; check it for an infinite \
+                         loop or too much input data",
                         limit / 1000
                     ));
                 }

@@ -301,7 +301,8 @@ impl World {
             format!("; the last difference is {name}: {before} -> {after}")
         });
         Err(format!(
-            "the schedule does not converge: it changed in each of {RUNS} runs{}",
+            "the schedule does not converge: it changed in each of {RUNS} runs{}; check the scheduler \
+             for values that change on every run, such as the time or a counter",
             last.unwrap_or_default()
         ))
     }

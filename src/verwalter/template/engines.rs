@@ -73,7 +73,10 @@ fn text(folder: &Path, name: &str) -> Result<String, String> {
     let path = folder.join(name);
     let mut bytes = read_limited(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     if bytes.len() > crate::config::guard::MAX_SIZE {
-        return Err(format!("{}: the template is larger than 1 MiB", path.display()));
+        return Err(format!(
+            "{}: the template is larger than 1 MiB; split it into smaller templates",
+            path.display()
+        ));
     }
     // The mark of an editor on Windows would be printed, and hide a header.
     if bytes.starts_with(b"\xef\xbb\xbf") {

@@ -66,7 +66,11 @@ fn in_order(filter: &str, names: Names, given: &[Value]) -> Result<Vec<Value>, E
     for name in named.try_iter()? {
         let is_it = |names: &&str| names.split(' ').any(|one| name.as_str() == Some(one));
         let place = names.iter().position(is_it);
-        let place = 1 + place.ok_or_else(|| wrong(format!("{filter} has no argument {name}")))?;
+        let place = 1 + place.ok_or_else(|| {
+            wrong(format!(
+                "{filter} has no argument {name}; check the spelling of the filter's arguments"
+            ))
+        })?;
         all.resize(all.len().max(place + 1), ().into());
         match all.get_mut(place).filter(|_| place >= plain.len()) {
             Some(argument) => *argument = named.get_item(&name)?,
@@ -109,7 +113,11 @@ fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<S
         return Ok(text);
     }
     let room = length.checked_sub(if is_tera { 0 } else { end.chars().count() });
-    let room = room.ok_or_else(|| wrong(format!("truncate: {end:?} is longer than {length}")))?;
+    let room = room.ok_or_else(|| {
+        wrong(format!(
+            "truncate: {end:?} is longer than {length}; increase the length or shorten the `end` string"
+        ))
+    })?;
     let begin: String = text.chars().take(room).collect();
     let words = begin.rsplit_once(' ').filter(|_| !cuts_words.unwrap_or(is_tera));
     Ok(format!("{}{end}", words.map_or(&*begin, |(words, _)| words)))

@@ -27,7 +27,8 @@ fn entries(folder: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
     while let Some((prefix, depth)) = waiting.pop() {
         if depth > MAX_DEPTH {
             return Err(io::Error::other(format!(
-                "{prefix}: directories are nested deeper than {MAX_DEPTH} levels"
+                "{prefix}: directories are nested deeper than {MAX_DEPTH} levels; move the templates \
+                 closer to the top directory"
             )));
         }
         for entry in fs::read_dir(folder.join(&prefix))? {

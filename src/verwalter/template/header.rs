@@ -138,7 +138,11 @@ impl Check {
             Check::Matches(pattern) => {
                 let pattern = pattern.as_str();
                 let own = pattern.get("^(?:".len()..pattern.len().saturating_sub(")$".len()));
-                Err(format!("{text:?} does not match {:?}", own.unwrap_or(pattern)))
+                Err(format!(
+                    "{text:?} does not match {:?}; correct the value, or change the `validate` rule in \
+                     the template's header",
+                    own.unwrap_or(pattern)
+                ))
             }
             Check::HtmlEntities => Ok(text.chars().fold(String::new(), entity)),
             Check::ShellArgument => Ok(format!("'{}'", text.replace('\'', "'\"'\"'"))),

@@ -60,9 +60,10 @@ impl Jinja {
         let template = self.environment.get_template(name).ok()?;
         let rendered = template.render(&self.variables);
         Some(match rendered {
-            Ok(text) if text.len() > LONGEST => {
-                Err(format!("{name}: the output exceeds the limit of 16 MiB"))
-            }
+            Ok(text) if text.len() > LONGEST => Err(format!(
+                "{name}: the output exceeds the limit of 16 MiB; check the template for loops that \
+                     repeat too often"
+            )),
             rendered => rendered.map_err(|e| self.explain(name, &e)),
         })
     }

@@ -276,11 +276,17 @@ fn mistakes_are_shown_with_their_line() {
 #[test]
 fn hostile_templates_are_refused_in_time() {
     let deep = |open: &str, close: &str, n| format!("{{{{ {}1{} }}}}", open.repeat(n), close.repeat(n));
-    refuse(&[(&deep("(", ")", 100_000), "1:45", "brackets are nested deeper than 40")]);
+    refuse(&[(
+        &deep("(", ")", 100_000),
+        "1:45",
+        "brackets are nested deeper than 40",
+    )]);
     assert!(render(&format!("{{{{ 1{} }}}}", "+1".repeat(50_000))).is_ok());
     assert!(render(&format!("{{{{ d{} }}}}", ".x".repeat(50_000))).is_ok());
     let nested = "## if a\n".repeat(100_000);
-    assert!(render(&nested).unwrap_err().contains("blocks are nested deeper than 50"));
+    assert!(render(&nested)
+        .unwrap_err()
+        .contains("blocks are nested deeper than 50"));
     let lets = format!("## let v = l\n{}", "## let v = [[[[v]]]]\n".repeat(5_000));
     assert!(render(&lets).unwrap_err().contains("300 levels"));
     let loops = format!(

@@ -125,7 +125,10 @@ impl Value {
             Value::Object(entries, _) => Ok(entries.get(name).cloned().unwrap_or(Value::Undefined)),
             // An empty object, as Lua writes it.
             Value::List(items, _) if items.is_empty() => Ok(Value::Undefined),
-            other => Err(format!("{} has no attribute {name:?}", other.kind())),
+            other => Err(format!(
+                "{} has no attribute {name:?}; only objects have attributes",
+                other.kind()
+            )),
         }
     }
 
@@ -138,7 +141,11 @@ impl Value {
                 let item = usize::try_from(*n).ok().and_then(|n| items.get(n));
                 Ok(item.cloned().unwrap_or(Value::Undefined))
             }
-            _ => Err(format!("cannot index {} with {}", self.kind(), key.kind())),
+            _ => Err(format!(
+                "cannot index {} with {}; index a list with an integer and an object with a string",
+                self.kind(),
+                key.kind()
+            )),
         }
     }
 
@@ -151,7 +158,13 @@ impl Value {
             }
             (Value::Text(a), Value::Text(b)) => Some(a.cmp(b)),
             (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
-            _ => return Err(format!("cannot compare {} with {}", self.kind(), other.kind())),
+            _ => {
+                return Err(format!(
+                    "cannot compare {} with {}; compare numbers with numbers and strings with strings",
+                    self.kind(),
+                    other.kind()
+                ))
+            }
         };
         Ok(match operator {
             Operator::Equal => order == Some(Ordering::Equal),
@@ -219,7 +232,8 @@ impl fmt::Display for Value {
 fn deeper<'a>(parts: impl Iterator<Item = &'a Value>) -> Result<u16, String> {
     match parts.map(Value::depth).max().unwrap_or(0) + 1 {
         depth if depth > MAX_DEPTH => Err(format!(
-            "lists and objects are nested deeper than {MAX_DEPTH} levels"
+            "lists and objects are nested deeper than {MAX_DEPTH} levels; flatten the value in the \
+             template"
         )),
         depth => Ok(depth),
     }

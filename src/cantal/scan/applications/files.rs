@@ -61,12 +61,23 @@ impl Files {
         if text.len() > MAX_TEXT {
             // A sign of several bytes may have been cut.
             let end = text.iter().rposition(|b| *b == b'\n');
-            text.truncate(end.ok_or_else(|| wrong("the .meta file has a line longer than 1 MiB".into()))?);
+            text.truncate(end.ok_or_else(|| {
+                wrong(
+                    "the .meta file has a line longer than 1 MiB, so the metrics in it are not collected; \
+                 shorten the metric names and labels in the application"
+                        .into(),
+                )
+            })?);
         }
         let is_long = text.len() as u64 != described.size;
         // One name in another encoding shall not cost all the others.
         let text = String::from_utf8_lossy(&text);
-        let parsed = meta::parse_first(&text).map_err(|e| wrong(format!("invalid .meta file: {e}")))?;
+        let parsed = meta::parse_first(&text).map_err(|e| {
+            wrong(format!(
+                "invalid .meta file: {e}; its metrics are not collected, so check the metrics library of \
+             the application"
+            ))
+        })?;
         let (mut fields, is_cut) = (parsed.0, parsed.1 || is_long);
         let key = |field: &Field| key(&field.json, process, name).filter(|_| field.is_readable());
         let keys: Vec<_> = fields
@@ -77,7 +88,11 @@ impl Files {
         fields.iter_mut().for_each(|field| field.json = String::new());
         let length = fields.iter().map(|field| field.length).sum();
         if length > MAX_VALUES {
-            return Err(wrong("the .meta file declares more than 1 MiB of values".into()));
+            return Err(wrong(
+                "the .meta file declares more than 1 MiB of values, so the metrics in it are not \
+                 collected; make the application publish fewer metrics"
+                    .into(),
+            ));
         }
         Ok(Files {
             values: Kept::from(values),

@@ -157,13 +157,14 @@ fn a_file_counts_once_and_what_is_wrong_is_said_once() {
     assert!(read(&one).unwrap() && !read(&other).unwrap());
     std::fs::write(with(&one, ".meta"), "counter 8: {}\n\n").unwrap();
     let why = read(&one).unwrap_err().to_string();
-    assert_eq!(why, "invalid .meta file: line 2: invalid field length");
+    assert_eq!(
+        why,
+        "invalid .meta file: line 2: invalid field length; its metrics are not collected, so check the \
+         metrics library of the application"
+    );
     let mut shop = application(&one);
     let line = shop.remark(&process(), Some(why.clone())).unwrap();
-    assert!(
-        line.ends_with("/one\": invalid .meta file: line 2: invalid field length"),
-        "{line}"
-    );
+    assert!(line.ends_with(&format!("/one\": {why}")), "{line}");
     assert_eq!(shop.remark(&process(), Some(why.clone())), None);
     assert_eq!(shop.remark(&process(), None), None);
     assert!(shop.remark(&process(), Some(why)).is_some());

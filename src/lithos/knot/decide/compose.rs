@@ -281,7 +281,7 @@ fn supervision(s: &Sources<'_>) -> Result<Supervision, String> {
     Ok(Supervision {
         stop_signal: signal_by_name(&container.stop_signal).ok_or_else(|| {
             format!(
-                "stop-signal: {:?} is not a signal name or number",
+                "stop-signal: {:?} is not a signal name or number; use a name such as SIGTERM",
                 container.stop_signal
             )
         })?,

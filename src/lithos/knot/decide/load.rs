@@ -181,14 +181,24 @@ fn read_text(path: &Path) -> io::Result<(Vec<u8>, u32)> {
 
 /// The address of the host's name, and the name.
 pub fn public_name() -> Result<String, String> {
-    let name = nix::unistd::gethostname().map_err(|e| format!("cannot get the hostname: {e}"))?;
+    let name = nix::unistd::gethostname().map_err(|e| {
+        format!(
+            "cannot get the hostname: {e}; public-hostname needs it, so check that uname(2) is allowed or \
+         turn that setting off"
+        )
+    })?;
     let name = name.to_string_lossy().into_owned();
-    let found = names::addresses(&name, 0)
-        .map_err(|e| format!("public-hostname: cannot resolve the hostname {name}: {e}"))?;
+    let found = names::addresses(&name, 0).map_err(|e| {
+        format!(
+            "public-hostname: cannot resolve the hostname {name}: {e}; add the name to /etc/hosts on \
+             the host"
+        )
+    })?;
     match hosts::public_address(found.iter().map(SocketAddr::ip)) {
         Some(ip) => Ok(format!("{ip} {name}")),
         None => Err(format!(
-            "public-hostname: the hostname {name} does not resolve to an address that can be used in /etc/hosts"
+            "public-hostname: the hostname {name} does not resolve to an address that can be used in \
+             /etc/hosts; give it an address that is not IPv6 link-local, or turn public-hostname off"
         )),
     }
 }

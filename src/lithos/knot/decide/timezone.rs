@@ -93,7 +93,8 @@ fn read(timezone: &str) -> io::Result<Vec<u8>> {
         true => Ok(content),
         false => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "is not a time zone file",
+            "is not a time zone file; use a zone name such as Europe/Berlin, or reinstall tzdata on the \
+             host",
         )),
     }
 }

@@ -124,7 +124,12 @@ fn state_directory(
 /// Ids of the machine for those of an owner.
 fn outside(ids: &Ids, uid: u32, gid: u32) -> Result<(u32, u32), String> {
     let found = ids.outside_uid(uid).zip(ids.outside_gid(gid));
-    found.ok_or_else(|| format!("user {uid} or group {gid} is not in uid-map or gid-map"))
+    found.ok_or_else(|| {
+        format!(
+            "user {uid} or group {gid} is not in uid-map or gid-map; choose a mapped owner for the volume, \
+         or extend the maps"
+        )
+    })
 }
 
 /// Root of the container, or its process's user if root is not mapped.

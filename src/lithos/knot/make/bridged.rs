@@ -18,8 +18,12 @@ pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<C
     let Network::Bridged(attachment, hook) = network else {
         return Ok(None);
     };
-    let netns = File::open(format!("/proc/{init}/ns/net"))
-        .map_err(|e| format!("cannot open the container's network namespace: {e}"))?;
+    let netns = File::open(format!("/proc/{init}/ns/net")).map_err(|e| {
+        format!(
+            "cannot open the container's network namespace: {e}; its init process was probably killed, \
+             so check the kernel log for the OOM killer"
+        )
+    })?;
     let claim = attachment.connect(netns.as_fd()).map_err(|e| {
         format!("cannot set up the container's network: {e}; check bridged-network in the sandbox file")
     })?;

@@ -33,7 +33,10 @@ pub fn open(loaded: &Loaded) -> Result<Opened, String> {
         return Ok(Opened::default());
     }
     let path = loaded.sandbox.secrets_private_key.as_ref();
-    let path = path.ok_or("the container has secrets, but the sandbox has no secrets-private-key")?;
+    let path = path.ok_or(
+        "the container has secrets, but the sandbox has no secrets-private-key; set that key in the \
+         sandbox file to the path of the private key that decrypts them",
+    )?;
     let keys = file::load(path).map_err(|e| format!("secrets-private-key {}: {e}", path.display()))?;
     let mut namespaces = loaded.sandbox.namespaces();
     let more = &loaded.instance.extra_secrets_namespaces;

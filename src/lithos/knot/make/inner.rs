@@ -90,7 +90,8 @@ impl Inner {
             let tree = self.init.channel.as_ref().map(AsFd::as_fd);
             if tree.is_some_and(poll::has_hung_up) {
                 return Err(io::Error::other(
-                    "the supervisor or lithos cmd exited while the container was starting",
+                    "the supervisor or lithos cmd exited while the container was starting, so the start \
+                     was cancelled; check the log of the supervisor",
                 ));
             }
         }
@@ -112,8 +113,12 @@ impl Inner {
     /// have.
     fn give_up(&mut self) -> io::Result<()> {
         let named = |what: &str, e: io::Error| io::Error::new(e.kind(), format!("{what}: {e}"));
-        capability::limit_bounding(self.init.process.capabilities)
-            .map_err(|e| named("cannot limit the capability bounding set", e))?;
+        capability::limit_bounding(self.init.process.capabilities).map_err(|e| {
+            named(
+                "cannot limit the capability bounding set (lithos needs CAP_SETPCAP)",
+                e,
+            )
+        })?;
         let uid = if self.init.ids.outside_uid(0).is_some() {
             0
         } else {
@@ -125,17 +130,31 @@ impl Inner {
             self.init.ids.gid
         };
         capability::keep_over_user_change()?;
-        process::set_ids(uid, gid, Some(&[]))
-            .map_err(|e| named("cannot set the user and group of the init process", e))?;
+        process::set_ids(uid, gid, Some(&[])).map_err(|e| {
+            named(
+                "cannot set the user and group of the init process (check uid-map and gid-map)",
+                e,
+            )
+        })?;
         if self.init.process.output.is_none() && self.init.kept != [true; 2] {
             let relay = Relay::new(self.init.report.has_form());
-            self.init.relay = Some(relay.map_err(|e| named("cannot create the output pipes", e))?);
+            self.init.relay = Some(relay.map_err(|e| {
+                named(
+                    "cannot create the output pipes (check the limit on open files)",
+                    e,
+                )
+            })?);
         }
         let own = Capabilities::KILL
             .and(Capabilities::SETUID)
             .and(Capabilities::SETGID);
-        capability::reduce(own.and(self.init.process.capabilities), false)
-            .map_err(|e| named("cannot drop the capabilities of the init process", e))?;
+        capability::reduce(own.and(self.init.process.capabilities), false).map_err(|e| {
+            named(
+                "cannot drop the capabilities of the init process (check that lithos runs as root with \
+                 all capabilities)",
+                e,
+            )
+        })?;
         capability::no_new_privileges()
     }
 }

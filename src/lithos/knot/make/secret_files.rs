@@ -19,7 +19,10 @@ const PAGE: usize = 4096;
 /// stay open. Directory and files belong to the process's user, with the modes 500 and 400.
 pub fn make(secrets: &[Plain], ids: &Ids) -> io::Result<(OwnedFd, Op)> {
     let (Some(uid), Some(gid)) = (ids.outside_uid(ids.uid), ids.outside_gid(ids.gid)) else {
-        return Err(io::Error::other("the container's user is not mapped in uid-map"));
+        return Err(io::Error::other(
+            "the container's user is not mapped in uid-map, or its group in gid-map, so it cannot own \
+             the secret files; extend the maps, or change user-id or group-id",
+        ));
     };
     let flags = Flags::NOSUID | Flags::NODEV | Flags::NOEXEC;
     let options = format!("mode=500,size={},uid={uid},gid={gid}", room(secrets));

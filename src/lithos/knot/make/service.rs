@@ -98,7 +98,13 @@ fn executed(child: Child, channel: UnixStream, patience: Duration) -> io::Result
         (b"", Ok(_)) => Ok(child),
         (b"", Err(e)) => {
             let _ = child.signal(libc::SIGKILL);
-            Err(failed_child(&child, format!("cannot execute the program: {e}")))
+            Err(failed_child(
+                &child,
+                format!(
+                    "cannot execute the program: {e}; the process did not start in time, so check for an \
+                 unresponsive file system or an overloaded host"
+                ),
+            ))
         }
         (text, _) => Err(failed_child(&child, String::from_utf8_lossy(text).into())),
     }
@@ -164,18 +170,27 @@ fn prepare(
     if !given.terminal {
         // kill(2) of one's own process group knows no namespaces: it would reach the tree and all its
         // containers.
-        nix::unistd::setsid().map_err(|e| step("cannot create a session (setsid)")(e.into()))?;
+        nix::unistd::setsid().map_err(|e| {
+            step(
+                "cannot create a session for the container's process (setsid; check for a seccomp filter or \
+             security module that blocks it)",
+            )(e.into())
+        })?;
     }
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
         capability::keep_over_user_change().map_err(step("cannot keep capabilities"))?;
     }
     rlimits::set(process).map_err(step("cannot set resource limits"))?;
-    process::set_ids(uid, gid, Some(&[]))
-        .map_err(step(format!("cannot switch to user {uid} and group {gid}")))?;
+    process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
+        "cannot switch to user {uid} and group {gid} (check user-id and group-id against uid-map \
+             and gid-map)"
+    )))?;
     capability::reduce(process.capabilities, process.ambient).map_err(step("cannot drop capabilities"))?;
     // The kernel may have made our memory, which is the init's, visible with the change of ids.
-    hide().map_err(step("cannot make the process non-dumpable"))?;
+    hide().map_err(step(
+        "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
+    ))?;
     enter_workdir(process)?;
     let file = own_output(process)?;
     let own = file.as_ref().map(AsFd::as_fd);
@@ -190,7 +205,9 @@ fn prepare(
     process::reset_signals().map_err(step("cannot reset signal handlers"))?;
     wanted.extend(answer.map(|fd| (fd, fd.as_raw_fd())));
     let arranged = arrange(&wanted).and_then(|()| answer.map_or(Ok(()), |fd| keep(fd, false)));
-    let arranged = arranged.map_err(step("cannot set up file descriptors"));
+    let arranged = arranged.map_err(step(
+        "cannot set up file descriptors (check fileno-limit and the `fd` numbers in tcp-ports)",
+    ));
     // Its number may belong to a socket now.
     std::mem::forget(file);
     arranged

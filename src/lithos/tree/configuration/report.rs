@@ -72,10 +72,18 @@ pub fn wait_for_next(
         // A pidfd becomes readable when its process exits (pidfd_open(2)).
         match poll::wait(&[tree.as_fd()], Some(Instant::now() + Duration::from_millis(5))) {
             Ok(exited) if exited.contains(&true) => {
-                return Err("the supervisor exited before reading the configuration".into())
+                return Err(
+                    "the supervisor exited before reading the configuration; check its log and start it \
+                     again"
+                        .into(),
+                )
             }
             Ok(_) => {}
-            Err(e) => return Err(format!("waiting for the supervisor failed: {e}")),
+            Err(e) => {
+                return Err(format!(
+                    "waiting for the supervisor failed: {e}; check its log to see whether it reloaded"
+                ))
+            }
         }
     }
     Err(format!(

@@ -157,7 +157,8 @@ impl Live {
 pub fn ready(name: &str, is: bool, journal: &Journal) -> Event {
     if !is {
         journal.warn(&format!(
-            "{name} did not become ready within its readiness timeout"
+            "{name} did not become ready within its readiness timeout; check the container's log and \
+             its `ready` settings"
         ));
     }
     Event::Ready(is)

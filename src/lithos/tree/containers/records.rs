@@ -174,7 +174,7 @@ fn read(path: &Path) -> io::Result<Record> {
         Some(_) if record.pid > 1 => Ok(record),
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "the container record has no valid name and PID",
+            "the container record has no valid name and PID, so the file is damaged; delete it",
         )),
     }
 }

@@ -61,7 +61,12 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     };
     if state.is_none() {
         // Whatever the starter left open would be kept open by us for years. Nothing of ours is open yet.
-        close_from(3).map_err(|e| fatal(format!("cannot close inherited file descriptors: {e}")))?;
+        close_from(3).map_err(|e| {
+            fatal(format!(
+                "cannot close inherited file descriptors: {e}; the supervisor cannot start; this is \
+             probably a bug, please report it"
+            ))
+        })?;
     }
     let signals = Signals::with_hangup(&SIGNALS).map_err(|e| {
         fatal(format!(
@@ -225,7 +230,10 @@ fn cgroups(master: &Master, running: bool, journal: &Journal) -> Result<Option<C
     match entered {
         Ok(groups) => Ok(Some(groups)),
         Err(e) if running => {
-            journal.error(&format!("cannot set up cgroups: {e}"));
+            journal.error(&format!(
+                "cannot set up cgroups: {e}; the supervisor keeps running, but cannot remove the cgroups of \
+                 exited containers until you fix this and reload it"
+            ));
             Ok(None)
         }
         Err(e) => Err(format!(

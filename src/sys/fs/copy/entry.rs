@@ -51,7 +51,8 @@ impl<'a> Writer<'a> {
             Kind::Symlink => self.symlink(from, to, stat),
             _ if self.options.refuse_special => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "not a regular file, directory or symbolic link",
+                "not a regular file, directory or symbolic link; remove or exclude this device, pipe or \
+                 socket",
             )),
             _ => self.special(from, to, stat),
         }

@@ -12,8 +12,12 @@ const HOST_ONLY_INTERFACES: [&str; 8] = [
 
 /// Returns the address at which other nodes should reach this one, if it has any. Fails if it has none in `networks`.
 pub fn own_address(networks: &[Subnet]) -> Result<Option<IpAddr>, String> {
-    let all =
-        interfaces::named_addresses().map_err(|e| format!("cannot list the addresses of this node: {e}"))?;
+    let all = interfaces::named_addresses().map_err(|e| {
+        format!(
+            "cannot list the addresses of this node: {e}; check that no seccomp filter or security \
+             module blocks netlink sockets"
+        )
+    })?;
     match preferred_address(&all, networks) {
         None if !networks.is_empty() => Err(format!(
             "this node has no address in the cluster network {}; connect it to that network first",

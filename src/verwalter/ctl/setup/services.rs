@@ -69,7 +69,8 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
         if !status.success() {
             let command = arguments.join(" ");
             return Err(format!(
-                "systemctl {command} failed ({status}); the configuration files were kept"
+                "systemctl {command} failed ({status}); the configuration files were kept, so fix the \
+                 error shown above and repeat this command"
             ));
         }
     }

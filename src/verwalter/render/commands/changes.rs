@@ -27,7 +27,8 @@ pub fn folder(path: &Path) -> io::Result<Option<String>> {
 fn add(folder: &Path, sum: &mut Sha1, depth: usize) -> io::Result<()> {
     if depth > MAX_DEPTH {
         return Err(io::Error::other(format!(
-            "directories are nested deeper than {MAX_DEPTH} levels"
+            "directories are nested deeper than {MAX_DEPTH} levels; choose a directory with fewer \
+             levels"
         )));
     }
     let mut entries = fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>()?;

@@ -66,7 +66,8 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, 
             let name = head.get(1).map_or("", |name| name.as_str());
             if !validate.is_match(name) {
                 return wrong(format!(
-                    "section name {name:?} does not match {}",
+                    "section name {name:?} does not match {}; rename the section in the template, or \
+                     change `validate`",
                     validate.as_str()
                 ));
             }
@@ -79,7 +80,8 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, 
             text.push('\n');
         } else if !line.trim().is_empty() {
             return wrong(format!(
-                "unexpected text before the first line that matches {}",
+                "unexpected text before the first line that matches {}; remove that text from the \
+                 template, or start with a section header",
                 section.as_str()
             ));
         }
@@ -96,9 +98,17 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
     let mut places = Vec::new();
     for (name, text) in sections {
         let path = dest.fill(name);
-        let path = path.ok_or_else(|| format!("section name {name:?} cannot be used as a file name"))?;
+        let path = path.ok_or_else(|| {
+            format!(
+                "section name {name:?} cannot be used as a file name; it must not be empty and must match \
+             the part of `dest` in parentheses"
+            )
+        })?;
         if path.is_dir() {
-            return Err(format!("cannot write {}: it is a directory", path.display()));
+            return Err(format!(
+                "cannot write {}: it is a directory; remove it, or change `dest` or the section name",
+                path.display()
+            ));
         }
         places.push((path, text));
     }

@@ -87,7 +87,8 @@ impl Pattern {
                 seen += 1;
                 if seen > MOST {
                     return Err(io::Error::other(format!(
-                        "{}: more than {MOST} entries",
+                        "{}: more than {MOST} entries to search; use a pattern that starts in a smaller \
+                         directory",
                         self.base.display()
                     )));
                 }

@@ -185,7 +185,8 @@ pub fn read_file(root: &Root, path: &Path, limit: usize) -> Result<Vec<u8>, Stri
     read.map_err(|e| e.to_string())?;
     match text.len() > limit {
         true => Err(format!(
-            "the scheduler files exceed the total size limit of {} MiB",
+            "the scheduler files exceed the total size limit of {} MiB; remove unused files from \
+             scheduler/v1",
             MAX_SIZE >> 20
         )),
         false => Ok(text),

@@ -69,7 +69,8 @@ impl Marks {
     fn convert(&self, value: &LuaValue, path: &mut Vec<String>) -> Result<Value, String> {
         let wrong = |what: &str| {
             Err(format!(
-                "{} is {what} and cannot be converted to JSON",
+                "{} is {what} and cannot be converted to JSON; return only tables, strings, finite \
+                 numbers and booleans",
                 show(path)
             ))
         };
@@ -116,7 +117,7 @@ impl Marks {
             let (key, value) = pair.map_err(|e| e.to_string())?;
             path.push(key_text(&key).ok_or_else(|| {
                 format!(
-                    "{} has a key of type {}, which cannot be converted to JSON",
+                    "{} has a key of type {}, which cannot be converted to JSON; use strings as keys",
                     show(path),
                     key.type_name()
                 )

@@ -99,8 +99,12 @@ impl Environment {
     }
 
     fn call(&self, state: &str) -> Result<(Map<String, Value>, Answers), String> {
-        let state: Value =
-            serde_json::from_str(state).map_err(|e| format!("the scheduler input is not valid JSON: {e}"))?;
+        let state: Value = serde_json::from_str(state).map_err(|e| {
+            format!(
+                "the scheduler input is not valid JSON: {e}; if it comes from a file, save it again \
+                 from /v1/scheduler_input on the leader"
+            )
+        })?;
         let explain = |e: Error| explain(&e, self.limits);
         let table = self.state(&state).map_err(explain)?;
         let (schedule, text, said): (LuaValue, LuaValue, LuaValue) =

@@ -51,14 +51,19 @@ pub struct Outcome {
 /// A schedule is an object that is not too large: every other machine has to take it.
 pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
     let Value::Object(schedule) = value else {
-        return Err("the scheduler returned JSON that is not an object".into());
+        return Err(
+            "the scheduler returned JSON that is not an object; return an object with keys such as \
+             `roles` and `nodes`"
+                .into(),
+        );
     };
     let text = canonical::text(&schedule);
     let (size, count) = (text.len(), values(text.as_bytes()));
     if size > MAX_SIZE - ENVELOPE {
         let limit = MAX_SIZE >> 20;
         return Err(format!(
-            "the schedule is {size} bytes, which exceeds the limit of {limit} MiB"
+            "the schedule is {size} bytes, which exceeds the limit of {limit} MiB; make the scheduler \
+             store less, for example by moving values that all nodes share into the role's variables"
         ));
     }
     // The envelope has some, too.
@@ -139,7 +144,9 @@ mod tests {
         }
         log.line("end");
         let text = log.take();
-        assert!(text.len() < PRINTED + 100 && text.starts_with("(earlier output") && text.ends_with("é€\nend\n"));
+        assert!(
+            text.len() < PRINTED + 100 && text.starts_with("(earlier output") && text.ends_with("é€\nend\n")
+        );
         assert_eq!(log.take(), "");
     }
 }

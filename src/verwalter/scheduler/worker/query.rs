@@ -66,6 +66,8 @@ fn result(mut value: Value) -> Result<Value, String> {
             Some(message) => format!("{}: {message}", error["kind"].as_str().unwrap_or("error")),
             None => error.to_string(),
         }),
-        (None, None) => Err("expected {\"Ok\": …} or {\"Err\": …}".into()),
+        (None, None) => {
+            Err("expected {\"Ok\": …} or {\"Err\": …} as the result of query.wasm; fix the module".into())
+        }
     }
 }

@@ -84,14 +84,21 @@ impl Module {
         let (mut log, mut answers) = (Log::default(), Answers::new());
         let schedule = self.call("scheduler", state).and_then(|result| {
             let Value::Object(mut result) = result else {
-                return Err("the scheduler returned JSON that is not an object".into());
+                return Err(
+                    "the scheduler returned JSON that is not an object; return an object with a \
+                     `schedule` field"
+                        .into(),
+                );
             };
             if let Some(text) = result.get("log").and_then(Value::as_str) {
                 text.lines().for_each(|line| log.line(line));
             }
             answers = answers_of(result.remove("actions").unwrap_or_default())?;
             let schedule = result.remove("schedule");
-            schedule_of(schedule.ok_or("the result of the scheduler has no `schedule` field")?)
+            schedule_of(schedule.ok_or(
+                "the result of the scheduler has no `schedule` field; return an object such as \
+                 {\"schedule\": {…}}",
+            )?)
         });
         Outcome {
             schedule,
@@ -105,7 +112,12 @@ impl Module {
         name: &str,
     ) -> Result<TypedFunc<P, R>, String> {
         let found = self.instance.get_typed_func(&self.store, name);
-        found.map_err(|e| format!("the module does not export a function `{name}` of the expected type: {e}"))
+        found.map_err(|e| {
+            format!(
+                "the module does not export a function `{name}` of the expected type: {e}; check the \
+             exports of the WebAssembly module"
+            )
+        })
     }
 
     /// Hands a JSON text to a function and reads the one that it returns.
@@ -115,8 +127,10 @@ impl Module {
         let function = self.function::<(i32, i32), i32>(name)?;
         let store = &mut self.store;
         refuel(store, self.limits)?;
-        let length =
-            i32::try_from(input.len()).map_err(|_| "the scheduler input is too large for the module")?;
+        let length = i32::try_from(input.len()).map_err(|_| {
+            "the scheduler input is too large for the module (the limit is 2 GiB); reduce the \
+                 runtime metadata"
+        })?;
         let explain = |e: Error, store: &mut Store<Host>| explain(&e, store, self.limits);
         let at = alloc.call(&mut *store, length).map_err(|e| explain(e, store))?;
         let written = self
@@ -137,7 +151,9 @@ impl Module {
             .unwrap_or_default();
         let mut values = serde_json::Deserializer::from_slice(text).into_iter();
         let value = values.next().unwrap_or(Ok(Value::Null));
-        let value = value.map_err(|e| format!("`{name}` returned invalid JSON: {e}"))?;
+        let value = value.map_err(|e| {
+            format!("`{name}` returned invalid JSON: {e}; fix that function in the WebAssembly module")
+        })?;
         dealloc.call(&mut *store, result).map_err(|e| explain(e, store))?;
         Ok(value)
     }

@@ -173,7 +173,10 @@ fn what_is_no_such_module_is_refused() {
     }
     assert!(load(b"\0asm\x01\0\0\0\x01").is_err());
     let error = load(&says(&["init"], "{}")).unwrap_err();
-    assert!(error.contains("does not export a function `scheduler`"), "{error}");
+    assert!(
+        error.contains("does not export a function `scheduler`"),
+        "{error}"
+    );
     let mut foreign = says(&["scheduler"], "{}");
     let at = foreign.windows(9).position(|name| name == b"log_panic").unwrap();
     foreign[at] = b'x';
