@@ -53,7 +53,11 @@ impl Subcommand {
         }
         let path = match std::env::current_exe() {
             Ok(own) => own.with_file_name(tool.name),
-            Err(e) => return tool.fatal(&format!("cannot locate the {parent} executable: {e}")),
+            Err(e) => {
+                return tool.fatal(&format!(
+                    "cannot locate the {parent} executable: {e}; check that /proc is mounted"
+                ))
+            }
         };
         let argv = [&[path.clone().into()], args].concat();
         let environment: Vec<_> = std::env::vars_os().collect();

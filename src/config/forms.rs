@@ -68,9 +68,11 @@ pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
         None => (number(text)?, number(text)?),
     };
     if last < start {
-        return Err("the range ends before it starts");
+        return Err("the range ends before it starts; write it as LOW-HIGH");
     }
-    let end = last.checked_add(1).ok_or("the ID is too large")?;
+    let end = last
+        .checked_add(1)
+        .ok_or("the ID is too large; the maximum is 4294967294")?;
     Ok((start, end))
 }
 

@@ -38,7 +38,9 @@ impl Account {
             parse_passwd(&read("/etc/passwd")),
             parse_group(&read("/etc/group")),
         );
-        account(text, &users, &groups).map_err(|what| format!("the image has no {what}"))
+        account(text, &users, &groups).map_err(|what| {
+            format!("the image has no {what}; create it in an earlier build step, or use a numeric ID")
+        })
     }
 }
 

@@ -73,7 +73,7 @@ impl Program {
     /// Becomes the program. Returns only on failure: exit 124 with the reason.
     pub fn exec(&self, environ: &Variables) -> Failure {
         let Some(name) = self.argv.first() else {
-            return Failure::new("the command is empty").with_exit(exit::SETUP);
+            return Failure::new("the command is empty; specify a program to run").with_exit(exit::SETUP);
         };
         let variables: Vec<_> = environ.iter().map(|(n, v)| (n.clone(), v.clone())).collect();
         if !self.search {

@@ -62,7 +62,10 @@ fn names(project: &Project) -> Result<BTreeSet<&str>, Failure> {
             return Err(Failure::new(text));
         }
         if !names.insert(name) {
-            log::warn!("symlink-name {name:?} of command {command:?} is already used by another command");
+            log::warn!(
+                "symlink-name {name:?} of command {command:?} is already used by another command; the \
+                 symlink can run only one of them, so give each a different symlink-name"
+            );
         }
     }
     Ok(names)
@@ -81,7 +84,11 @@ fn fault(name: &str) -> Option<&'static str> {
 }
 
 fn binary() -> Result<PathBuf, Failure> {
-    std::env::current_exe().map_err(|e| Failure::new(format!("cannot locate the vagga executable: {e}")))
+    std::env::current_exe().map_err(|e| {
+        Failure::new(format!(
+            "cannot locate the vagga executable: {e}; check that /proc is mounted"
+        ))
+    })
 }
 
 /// Opens a directory below `base`, making it if it is missing.

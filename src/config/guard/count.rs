@@ -140,7 +140,10 @@ impl<'a> Counter<'a> {
         if self.depth > MAX_DEPTH {
             return Err(refuse(
                 token,
-                format!("the YAML is nested more than {MAX_DEPTH} levels deep"),
+                format!(
+                    "the YAML is nested more than {MAX_DEPTH} levels deep; flatten the structure, or check \
+                     for unclosed brackets"
+                ),
             ));
         }
         if self.nodes.saturating_add(self.copies) > MAX_NODES {

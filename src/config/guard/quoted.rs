@@ -132,11 +132,17 @@ fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char,
         return char::from_u32(high).ok_or_else(|| format!("U+{high:04X} is not a valid Unicode character"));
     }
     if chars.next() != Some('\\') || chars.next() != Some('u') {
-        return Err(format!("unpaired UTF-16 surrogate U+{high:04X}"));
+        return Err(format!(
+            "unpaired UTF-16 surrogate U+{high:04X}; write the character itself, or use one 8-digit escape \
+             sequence"
+        ));
     }
     let low = digits(4, chars)?;
     if !(0xdc00..0xe000).contains(&low) {
-        return Err(format!("unpaired UTF-16 surrogate U+{high:04X}"));
+        return Err(format!(
+            "unpaired UTF-16 surrogate U+{high:04X}; write the character itself, or use one 8-digit escape \
+             sequence"
+        ));
     }
     let code = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
     char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character"))

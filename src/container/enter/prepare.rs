@@ -184,7 +184,7 @@ impl Builder {
         match kind == PROC_SUPER_MAGIC || kind == SYSFS_MAGIC {
             true => Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "volumes cannot be mounted inside /proc or /sys",
+                "volumes cannot be mounted inside /proc or /sys; choose another mount point",
             )),
             false => Ok(place),
         }

@@ -101,7 +101,8 @@ impl<R: BufRead> Gzip<R> {
                 _ => {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
-                        "unexpected data after the end of the gzip data",
+                        "unexpected data after the end of the gzip data; the file is corrupt, so download \
+                         or create it again",
                     ))
                 }
             }

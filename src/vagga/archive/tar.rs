@@ -116,16 +116,18 @@ fn one(mut entry: Entry<impl Read>, writer: &mut Writer, clerk: &mut dyn Clerk) 
         _ if target.as_os_str().is_empty() => Err(ArchiveError::entry(&name, &"is not a directory")),
         (EntryType::Symlink, Some(link)) => writer.symlink(&target, &link, meta),
         (EntryType::Link, Some(link)) => return writer.hard_link(&target, &link),
-        (EntryType::Symlink | EntryType::Link, None) => {
-            Err(ArchiveError::entry(&name, &"the link has no target"))
-        }
+        (EntryType::Symlink | EntryType::Link, None) => Err(ArchiveError::entry(
+            &name,
+            &"the link has no target; the archive is corrupt, so download or create it again",
+        )),
         (EntryType::Fifo, _) => writer.fifo(&target, meta),
         (EntryType::Char | EntryType::Block, _) => {
             return writer.device(&target);
         }
         _ if kind.as_byte() == CONTINUED => Err(ArchiveError::entry(
             &name,
-            &"the file is continued from another volume; multi-volume archives are not supported",
+            &"the file is continued from another volume; multi-volume archives are not supported, so \
+              recreate it as a single archive",
         )),
         // POSIX: unknown types are treated as regular files. Old archives mark directories by a trailing
         // slash only.

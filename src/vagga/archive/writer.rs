@@ -110,16 +110,16 @@ impl<'a> Writer<'a> {
 
     /// Adds a line to dpkg's list of the package's files, which is text.
     fn list(&mut self, path: &Path) -> Result<(), ArchiveError> {
-        let line = match path.to_str() {
-            Some("") => ".",
-            Some(line) if !line.contains('\n') => line,
-            _ => {
-                return Err(ArchiveError::entry(
+        let line =
+            match path.to_str() {
+                Some("") => ".",
+                Some(line) if !line.contains('\n') => line,
+                _ => return Err(ArchiveError::entry(
                     path,
-                    &"the file name contains a newline or is not valid UTF-8",
-                ))
-            }
-        };
+                    &"the file name contains a newline or is not valid UTF-8, so dpkg's file list cannot \
+                      record it; use another version of the package",
+                )),
+            };
         let list = &mut self.summary.list;
         list.extend(["/", line, "\n"]);
         Ok(())
@@ -388,7 +388,8 @@ impl<'a> Writer<'a> {
         match self.options.package {
             Some(_) => Err(ArchiveError::entry(
                 path,
-                &"device nodes and named pipes in packages are not supported",
+                &"device nodes and named pipes in packages are not supported; leave this package out of the \
+                  base system",
             )),
             None => Ok(()),
         }

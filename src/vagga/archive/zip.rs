@@ -26,12 +26,18 @@ const FAT: u8 = 0;
 ///
 /// Errors: broken or encrypted archives, unknown compression, names that leave the destination.
 pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveError> {
-    let mut archive = ZipArchive::new(Window::new(file)?)
-        .map_err(|e| ArchiveError::new(format!("cannot read the zip archive: {e}")))?;
+    let mut archive = ZipArchive::new(Window::new(file)?).map_err(|e| {
+        ArchiveError::new(format!(
+            "cannot read the zip archive: {e}; check that the file is a complete zip archive"
+        ))
+    })?;
     for index in 0..archive.len() {
-        let raw = archive
-            .by_index_raw(index)
-            .map_err(|e| ArchiveError::new(format!("cannot read zip entry {index}: {e}")))?;
+        let raw = archive.by_index_raw(index).map_err(|e| {
+            ArchiveError::new(format!(
+                "cannot read zip entry {index}: {e}; the archive may be corrupt, so download or create it \
+                 again"
+            ))
+        })?;
         let (name, encrypted) = (name(&raw), raw.encrypted());
         drop(raw);
         if encrypted {

@@ -151,7 +151,7 @@ impl Builder<'_> {
         let name = c
             .argv
             .first()
-            .ok_or_else(|| Failure::new("the command is empty"))?;
+            .ok_or_else(|| Failure::new("the command is empty; specify a program to run in this step"))?;
         let environ = self.environ_of(c);
         let search = environ.get("PATH").map(String::as_str).unwrap_or_default();
         let program = guest::find_program(&self.root, Path::new(name), search)?;

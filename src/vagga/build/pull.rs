@@ -152,7 +152,8 @@ impl Job<'_> {
             let found = digest::sha256_of_open(&mut file).at("read", &path)?;
             if found != expected {
                 return Err(Failure::new(format!(
-                    "checksum mismatch: expected {expected} but got {found} ({url})"
+                    "checksum mismatch: expected {expected} but got {found} ({url}); the download is \
+                     corrupt, or image-cache-sha256 is out of date"
                 )));
             }
             file.seek(SeekFrom::Start(0)).at("read", &path)?;
@@ -208,7 +209,9 @@ impl Source<'_> {
             let path = path.map_err(refused)?;
             return match path.is_file() {
                 true => Ok(path),
-                false => Err(Failure::new(format!("{url}: not a regular file"))),
+                false => Err(Failure::new(format!(
+                    "{url}: not a regular file; check that the image archive exists at this path"
+                ))),
             };
         }
         if !url.starts_with("http://") && !url.starts_with("https://") {

@@ -82,7 +82,10 @@ fn locked(path: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<()
     match lock(path, true, false).map_err(|e| failed(path, &e))? {
         Some(_held) => clean(),
         None => {
-            log::error!("skipping {path:?}: it is in use by another process");
+            log::error!(
+                "skipping {path:?}: it is in use by another process; run the command again when that \
+                 process has exited"
+            );
             Ok(())
         }
     }

@@ -73,7 +73,10 @@ pub fn remove_all_projects(
                 let path = [base];
                 drop(remove_held(locks, || remover.remove_paths(&path))?);
             }
-            Err(busy) => log::error!("skipping {base:?}: {busy:?} is in use by another process"),
+            Err(busy) => log::error!(
+                "skipping {base:?}: {busy:?} is in use by another process; run the command again when that \
+                 process has exited"
+            ),
         }
     }
     let cached = cache_dir.map(list).transpose()?.unwrap_or_default();

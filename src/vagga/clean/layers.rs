@@ -125,7 +125,10 @@ fn locked(dir: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<(),
     match lock(&path, true, false).map_err(|e| failed(&path, &e))? {
         Some(_alone) => clean(),
         None => {
-            log::error!("{dir:?} is in use by a build; no layers were removed");
+            log::error!(
+                "{dir:?} is in use by a build; no layers were removed, so run the command again when the \
+                 build has finished"
+            );
             Ok(())
         }
     }

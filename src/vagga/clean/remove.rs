@@ -43,7 +43,10 @@ impl Remover {
         for candidate in candidates {
             let path = &candidate.path;
             match take(storage, &candidate).map_err(|e| failed(path, &e))? {
-                None => log::error!("skipping {path:?}: it is in use by another process"),
+                None => log::error!(
+                    "skipping {path:?}: it is in use by another process; run the command again when that \
+                     process has exited"
+                ),
                 Some(_) if self.dry_run => would_remove(path),
                 Some(locks) => {
                     doomed.extend(rename(path).map_err(|e| failed(path, &e))?);

@@ -66,7 +66,8 @@ fn decide(root: &Path, owner: u32, caller: u32) -> Result<(), Failure> {
         return Err(Failure::new(message).with_exit(exit::USAGE).with_hint(hint));
     }
     log::warn!(
-        "running as user {caller}, but {} belongs to user {owner}",
+        "running as user {caller}, but {} belongs to user {owner}; the project's owner may be unable to \
+         change or remove the files that vagga creates",
         root.display()
     );
     Ok(())

@@ -157,8 +157,12 @@ fn decode(mut merged: Merged, home: Option<&Path>) -> Result<Settings, Failure> 
     if shared == Some(Value::Bool(false)) {
         merged.remove("cache_dir");
     }
-    Settings::of(merged)
-        .map_err(|e| Failure::new(format!("cannot merge the settings: {e}")).with_exit(exit::CONFIG))
+    Settings::of(merged).map_err(|e| {
+        Failure::new(format!(
+            "cannot merge the settings: {e}; check ~/.vagga.yaml and the project's settings files"
+        ))
+        .with_exit(exit::CONFIG)
+    })
 }
 
 /// Replaces `~` at the start.
@@ -170,7 +174,8 @@ fn expand_home(text: &str, home: Option<&Path>) -> Result<String, Failure> {
     match home.and_then(Path::to_str) {
         Some(home) => Ok(format!("{}{rest}", home.trim_end_matches('/'))),
         None => Err(Failure::new(format!(
-            "cannot resolve {text:?} in the settings: HOME is not set"
+            "cannot resolve {text:?} in the settings: HOME is not set; set it, or use an absolute path \
+             instead of `~`"
         ))
         .with_exit(exit::CONFIG)),
     }

@@ -64,7 +64,8 @@ fn parse(line: &str) -> Result<Element, String> {
             Token::Word(word) => word.trim_end_matches(','),
             _ => {
                 return Err(format!(
-                    "brackets are not supported in the option description {names:?}"
+                    "brackets are not supported in the option description {names:?}; use them only in the \
+                     usage line"
                 ))
             }
         };
@@ -108,7 +109,10 @@ pub(super) fn check_letter(letter: char) -> Result<(), String> {
     if letter.is_ascii_graphic() && letter != '-' {
         return Ok(());
     }
-    Err(format!("{:?} is not a valid short option", format!("-{letter}")))
+    Err(format!(
+        "{:?} is not a valid short option; expected `-` and one ASCII character, such as -v",
+        format!("-{letter}")
+    ))
 }
 
 fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
@@ -124,7 +128,9 @@ fn check_value(value: Option<&str>, names: &str) -> Result<bool, String> {
 
 fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, what: &str, names: &str) -> Result<(), String> {
     if slot.replace(value).is_some() {
-        return Err(format!("the option description {names:?} has two {what} forms"));
+        return Err(format!(
+            "the option description {names:?} has two {what} forms; describe each option on its own line"
+        ));
     }
     Ok(())
 }
@@ -146,7 +152,11 @@ fn check_names(elements: &Elements, id: usize) -> Result<(), String> {
     }
     if let Some(name) = long {
         if name.is_empty() {
-            return Err("an option needs a name".to_string());
+            return Err(
+                "an option needs a name after `--`, such as --verbose; check the option descriptions for a \
+                 bare `--`"
+                    .to_string(),
+            );
         }
         if elements.find_long(name) != Some(id) {
             return twice(format!("--{name}"));
@@ -178,12 +188,14 @@ fn set_default(elements: &mut Elements, last: Option<usize>, value: &str, line: 
     }) = element
     else {
         return Err(format!(
-            "a default value appears before the first option: {line:?}"
+            "a default value appears before the first option: {line:?}; move it into the description of its \
+             option"
         ));
     };
     if !*takes_value {
         return Err(format!(
-            "an option that takes no value cannot have a default: {line:?}"
+            "an option that takes no value cannot have a default: {line:?}; remove the default, or write \
+             the option as --name=<value>"
         ));
     }
     if default.replace(value.to_string()).is_some() {

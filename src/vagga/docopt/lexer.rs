@@ -62,7 +62,10 @@ fn word_length(text: &str) -> Result<usize, String> {
         }
     }
     if in_angle {
-        return Err(format!("`<` without `>` in {:?}", text.trim_end()));
+        return Err(format!(
+            "`<` without `>` in {:?}; write arguments as <name>",
+            text.trim_end()
+        ));
     }
     Ok(text.len())
 }

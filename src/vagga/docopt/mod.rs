@@ -215,7 +215,9 @@ fn split_text(text: &str) -> Result<Parts<'_>, String> {
         end += line.len();
     }
     if end == start {
-        return Err("there is no usage line after `Usage:`".to_string());
+        return Err(
+            "there is no usage line after `Usage:`; add one such as `vagga NAME [options]`".to_string(),
+        );
     }
     Ok(Parts {
         before: cut(0, at),

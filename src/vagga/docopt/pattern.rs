@@ -41,7 +41,10 @@ impl Pattern {
 /// Splits the usage section into patterns without the program's name. A line that does not begin with the
 /// program's name continues the one before.
 pub(super) fn usage_lines(usage: &str) -> Result<Vec<String>, String> {
-    let program = usage.split_whitespace().next().ok_or("there is no usage line")?;
+    let program = usage
+        .split_whitespace()
+        .next()
+        .ok_or("there is no usage line; add one such as `Usage: vagga NAME [options]`")?;
     let mut lines: Vec<String> = Vec::new();
     for line in usage.lines().map(str::trim) {
         match (strip_program(line, program), lines.last_mut()) {
@@ -96,7 +99,9 @@ impl<'a> Parser<'a> {
     /// Sequences separated by bars, up to a closing bracket or the end.
     fn alternatives(&mut self, depth: usize) -> Result<Pattern, String> {
         if depth > MAX_DEPTH {
-            return Err(format!("brackets are nested more than {MAX_DEPTH} levels deep"));
+            return Err(format!(
+                "brackets are nested more than {MAX_DEPTH} levels deep; simplify the usage line"
+            ));
         }
         let mut list = vec![self.sequence(depth)?];
         while self.peek() == Some(Token::Bar) {
@@ -182,7 +187,10 @@ impl<'a> Parser<'a> {
             return self.stack(rest);
         }
         if word.contains(['<', '>']) && lexer::positional(word).is_none() {
-            return Err(format!("{word:?} is not an option, ARG, <arg> or a command"));
+            return Err(format!(
+                "{word:?} is not an option, ARG, <arg> or a command; put spaces around each <arg> in the \
+                 usage line"
+            ));
         }
         let kind = match lexer::positional(word) {
             Some(name) => Kind::Positional(name.to_string()),
@@ -195,7 +203,9 @@ impl<'a> Parser<'a> {
     fn long(&mut self, rest: &str) -> Result<Pattern, String> {
         let (name, value) = describe::split_value(rest);
         if name.is_empty() {
-            return Err(format!("\"--{rest}\" is not an option"));
+            return Err(format!(
+                "\"--{rest}\" is not an option; expected --name or --name=<value> in the usage line"
+            ));
         }
         let id = match self.elements.find_long(name) {
             Some(id) => id,
@@ -205,7 +215,8 @@ impl<'a> Parser<'a> {
         };
         if value.is_some() && !self.elements.takes_value(id) {
             return Err(format!(
-                "\"--{name}\" has a value in the usage line, but not in its description"
+                "\"--{name}\" has a value in the usage line, but not in its description; add the value to \
+                 the description, or remove it from the usage line"
             ));
         }
         if value.is_none() && self.elements.takes_value(id) {
@@ -235,7 +246,8 @@ impl<'a> Parser<'a> {
             }
             if angle {
                 return Err(format!(
-                    "\"-{letter}\" has a value in the usage line, but not in its description"
+                    "\"-{letter}\" has a value in the usage line, but not in its description; add the value \
+                     to the description, or remove it from the usage line"
                 ));
             }
         }
@@ -255,7 +267,10 @@ impl<'a> Parser<'a> {
                 self.at += 1;
                 Ok(())
             }
-            _ => Err(format!("the value of {option:?} is missing in the usage line")),
+            _ => Err(format!(
+                "the value of {option:?} is missing in the usage line; write `{option} <value>` there, as \
+                 in the option's description"
+            )),
         }
     }
 }

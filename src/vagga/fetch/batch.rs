@@ -153,7 +153,8 @@ fn fetch_one(client: &Client, file: &Wanted, scratch: &Path, progress: OnProgres
     if let Some(expected) = file.sha256.as_ref().filter(|expected| **expected != actual) {
         let _ = fs::remove_file(&part);
         return Err(FetchError(format!(
-            "checksum mismatch: expected {expected} but got {actual} ({})",
+            "checksum mismatch: expected {expected} but got {actual} ({}); the download is corrupt or the \
+             file on the server has changed",
             file.url
         )));
     }

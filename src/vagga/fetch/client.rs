@@ -177,7 +177,9 @@ impl Client {
         if response.status() == StatusCode::RANGE_NOT_SATISFIABLE && have > 0 {
             file.set_len(0).map_err(disk)?;
             return Err(Trouble::Passing(
-                "the file on the server is shorter than what was already downloaded".into(),
+                "the file on the server is shorter than what was already downloaded, so the partial \
+                 download was discarded"
+                    .into(),
             ));
         }
         Trouble::of(response.status(), response.headers())?;

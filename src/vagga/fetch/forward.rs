@@ -89,9 +89,13 @@ impl<T: Transport> Transport for Forwarded<T> {
         ) else {
             return self.proxy.transmit_output(amount, timeout);
         };
-        let room = output
-            .get_mut(..head.len())
-            .ok_or_else(|| Error::BadUri("the URL is too long to send through a proxy".into()))?;
+        let room = output.get_mut(..head.len()).ok_or_else(|| {
+            Error::BadUri(
+                "the URL is too long to send through a proxy; use a shorter URL, or add its host to \
+                 no_proxy"
+                    .into(),
+            )
+        })?;
         room.copy_from_slice(&head);
         self.proxy.transmit_output(head.len(), timeout)
     }

@@ -31,7 +31,11 @@ impl Resolver for Remembering {
     fn resolve(&self, uri: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
         let server = uri.scheme().zip(uri.authority());
         let server = server.and_then(|(scheme, authority)| DefaultResolver::host_and_port(scheme, authority));
-        let server = server.ok_or_else(|| Error::BadUri(format!("{uri} has no host name")))?;
+        let server = server.ok_or_else(|| {
+            Error::BadUri(format!(
+                "{uri} has no host name; expected a URL such as https://HOST/PATH"
+            ))
+        })?;
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if !known.contains_key(&server) {
             known.insert(server.clone(), look_up(&server)?);

@@ -170,7 +170,8 @@ fn matches(fetched: &Fetched, expected: Option<&str>, url: &str) -> Result<(), F
 
 fn mismatch(expected: &str, actual: &str, what: &str) -> FetchError {
     FetchError(format!(
-        "checksum mismatch: expected {expected} but got {actual} ({what})"
+        "checksum mismatch: expected {expected} but got {actual} ({what}); the file is corrupt or has \
+         changed, so update `sha256` only if you trust the new contents"
     ))
 }
 

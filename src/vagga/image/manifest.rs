@@ -38,26 +38,30 @@ impl Manifest {
 
     /// Reads the text. Errors: one line.
     pub fn parse(text: &[u8]) -> Result<Manifest, String> {
-        let text = std::str::from_utf8(text).map_err(|_| "the manifest is not valid UTF-8")?;
+        let text = std::str::from_utf8(text)
+            .map_err(|_| "the manifest is not valid UTF-8, so the published image must be signed again")?;
         let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(TITLE) {
-            return Err(format!("the manifest does not begin with {TITLE:?}"));
+            return Err(format!(
+                "the manifest does not begin with {TITLE:?}, so the signed file is not a vagga image \
+                 manifest"
+            ));
         }
         let mut field = |name: &str| {
             let value = lines
                 .next()
                 .and_then(|line| line.strip_prefix(name)?.strip_prefix(": "));
-            value
-                .map(String::from)
-                .ok_or_else(|| format!("the manifest has no {name:?} field"))
+            value.map(String::from).ok_or_else(|| {
+                format!("the manifest has no {name:?} field, so the published image must be signed again")
+            })
         };
         Ok(Manifest {
             container: field("container")?,
             short_hash: field("version")?,
             sha256: field("sha256")?,
-            size: field("size")?
-                .parse()
-                .map_err(|_| "the manifest has an invalid size")?,
+            size: field("size")?.parse().map_err(|_| {
+                "the manifest has an invalid size, so the published image must be signed again"
+            })?,
         })
     }
 
@@ -67,7 +71,9 @@ impl Manifest {
         let verifier =
             Verifier::find(path).ok_or("cannot verify signatures; install gpgv or sqv on the host")?;
         if !keyring.is_file() {
-            return Err(format!("the keyring {keyring:?} is missing"));
+            return Err(format!(
+                "the keyring {keyring:?} is missing; check `image-cache-keyring`"
+            ));
         }
         let text = verify(&verifier, &Keyring::Files(vec![keyring]), file, scratch)
             .map_err(|e| format!("cannot verify the signed manifest: {e}"))?;
@@ -79,7 +85,8 @@ impl Manifest {
         match self.container == container && self.short_hash == short_hash {
             true => Ok(()),
             false => Err(format!(
-                "the signed manifest is for {}.{}, not for {container}.{short_hash}",
+                "the signed manifest is for {}.{}, not for {container}.{short_hash}; check \
+                 `image-cache-url` and the files published there",
                 self.container, self.short_hash
             )),
         }

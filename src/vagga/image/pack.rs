@@ -217,7 +217,8 @@ impl<W: Write> Packer<W> {
             }
             Kind::Socket | Kind::Unknown => {
                 log::warn!(
-                    "skipping {:?}: unsupported file type {:?}",
+                    "skipping {:?}: unsupported file type {:?}; a tar archive cannot store it, and the \
+                     other files are still packed",
                     visit.path,
                     stat.kind()
                 );
@@ -359,7 +360,8 @@ impl Read for Exactly {
         match self.file.read(buffer.get_mut(..most).unwrap_or_default())? {
             0 => Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "the file was truncated while it was being read",
+                "the file was truncated while it was being read; stop the processes that modify the image \
+                 and pack it again",
             )),
             n => {
                 self.left -= n as u64;

@@ -90,7 +90,10 @@ fn run(script: &str, manifest: &Manifest, archive: &Path, manifest_path: &Path) 
         .map_err(|e| fail(format!("_push_image: cannot run /bin/sh: {e}")))?;
     match status.success() {
         true => Ok(()),
-        false => Err(fail(format!("_push_image: push-image-script failed: {status}"))),
+        false => Err(fail(format!(
+            "_push_image: push-image-script failed: {status}; see its output above, and check the script in \
+             your settings"
+        ))),
     }
 }
 

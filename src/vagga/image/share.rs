@@ -111,7 +111,10 @@ pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &
     let found = match all_images(storage, global.filter(|_| settings.hard_link_between_projects)) {
         Ok(found) => candidates(found, container, replaced),
         Err(e) => {
-            return log::warn!("skipping deduplication of identical files: cannot list the images: {e}")
+            return log::warn!(
+                "skipping deduplication of identical files: cannot list the images: {e}; the new image \
+                 works, but may use more disk space"
+            )
         }
     };
     let link = || finish(link_new(dir, &found), " from other containers");

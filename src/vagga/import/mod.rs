@@ -159,7 +159,11 @@ fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
     let mut bytes = Vec::new();
     let file = match project.read_inside(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) if leads_out(&e) => return Err(format!("{path}: the path points outside the project")),
+        Err(e) if leads_out(&e) => {
+            return Err(format!(
+                "{path}: the path points outside the project; copy the file into the project"
+            ))
+        }
         Err(e) => return Err(format!("{path}: {e}")),
         Ok(file) => file,
     };
@@ -168,8 +172,13 @@ fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
         .map_err(|e| format!("{path}: {e}"))?;
     match String::from_utf8(bytes) {
         Ok(text) if text.len() as u64 <= MAX => Ok(Some(text)),
-        Ok(_) => Err(format!("{path}: the file is larger than {MAX} bytes")),
-        Err(_) => Err(format!("{path}: the file is not valid UTF-8")),
+        Ok(_) => Err(format!(
+            "{path}: the file is larger than {MAX} bytes, which is the limit for an import; check that it \
+             is the right file"
+        )),
+        Err(_) => Err(format!(
+            "{path}: the file is not valid UTF-8; convert it to UTF-8 and import it again"
+        )),
     }
 }
 

@@ -131,7 +131,10 @@ fn parse(text: &str) -> Result<Pairs, (usize, String)> {
         all.push((name.into(), command.into()));
     }
     match all.is_empty() {
-        true => Err((1, "the file defines no processes".into())),
+        true => Err((
+            1,
+            "the file defines no processes; expected lines of the form NAME: COMMAND".into(),
+        )),
         false => Ok(all),
     }
 }

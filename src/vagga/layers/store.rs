@@ -92,7 +92,10 @@ impl Store {
         match Content::of(diff) {
             Ok(found) if found == expected => true,
             Ok(_) => {
-                log::warn!("discarding the cached layer {dir:?} because its files were modified");
+                log::warn!(
+                    "discarding the cached layer {dir:?} because its files were modified; its build step \
+                     will run again"
+                );
                 false
             }
             Err(e) => {

@@ -214,7 +214,12 @@ fn run(nodes: &[Node], args: &[String]) -> Result<u8, Fault> {
         let path = format!("{NAMESPACES}/{kind}.{}", node.ip);
         File::open(&path)
             .and_then(|file| namespace::setns(file.as_fd(), namespace))
-            .map_err(|e| Fault::Wrong(format!("cannot enter the service's namespace {path}: {e}")))?;
+            .map_err(|e| {
+                Fault::Wrong(format!(
+                    "cannot enter the service's namespace {path}: {e}; run this command from a \
+                     !BridgeCommand of the running service group"
+                ))
+            })?;
     }
     let program = Program {
         argv: words.iter().map(OsString::from).collect(),

@@ -84,14 +84,20 @@ impl Topology {
             if let Some(other) = nodes.iter().find(|n| n.ip == node.ip) {
                 return Err(fault(
                     name,
-                    format!("ip {} is already used by service {:?}", node.ip, other.name),
+                    format!(
+                        "ip {} is already used by service {:?}; give each service its own `ip`",
+                        node.ip, other.name
+                    ),
                 ));
             }
             let taken = |port: &u16| nodes.iter().any(|n| n.ports.iter().any(|(p, _)| p == port));
             if let Some((port, _)) = node.ports.iter().find(|(port, _)| taken(port)) {
                 return Err(fault(
                     name,
-                    format!("host port {port} is already forwarded to another service"),
+                    format!(
+                        "host port {port} is already forwarded to another service; choose another host port \
+                         in `ports`"
+                    ),
                 ));
             }
             nodes.push(node);

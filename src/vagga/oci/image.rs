@@ -201,7 +201,7 @@ impl Document {
             }
             (None, None) => Err(Failure::new(
                 "the document is neither an image manifest nor an image index (schema version 1 manifests \
-                 are not supported)",
+                 are not supported); use a newer tag, or push the image again with a current tool",
             )),
         }
     }

@@ -79,7 +79,8 @@ impl Known {
             match toml::read(&text) {
                 Ok(tables) => self.add(&tables),
                 Err(line) => log::warn!(
-                    "{}:{line}: cannot parse this line; ignoring the file",
+                    "{}:{line}: cannot parse this line; ignoring the file, so its registry mirrors and \
+                     aliases are not used until the line is corrected",
                     file.display()
                 ),
             }
@@ -225,7 +226,11 @@ fn text(path: &Path) -> Option<String> {
         Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
         Err(e) if e.kind() == ErrorKind::NotFound => None,
         Err(e) => {
-            log::warn!("ignoring the registry configuration {}: {e}", path.display());
+            log::warn!(
+                "ignoring the registry configuration {}: {e}; its registries and mirrors are not used until \
+                 the file can be read",
+                path.display()
+            );
             None
         }
     }

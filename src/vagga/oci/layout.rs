@@ -45,7 +45,8 @@ impl Layout {
             return self.image_of_docker(tag);
         }
         Err(Failure::new(
-            "not an OCI layout (index.json) or a `docker save` archive (manifest.json)",
+            "not an OCI layout (index.json) or a `docker save` archive (manifest.json); create the image \
+             archive with `docker save` or `skopeo copy`",
         ))
     }
 

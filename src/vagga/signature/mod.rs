@@ -89,8 +89,13 @@ pub fn verify(
     scratch: &Path,
 ) -> Result<Vec<u8>, Refusal> {
     let message = read(file)?;
-    let signed =
-        split(&message).ok_or_else(|| Refusal::Bad("it is not a single clear-signed message".into()))?;
+    let signed = split(&message).ok_or_else(|| {
+        Refusal::Bad(
+            "it is not a single clear-signed message; expected one `BEGIN PGP SIGNED MESSAGE` block with \
+             its signature"
+                .into(),
+        )
+    })?;
     with_keys(keyring, scratch, |keys, dir| match verifier {
         Verifier::Gpgv(program) => gpgv(program, keys, &message, dir),
         Verifier::Sqv(program) => {
@@ -150,7 +155,11 @@ fn gpgv(program: &Path, keys: &[PathBuf], message: &[u8], dir: &Path) -> Result<
     args.extend(["--output".into(), (&output).into(), "--".into(), input.into()]);
     let done = run(program, &args)?;
     judge(&String::from_utf8_lossy(&done.stdout), 1)?;
-    fs::read(&output).map_err(|e| Refusal::Bad(format!("gpgv did not write the verified text: {e}")))
+    fs::read(&output).map_err(|e| {
+        Refusal::Bad(format!(
+            "gpgv did not write the verified text: {e}; check free disk space and the gpgv installation"
+        ))
+    })
 }
 
 fn gpgv_detached(
@@ -258,7 +267,9 @@ fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
     }
     match (good.is_empty(), texts, other) {
         (false, n, _) if n == messages => Ok(good),
-        (false, _, _) => Err(Refusal::Bad("the file contains several signed messages".into())),
+        (false, _, _) => Err(Refusal::Bad(
+            "the file contains several signed messages, but exactly one is expected".into(),
+        )),
         (true, _, Some(why)) => Err(Refusal::Bad(why.into())),
         (true, _, None) if expired => Err(Refusal::ExpiredKey),
         (true, _, None) => Err(Refusal::UnknownKey(unknown)),
@@ -284,8 +295,12 @@ fn binary_keyrings(keyring: &Keyring, dir: &Path) -> Result<Vec<PathBuf>, Refusa
             all.push(path);
             continue;
         }
-        let binary = dearmor(&bytes)
-            .ok_or_else(|| Refusal::Bad(format!("keyring {} is not a valid armored key", file.display())))?;
+        let binary = dearmor(&bytes).ok_or_else(|| {
+            Refusal::Bad(format!(
+                "keyring {} is not a valid armored key; export it again with `gpg --export --armor`",
+                file.display()
+            ))
+        })?;
         let path = dir.join(format!("key{nth}.gpg"));
         write(&path, &binary)?;
         all.push(path);

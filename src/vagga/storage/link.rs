@@ -97,7 +97,8 @@ pub(super) fn share(dir: &Path, root: &Path) -> Result<(), Failure> {
         }
     }
     Err(fail(format!(
-        "{dir:?} is already shared by the maximum of {MAX_SHARING} projects"
+        "{dir:?} is already shared by the maximum of {MAX_SHARING} projects; choose another storage \
+         directory for this project"
     )))
 }
 

@@ -93,7 +93,12 @@ pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), F
     let back_missing = !allow_multiple && is_link_missing(&back, &project.root)?;
     match make_dir(&dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(cant_create(&dir, &e)),
-        _ if !dir.is_dir() => return Err(fail(format!("{dir:?} exists but is not a directory"))),
+        _ if !dir.is_dir() => {
+            return Err(fail(format!(
+                "{dir:?} exists but is not a directory; remove it, or choose another name for the storage \
+                 directory"
+            )))
+        }
         _ => {}
     }
     for (needed, link, target) in [(back_missing, &back, &project.root), (forth, &link, &dir)] {
@@ -134,7 +139,10 @@ fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -
     match make_dir(&dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(cant_create(&dir, &e)),
         _ if dir.is_dir() => Ok(dir),
-        _ => Err(fail(format!("{dir:?} exists but is not a directory"))),
+        _ => Err(fail(format!(
+            "{dir:?} exists but is not a directory; remove it, or choose another name for the storage \
+             directory"
+        ))),
     }
 }
 

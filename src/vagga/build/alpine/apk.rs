@@ -45,7 +45,8 @@ impl Apk {
             part = segment::one(&mut input, MAX_CONTROL)?;
         }
         let data = input.position;
-        let length = usize::try_from(data - begin).map_err(|_| invalid("the package is too large"))?;
+        let length = usize::try_from(data - begin)
+            .map_err(|_| invalid("the package's control section is too large to load into memory"))?;
         let mut control = vec![0; length];
         file.read_exact_at(&mut control, begin)?;
         let members = segment::files(&part)?;
@@ -53,7 +54,9 @@ impl Apk {
             .iter()
             .find(|(name, _)| name == ".PKGINFO")
             .map(|(_, bytes)| String::from_utf8_lossy(bytes).into_owned())
-            .ok_or_else(|| invalid("the package has no .PKGINFO"))?;
+            .ok_or_else(|| {
+                invalid("the package has no .PKGINFO metadata file, so it is not a valid apk package")
+            })?;
         Ok(Apk {
             file,
             signatures,
@@ -79,7 +82,9 @@ impl Apk {
         }
         let (name, version) = (self.info("pkgname"), self.info("pkgver"));
         if (name, version) != (&package.name, &package.version) {
-            return Err(invalid(&format!("its .PKGINFO describes {name} {version}")));
+            return Err(invalid(&format!(
+                "its .PKGINFO describes {name} {version}, which is not the requested package"
+            )));
         }
         if let Err(refusal @ Refusal::Bad(_)) = keys.verify(&self.signatures, &self.control) {
             return Err(invalid(&refusal.to_string()));

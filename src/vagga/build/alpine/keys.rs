@@ -66,7 +66,9 @@ impl Keys {
     ///
     /// Errors: no RSA key.
     pub fn add(&mut self, name: &str, pem: &str) -> Result<(), String> {
-        let key = from_pem(pem).ok_or_else(|| format!("{name:?} is not an RSA public key in PEM format"))?;
+        let key = from_pem(pem).ok_or_else(|| {
+            format!("{name:?} is not an RSA public key in PEM format; use the repository's *.rsa.pub file")
+        })?;
         self.0.insert(name.to_string(), key);
         Ok(())
     }
@@ -85,7 +87,8 @@ impl Keys {
         }
         if files.is_empty() {
             return Err(format!(
-                "key directory {} contains no *.pub files",
+                "key directory {} contains no *.pub files; copy the repository's public keys there, or \
+                 correct the path",
                 path.display()
             ));
         }

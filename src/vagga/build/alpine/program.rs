@@ -43,7 +43,12 @@ impl Program {
     /// Unpacks the package with the program, and shows it the cache of packages.
     pub fn unpack(b: &mut Builder, apk: &Apk, packages: &Path) -> Result<Program, Failure> {
         let options = Options::default();
-        let failed = |e: String| Failure::new(format!("cannot unpack package {PACKAGE}: {e}"));
+        let failed = |e: String| {
+            Failure::new(format!(
+                "cannot unpack package {PACKAGE}: {e}; vagga needs it to install Alpine packages, so check \
+                 free disk space or try another `alpine-mirror`"
+            ))
+        };
         let shelf = Path::new(SHELF);
         b.root.mkdir_all(shelf, 0o755).at("create directory", shelf)?;
         if !b.mounted.iter().any(|m| m.at == shelf) {

@@ -132,14 +132,17 @@ impl Listing {
         let mut parts = text.split("${");
         let mut whole = parts.next().unwrap_or_default().to_string();
         for part in parts {
-            let (key, after) = part.split_once('}').ok_or("a closing `}` is missing")?;
-            let value = self
-                .variables
-                .get(key)
-                .ok_or_else(|| format!("variable {key:?} is not set"))?;
+            let (key, after) = part
+                .split_once('}')
+                .ok_or("a closing `}` is missing; write variables as `${NAME}`")?;
+            let value = self.variables.get(key).ok_or_else(|| {
+                format!("variable {key:?} is not set; define it on an earlier line with `set {key}=VALUE`")
+            })?;
             whole.extend([value, after]);
             if whole.len() > MAX_URL {
-                return Err(format!("the URL is longer than {MAX_URL} bytes"));
+                return Err(format!(
+                    "the URL is longer than {MAX_URL} bytes after its variables are expanded; shorten it"
+                ));
             }
         }
         Ok(whole)

@@ -179,7 +179,8 @@ impl AlpineSystem {
                 .is_err()
             {
                 log::warn!(
-                    "ignoring {} in the image: not a valid apk public key",
+                    "ignoring {} in the image: not a valid apk public key; replace it with an RSA public \
+                     key in PEM format if a repository needs it",
                     path.display()
                 );
             }

@@ -249,7 +249,8 @@ pub fn choose(
             .and_then(|input| index.read(input, *nth))
             .map_err(|e| {
                 Failure::new(format!(
-                    "{}/dists/{}/{path}: {e}",
+                    "{}/dists/{}/{path}: {e}; this package index cannot be read, so try again later or use \
+                     another mirror",
                     suite.archive.site.url, suite.archive.suite
                 ))
             })?;
@@ -282,7 +283,8 @@ fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>,
                 None if suite.archive.required => {
                     return Err(Failure::new(format!(
                         "{}/dists/{} has no packages in component {component:?} for {} (available \
-                         components: {}; architectures: {})",
+                         components: {}; architectures: {}); choose a component and an architecture from \
+                         these lists",
                         suite.archive.site.url,
                         suite.archive.suite,
                         request.arch,

@@ -288,7 +288,8 @@ fn configure(b: &mut Builder, release: &Release, script: &str) -> Result<(), Fai
     command.skip_sync = release.eatmydata;
     b.run(&command).map_err(|e| {
         Failure::new(format!(
-            "cannot configure the packages of {}: {e}",
+            "cannot configure the packages of {}: {e}; see the output of dpkg above for the package that \
+             failed",
             release.codename
         ))
     })
@@ -358,8 +359,11 @@ pub(super) fn write_key(
         write_bytes(b, &path, bytes)?;
         return Ok(path);
     }
-    let binary = armor::dearmor(bytes)
-        .ok_or_else(|| Failure::new(format!("key {name} is not a valid ASCII-armored key")))?;
+    let binary = armor::dearmor(bytes).ok_or_else(|| {
+        Failure::new(format!(
+            "key {name} is not a valid ASCII-armored key; export it again with `gpg --export --armor`"
+        ))
+    })?;
     let path = format!("{dir}/{name}.gpg");
     write_bytes(b, &path, &binary)?;
     Ok(path)

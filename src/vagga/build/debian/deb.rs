@@ -51,7 +51,10 @@ impl Deb {
         }
         match (version, control, data) {
             (true, Some(control), Some(data)) => Ok(Deb { file, control, data }),
-            _ => Err(invalid("not a Debian package in format 2")),
+            _ => Err(invalid(
+                "not a Debian package in format 2: expected an ar archive with debian-binary, control.tar \
+                 and data.tar",
+            )),
         }
     }
 

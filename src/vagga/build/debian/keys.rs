@@ -55,8 +55,12 @@ pub fn add_ppa(b: &mut Builder, system: &mut AptSystem, ppa: &str) -> Result<(),
     }
     let about = format!("{LAUNCHPAD}/~{owner}/+archive/ubuntu/{name}");
     let answer = download(b, &about).map_err(|e| e.with_hint("check that the PPA exists"))?;
-    let key = signing_key(&answer)
-        .ok_or_else(|| Failure::new(format!("{about} lists no signing key for PPA {ppa:?}")))?;
+    let key = signing_key(&answer).ok_or_else(|| {
+        Failure::new(format!(
+            "{about} lists no signing key for PPA {ppa:?}, so its packages cannot be verified; check that \
+             the PPA has published packages"
+        ))
+    })?;
     let bytes = from_server(b, SERVER, &key)?;
     install(b, system, &key, &bytes)?;
     system.add_source(
@@ -121,7 +125,8 @@ fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failu
         .unwrap_or_default();
     if !fingerprint::matches(&found, id) {
         return Err(Failure::new(format!(
-            "key server {server} did not return key {id} (it returned {})",
+            "key server {server} did not return key {id} (it returned {}); check the fingerprint, or put \
+             the key file in the project and use its path",
             summary(&found)
         )));
     }

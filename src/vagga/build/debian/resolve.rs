@@ -41,9 +41,12 @@ pub fn resolve(index: &Index, arch: &str, variant: Variant, also: &[String]) -> 
             name,
             constraint: None,
         };
-        let package = chosen
-            .best(&relation)
-            .ok_or_else(|| format!("package {name:?} is not available for {arch}"))?;
+        let package = chosen.best(&relation).ok_or_else(|| {
+            format!(
+                "package {name:?} is not available for {arch}; check the package name and that its \
+                 repository component is enabled"
+            )
+        })?;
         chosen.add(package, false);
     }
     chosen.close()?;
@@ -236,7 +239,8 @@ impl<'u, 'a> Chosen<'u, 'a> {
                         .find(|(o, _)| o.name() != package.name() && self.hits(&relation, *o));
                     if let Some((other, _)) = other {
                         return Err(format!(
-                            "{} {} conflicts with {} {}, but both are required",
+                            "{} {} conflicts with {} {}, but both are required; request fewer packages for \
+                             the base system, or try another mirror",
                             package.name(),
                             package.version(),
                             other.name(),
@@ -430,7 +434,8 @@ mod tests {
         ];
         assert_eq!(
             names(&all, Variant::Essential).unwrap_err(),
-            "a 1 conflicts with b 1, but both are required"
+            "a 1 conflicts with b 1, but both are required; request fewer packages for the base system, or \
+             try another mirror"
         );
         let all = [
             ("a", "1", &*format!("{ESSENTIAL}\nConflicts: b")),

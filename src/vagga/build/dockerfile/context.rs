@@ -64,7 +64,10 @@ impl Context {
         };
         let place = project.path_inside(shown).map_err(|e| unreadable(shown, &e))?;
         if !place.is_dir() {
-            return Err(format!("the build context {shown:?} is not a directory"));
+            return Err(format!(
+                "the build context {shown:?} is not a directory; set `context` of !Dockerfile to a \
+                 directory in the project"
+            ));
         }
         let mut own = dockerfile.as_os_str().to_owned();
         own.push(".dockerignore");
@@ -170,7 +173,8 @@ impl Context {
         }
         if part.contains("**") {
             return Err(format!(
-                "{word:?}: `**` is not supported when copying from another stage or image"
+                "{word:?}: `**` is not supported when copying from another stage or image; copy the whole \
+                 directory, or use `*` for each level"
             ));
         }
         let pattern = whole_path(&part.replace('{', "\\{").replace('}', "\\}"))?;
@@ -220,7 +224,10 @@ pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
         .filter_map(|name| followed(image, name))
         .collect();
     match found.is_empty() {
-        true => Err(format!("{word:?} not found in the source stage or image")),
+        true => Err(format!(
+            "{word:?} not found in the source stage or image; check the path, which is relative to the root \
+             of the `--from` source"
+        )),
         false => Ok(found),
     }
 }

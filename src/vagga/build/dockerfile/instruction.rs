@@ -370,7 +370,9 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
             false => Ok(None),
         };
     }
-    let target = target.ok_or("--mount: target= is missing")?.to_string();
+    let target = target
+        .ok_or("--mount: target= is missing; add the mount point, such as target=/var/cache")?
+        .to_string();
     let kind = match kind {
         "cache" if from.is_some() => {
             return Err("--mount: type=cache with from= is not supported; remove from=".into())
@@ -385,7 +387,11 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
             from,
             source: source.unwrap_or("/").into(),
         },
-        kind => return Err(format!("--mount: unsupported type={kind}")),
+        kind => {
+            return Err(format!(
+                "--mount: unsupported type={kind}; use bind, cache or tmpfs"
+            ))
+        }
     };
     Ok(Some(Mount { kind, target }))
 }

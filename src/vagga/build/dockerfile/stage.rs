@@ -125,7 +125,10 @@ impl File<'_> {
                 if self.stages.len() >= MAX_STAGES {
                     return Err(Fault::new(
                         line,
-                        format!("FROM: the file has more than {MAX_STAGES} stages"),
+                        format!(
+                            "FROM: the file has more than {MAX_STAGES} stages, which is the limit; merge or \
+                             remove some stages"
+                        ),
                     ));
                 }
                 self.stages.push(Stage {

@@ -173,7 +173,8 @@ impl Reader<'_, '_> {
         match self.takes('}') {
             true => Ok(value),
             false => Err(format!(
-                "`${{{name}` has no closing brace or uses an unsupported modifier"
+                "`${{{name}` has no closing brace or uses an unsupported modifier; expected a form such as \
+                 `${{NAME}}` or `${{NAME:-default}}`"
             )),
         }
     }
@@ -204,7 +205,10 @@ impl Reader<'_, '_> {
         let value = value.unwrap_or_default();
         let Some(sign) = self.peek().filter(|c| *c != '}') else {
             return match colon {
-                true => Err(format!("`${{{name}:}}` has no modifier after the colon")),
+                true => Err(format!(
+                    "`${{{name}:}}` has no modifier after the colon; remove the colon, or write \
+                     `${{{name}:-default}}`"
+                )),
                 false => Ok(value),
             };
         };
@@ -215,7 +219,10 @@ impl Reader<'_, '_> {
                 match (sign, is_set) {
                     ('-', false) | ('+', true) => Ok(word),
                     ('?', false) => Err(match word.is_empty() {
-                        true => format!("the variable {name} is not set"),
+                        true => format!(
+                            "the variable {name} is not set; set it with ARG or ENV, or in `args` of \
+                             !Dockerfile"
+                        ),
                         false => format!("the variable {name} is not set: {word}"),
                     }),
                     ('+', false) => Ok(String::new()),
@@ -236,7 +243,10 @@ impl Reader<'_, '_> {
                 self.budget.spend(count.saturating_mul(other.len()))?;
                 Ok(value.replacen(&pattern, &other, count))
             }
-            _ => Err(format!("unsupported variable substitution `${{{name}{sign}`")),
+            _ => Err(format!(
+                "unsupported variable substitution `${{{name}{sign}`; compute the value in a RUN \
+                 instruction instead"
+            )),
         }
     }
 }
@@ -248,8 +258,9 @@ fn without(value: &str, pattern: &str, start: bool, longest: bool) -> Result<Str
         '?' => ".".to_string(),
         c => regex::escape(c.encode_utf8(&mut [0; 4])),
     });
-    let regex = Regex::new(&format!("(?s)^{}$", body.collect::<String>()))
-        .map_err(|_| format!("the pattern {pattern:?} is too long"))?;
+    let regex = Regex::new(&format!("(?s)^{}$", body.collect::<String>())).map_err(|_| {
+        format!("the pattern {pattern:?} is too long for a variable substitution; shorten it")
+    })?;
     let mut cuts: Vec<usize> = value
         .char_indices()
         .map(|(at, _)| at)

@@ -149,8 +149,12 @@ impl Lifecycle<'_> {
         }
         match version {
             Some(version) => Ok(version),
-            None => Version::of_nothing()
-                .map_err(|e| fail(format!("cannot generate a name for the image of {name:?}: {e}"))),
+            None => Version::of_nothing().map_err(|e| {
+                fail(format!(
+                    "cannot generate a name for the image of {name:?}: {e}; the host's random number source \
+                     failed, so run the build again"
+                ))
+            }),
         }
     }
 }

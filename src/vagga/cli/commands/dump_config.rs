@@ -18,6 +18,11 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
         true => serde_json::to_string_pretty(&project.config),
         false => serde_json::to_string(&project.config),
     };
-    let text = text.map_err(|e| Failure::new(format!("cannot write the configuration as JSON: {e}")))?;
+    let text = text.map_err(|e| {
+        Failure::new(format!(
+            "cannot write the configuration as JSON: {e}; check vagga.yaml for values that JSON cannot \
+             represent, or report this as a bug"
+        ))
+    })?;
     output::out(&(text + "\n"))
 }

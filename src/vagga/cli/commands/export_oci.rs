@@ -37,7 +37,8 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let _used = storage.use_image(&image);
     let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
         Failure::new(format!(
-            "cannot read the environment variables of image {:?}: {e}",
+            "cannot read the environment variables of image {:?}: {e}; rebuild the container with `vagga \
+             _build --force`",
             image.dir
         ))
     })?;

@@ -113,7 +113,7 @@ fn into_file(path: &Path, write: impl FnOnce(&File) -> Result<(), Failure>) -> R
     }
     let Some(name) = path.file_name() else {
         return Err(Failure::new(format!(
-            "cannot write {path:?}: the path has no file name"
+            "cannot write {path:?}: the path has no file name; pass a path such as image.tar to --file"
         )));
     };
     let mut temporary = std::ffi::OsString::from(".");

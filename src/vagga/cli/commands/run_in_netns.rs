@@ -37,7 +37,10 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let inside = match parsed.last(PID.key) {
         Some(pid) => of_process(pid).map_err(|e| {
-            let text = format!("cannot use the network namespace of process {pid}: {e}");
+            let text = format!(
+                "cannot use the network namespace of process {pid}: {e}; check that the process is running \
+                 and belongs to you"
+            );
             Failure::new(text)
         })?,
         None => of_gateway()?,

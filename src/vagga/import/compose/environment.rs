@@ -78,7 +78,9 @@ fn assignments(
     file: &Item,
 ) -> Result<Option<(String, String, Vec<Assignment>)>, String> {
     let path = file.text().or_else(|| file.text_of("path")).unwrap_or_default();
-    let inner = inside(path).ok_or_else(|| format!("{path} is outside the project"))?;
+    let inner = inside(path).ok_or_else(|| {
+        format!("{path} is outside the project; copy the file into the project and use that path")
+    })?;
     let inner = inner.to_string_lossy().into_owned();
     let Some(text) = read(project, &inner)? else {
         let is_optional = file.text_of("required") == Some("false");

@@ -65,7 +65,10 @@ pub fn resolve(
             )));
         }
         if visited.len() >= MAX_CHAIN {
-            return Err(fail(format!("the chain is longer than {MAX_CHAIN} services")));
+            return Err(fail(format!(
+                "the chain is longer than {MAX_CHAIN} services, which is the limit; use fewer levels of \
+                 `extends`"
+            )));
         }
         visited.push(key);
         budget.spend(base.size()).map_err(fail)?;

@@ -145,7 +145,7 @@ pub fn load(
     for item in included.iter().flat_map(Item::list) {
         if depth >= MAX_DEPTH {
             return Err(format!(
-                "{}: include: the files include each other in a cycle",
+                "{}: include: the files include each other in a cycle; remove one `include` to break it",
                 item.at
             ));
         }

@@ -66,7 +66,7 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
     let first = files
         .first()
         .map(String::as_str)
-        .ok_or("no Compose file was specified")?;
+        .ok_or("no Compose file was specified; run `vagga _import FILE`")?;
     let dir = load::dir_of(first);
     let mut notes = Vec::new();
     let variables = Environment::open(project, dir, &mut notes)?;

@@ -57,7 +57,7 @@ fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static st
         return Ok((None, next));
     }
     if line.contains(&0) {
-        return Err("the line contains a NUL byte");
+        return Err("the line contains a NUL byte; remove it, or convert the file to UTF-8 if it is UTF-16");
     }
     if let Some(rest) = start
         .strip_prefix(b"export")

@@ -58,7 +58,9 @@ fn raise(expected: u64) {
     log::warn!("running: sudo -k sysctl {setting}");
     match Command::new("sudo").args(["-k", "sysctl", &setting]).status() {
         Ok(status) if status.success() => {}
-        Ok(status) => log::warn!("sysctl {setting}: {status}"),
+        Ok(status) => {
+            log::warn!("sudo sysctl {setting}: {status}; the inotify limit is unchanged, so raise it as root")
+        }
         Err(e) => log::warn!(
             "cannot run sudo: {e}; the inotify limit is unchanged, so run `sysctl {setting}` as root"
         ),

@@ -76,7 +76,7 @@ impl Networked {
         if isolate {
             return Err(Failure::new(
                 "isolate-network cannot be combined with services that set `network`, or with a \
-                 !BridgeCommand",
+                 !BridgeCommand; run this group without isolate-network",
             ));
         }
         let topology = Topology::new(

@@ -70,7 +70,10 @@ pub fn prepare(
             chore: None,
             filling: None,
         }),
-        Ok(_) => Err(fail(format!("volume {:?} must be a directory", dir.full()))),
+        Ok(_) => Err(fail(format!(
+            "volume {:?} must be a directory; move the file away so that vagga can create the volume",
+            dir.full()
+        ))),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             // It may mount the volume by its name alone.
             let mut fillers = cross::init_commands(&project.config, &volume.name);
@@ -87,7 +90,8 @@ fn checked_name(name: &str) -> Result<&Path, Failure> {
     let (first, more) = (parts.next(), parts.next());
     if !matches!(first, Some(Component::Normal(_))) || more.is_some() || name.starts_with(".tmp.") {
         return Err(fail(format!(
-            "cannot mount !Persistent {name:?}: the volume name must be a plain file name"
+            "cannot mount !Persistent {name:?}: the volume name must be a plain file name, such as `db`, \
+             without `/`"
         )));
     }
     Ok(Path::new(name))
@@ -131,7 +135,12 @@ fn create(
     let path = volumes.join(lock_name(name)).full();
     let lock = lock(&path, true, false)
         .map_err(|e| fail(format!("cannot lock volume {path:?}: {e}")))?
-        .ok_or_else(|| fail(format!("volume {name:?} is being initialized by another process")))?;
+        .ok_or_else(|| {
+            fail(format!(
+                "volume {name:?} is being initialized by another process; try again when its init-command \
+                 has finished"
+            ))
+        })?;
     Ok(Prepared {
         dir: volumes.join(&temporary),
         chore: Some(Chore::EmptyVolume {

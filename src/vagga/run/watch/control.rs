@@ -110,9 +110,11 @@ impl Asker {
     pub fn react(&mut self, group: &Group, log: Option<&Log>) -> Reaction {
         let begun = std::mem::replace(&mut self.begun, true);
         let named = |name: &str| {
-            group
-                .index(name)
-                .ok_or_else(|| refusal(format!("the group has no service named {name:?}")))
+            group.index(name).ok_or_else(|| {
+                refusal(format!(
+                    "the group has no service named {name:?}; `vagga _ps` lists its services"
+                ))
+            })
         };
         let wish = |name: &str, wish| match named(name) {
             Err(refusal) => Reaction::Answer(refusal),

@@ -170,7 +170,10 @@ fn start(place: &Place, program: &Program) -> io::Result<Running> {
             drop(pid);
             let result = spawn(place, program, File::from(report));
             if let Err(e) = &result {
-                crate::tell!("vagga: cannot enter the container: {e}");
+                crate::tell!(
+                    "vagga: cannot enter the container: {e}; check with `vagga _ps` that it is still \
+                     running"
+                );
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }

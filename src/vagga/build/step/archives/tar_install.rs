@@ -77,7 +77,10 @@ impl TarInstall {
         let mut top = summary.top.iter().filter(visible);
         match (top.next(), top.next()) {
             (Some(only), None) => Ok(only.clone()),
-            (None, _) => Err(Failure::new(format!("{}: the tar archive is empty", self.url))),
+            (None, _) => Err(Failure::new(format!(
+                "{}: the tar archive is empty or has only hidden files at its top level; check the URL",
+                self.url
+            ))),
             _ => Err(Failure::new(format!(
                 "{}: the archive has multiple top-level directories",
                 self.url

@@ -79,8 +79,10 @@ pub fn failed(error: &ArchiveError) -> Failure {
 /// Says how many device nodes were left out.
 pub fn report_devices(b: &mut Builder, devices: u64) {
     if devices > 0 {
-        b.progress
-            .warn(&format!("skipped {devices} device nodes in the archive"));
+        b.progress.warn(&format!(
+            "skipped {devices} device nodes in the archive; a rootless build cannot create them, and \
+             containers get their own /dev"
+        ));
     }
 }
 

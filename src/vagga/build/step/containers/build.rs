@@ -76,7 +76,8 @@ impl Build {
     fn hash_files(&self, e: &mut Encoder) -> Result<(), VersionError> {
         if self.temporary_mount.is_some() && self.path.is_none() {
             return Err(VersionError::failed(
-                "`content-hash` is not supported with `temporary-mount`",
+                "`content-hash` is not supported with `temporary-mount`; remove it, or copy the files with \
+                 `path` instead",
             ));
         }
         let (version, root) = e.image(&self.container)?;
@@ -118,11 +119,15 @@ impl Build {
 
     fn mount_at(&self, b: &mut Builder, target: &Path) -> Result<(), Failure> {
         if !self.rules.is_empty() {
-            return Err(Failure::new("`rules` are not supported with `temporary-mount`"));
+            return Err(Failure::new(
+                "`rules` are not supported with `temporary-mount`; remove them, or copy the files with \
+                 `path` instead",
+            ));
         }
         if self.content_hash {
             return Err(Failure::new(
-                "`content-hash` is not supported with `temporary-mount`",
+                "`content-hash` is not supported with `temporary-mount`; remove it, or copy the files with \
+                 `path` instead",
             ));
         }
         make_parent(&b.root, target)?;

@@ -126,7 +126,8 @@ impl SubConfig {
         match config.containers.remove(&self.container) {
             Some(container) => Ok(container.setup),
             None => Err(VersionError::failed(format!(
-                "container {:?} not found in {:?}",
+                "container {:?} not found in {:?}; set `container` of !SubConfig to a container that this \
+                 file defines",
                 self.container, self.path
             ))),
         }

@@ -21,7 +21,9 @@ pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, St
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect()),
-        Some(_) => Err(format!("{group:?} must be a mapping")),
+        Some(_) => Err(format!(
+            "{group:?} must be a mapping from package names to versions"
+        )),
     }
 }
 

@@ -94,7 +94,8 @@ fn link(b: &mut Builder, target: &Path, at: &Path) -> Result<(), Failure> {
     match b.root.lstat(at) {
         Ok(stat) if stat.kind() != Kind::Symlink => {
             b.progress.warn(&format!(
-                "not creating a symlink to {target:?} because {at:?} already exists"
+                "not creating a symlink to {target:?} because {at:?} already exists; the existing program \
+                 is kept, so run the npm package's program by its full path"
             ));
             return Ok(());
         }

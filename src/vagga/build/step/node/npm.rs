@@ -151,7 +151,8 @@ fn find(b: &mut Builder, config: &NpmConfig) -> Result<Npm, Failure> {
     match npm.prefix.is_absolute() {
         true => Ok(npm),
         false => Err(Failure::new(format!(
-            "`{} prefix --global` printed {:?}, which is not an absolute path",
+            "`{} prefix --global` printed {:?}, which is not an absolute path; check `npm-exe` and npm's \
+             `prefix` setting in the container",
             npm.exe, npm.prefix
         ))),
     }

@@ -101,7 +101,8 @@ impl NpmDependencies {
         let locked = read_json(path)?;
         if lock::has_local_packages(&locked) {
             b.progress.warn(&format!(
-                "ignoring the lock file {} because it refers to local packages in the project",
+                "ignoring the lock file {} because it refers to local packages in the project; versions are \
+                 resolved from package.json and may differ from the locked ones",
                 path.display()
             ));
             return install(b, specs);

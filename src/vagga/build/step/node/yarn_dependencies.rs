@@ -44,7 +44,8 @@ impl BuildStep for YarnDependencies {
             for (name, spec) in manifest::entries(&package, group).map_err(VersionError::failed)? {
                 if !patterns.contains(format!("{name}@{spec}").as_str()) {
                     return Err(VersionError::NotReady(format!(
-                        "{lock_path:?} is out of date: it does not list {name}@{spec}"
+                        "{lock_path:?} is out of date: it does not list {name}@{spec}; run `yarn install` \
+                         to update it"
                     )));
                 }
                 e.field(&name, spec);

@@ -122,7 +122,8 @@ pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
     let text = String::from_utf8_lossy(&text);
     for line in text.lines().filter(|line| line.contains(" has requirement ")) {
         b.progress.warn(&format!(
-            "Python packages have conflicting requirements: {}",
+            "Python packages have conflicting requirements: {}; the build continues, but adjust the \
+             versions if these packages fail at run time",
             line.trim_end_matches('.')
         ));
     }

@@ -67,7 +67,8 @@ impl Source {
             false => Some(url.to_owned()),
         };
         let bad = |why: &str| Failure::new(format!("{}: submodule {url:?} {why}", self.url));
-        let address = address.ok_or_else(|| bad("is not a valid relative URL"))?;
+        let address = address
+            .ok_or_else(|| bad("is not a valid relative URL; correct it in the repository's .gitmodules"))?;
         let local = is_local(&address);
         let allowed = match local {
             false => true,
@@ -82,7 +83,10 @@ impl Source {
                 address,
                 local,
             }),
-            false => Err(bad("is outside the directories that this build may read")),
+            false => Err(bad(
+                "is outside the directories that this build may read; use a remote URL for it in \
+                 .gitmodules",
+            )),
         }
     }
 }
@@ -91,7 +95,8 @@ impl Source {
 pub fn check_word(word: &str) -> Result<(), Failure> {
     match word.is_empty() || word.starts_with('-') || word.contains(['\0', '\n']) {
         true => Err(Failure::new(format!(
-            "{word:?} is not a valid repository URL or revision"
+            "{word:?} is not a valid repository URL or revision: it must not be empty, start with `-`, or \
+             contain a newline or NUL"
         ))),
         false => Ok(()),
     }

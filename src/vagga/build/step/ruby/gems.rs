@@ -62,7 +62,8 @@ pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
     let dir = PathBuf::from(String::from_utf8_lossy(&dir).trim());
     if !dir.is_absolute() {
         return Err(Failure::new(format!(
-            "`{gem} env gemdir` printed {dir:?}, which is not an absolute path"
+            "`{gem} env gemdir` printed {dir:?}, which is not an absolute path; check `gem-exe` and \
+             GEM_HOME in the container"
         )));
     }
     b.mount_cache(&dir.join("cache"), Path::new("gems-cache"))?;

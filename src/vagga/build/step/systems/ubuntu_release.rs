@@ -135,5 +135,10 @@ fn codename_in_root(b: &Builder) -> Result<String, Failure> {
     text.lines()
         .find_map(|line| line.strip_prefix("DISTRIB_CODENAME="))
         .map(|name| name.trim_matches('"').to_string())
-        .ok_or_else(|| Failure::new("/etc/lsb-release in the image has no DISTRIB_CODENAME"))
+        .ok_or_else(|| {
+            Failure::new(
+                "/etc/lsb-release in the image has no DISTRIB_CODENAME; check that `url` of !UbuntuRelease \
+                 points to an Ubuntu root file system",
+            )
+        })
 }

@@ -127,7 +127,7 @@ impl Copy {
         if let Ok(target) = project.read_link(relative) {
             b.progress.warn(&format!(
                 "{:?} is copied as a symbolic link because its target {target:?} is not a file in the \
-                 project",
+                 project; the link is broken in the container unless its target exists there",
                 self.source
             ));
         }
@@ -205,7 +205,8 @@ pub fn make_parent(root: &Root, target: &Path) -> Result<(), Failure> {
     match root.stat(parent) {
         Ok(stat) if stat.kind() == Kind::Dir => Ok(()),
         Ok(_) => Err(Failure::new(format!(
-            "cannot create {target:?}: {parent:?} is not a directory"
+            "cannot create {target:?}: {parent:?} is not a directory; choose another destination, or remove \
+             that file in an earlier step"
         ))),
         Err(_) => root.mkdir_all(parent, 0o755).at("create directory", parent),
     }
