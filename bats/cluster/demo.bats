@@ -16,7 +16,7 @@ import re, subprocess
 start("env", "MAKE=true", f"DEMO_LOG={os.getcwd()}/demo.log", f"TMPDIR={os.getcwd()}/tmp", os.environ["VAGGA_SOURCE"] + "/examples/demo-cluster")
 
 def waits_for(step):
-    expect(f"press Enter for {step}.", 600)
+    expect(f"press Enter for step {step}.", 600)
     expect("\n")
     until = time.monotonic() + 2
     while time.monotonic() < until:
@@ -56,7 +56,7 @@ with Browser() as browser:
     page.wait("h2", "This node: beta")
     page.errors.clear()
 assert "alpha" in in_shell("beta", "verwalter_ctl nodes")
-in_shell("you", re.search(r"you\$ (verwalter_ctl deploy .*ops)", state["seen"])[1])
+in_shell("you", re.search(r"you\$ (verwalter deploy .*ops)", state["seen"])[1])
 assert "Hello from" in in_shell("you", "curl -s http://127.0.0.1:8010/")
 assert "gamma" in in_shell("you", "verwalter_ctl roles --node 127.0.0.11 && verwalter_ctl nodes --node 127.0.0.11")
 send("\n")
