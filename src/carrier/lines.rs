@@ -192,7 +192,39 @@ pub struct Note {
     /// Who has deployed that.
     pub by: String,
     /// Why this machine keeps it.
-    pub kept: Option<String>,
+    pub kept: Option<Retention>,
+}
+
+/// The reason why a node retains an image. The serialized strings are released values of `/v1/images`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Retention {
+    #[serde(rename = "it is among the newest")]
+    Recent,
+    #[serde(rename = "it ran well")]
+    LastKnownGood,
+    #[serde(rename = "a role needs it")]
+    UsedByRole,
+    #[serde(rename = "it is on its way")]
+    InTransfer,
+    #[serde(rename = "a schedule of the last day names it")]
+    RecentlyScheduled,
+    #[serde(rename = "lithos has use for it")]
+    UsedByLithos,
+}
+
+impl Retention {
+    /// Returns the text that `verwalter images` prints.
+    pub fn label(self) -> &'static str {
+        match self {
+            Retention::Recent => "recent version",
+            Retention::LastKnownGood => "last known good",
+            Retention::UsedByRole => "used by a role",
+            Retention::InTransfer => "being transferred",
+            Retention::RecentlyScheduled => "scheduled in the last day",
+            Retention::UsedByLithos => "used by lithos",
+        }
+    }
 }
 
 /// All texts of a value that can be names of deployed images.

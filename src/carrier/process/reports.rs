@@ -127,7 +127,7 @@ pub(super) fn known(carrier: &Carrier) -> Known {
         let note = Note {
             version: record.said.version.clone(),
             by: signer(&carrier.rules, record).into(),
-            kept: stock.path(image).map(|_| carrier.keeping.reason(image).into()),
+            kept: stock.path(image).map(|_| carrier.keeping.reason(image)),
         };
         known.notes.insert(image.clone(), note);
     }

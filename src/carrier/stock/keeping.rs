@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use super::scheduled::Scheduled;
 use super::{load, store, Stock};
 use crate::carrier::accept::Rules;
-use crate::carrier::lines::State;
+use crate::carrier::lines::{Retention, State};
 use crate::carrier::told::Running;
 use crate::daemon::program;
 use crate::image::NEEDED;
@@ -32,7 +32,7 @@ pub struct Keeping {
     /// Images that run and are not among these, by application, and since when.
     trials: BTreeMap<String, (String, u64)>,
     /// Why images stay, by name.
-    reasons: BTreeMap<String, &'static str>,
+    reasons: BTreeMap<String, Retention>,
     /// What the lists were written for: by directory the images that stay, and those that may go.
     listed: Lists,
     cleaner: Option<Child>,
@@ -120,7 +120,7 @@ impl Keeping {
         true
     }
 
-    fn reasons_now(&self, stock: &Stock, rules: &Rules) -> BTreeMap<String, &'static str> {
+    fn reasons_now(&self, stock: &Stock, rules: &Rules) -> BTreeMap<String, Retention> {
         let mut reasons = BTreeMap::new();
         for application in stock.versions.applications() {
             let newest = stock
@@ -128,17 +128,22 @@ impl Keeping {
                 .of(application)
                 .into_iter()
                 .take(rules.keep(application));
-            reasons.extend(newest.map(|record| (record.image().name.clone(), "recent version")));
+            reasons.extend(newest.map(|record| (record.image().name.clone(), Retention::Recent)));
         }
         reasons.extend(
             self.good
                 .values()
                 .flatten()
-                .map(|image| (image.clone(), "last known good")),
+                .map(|image| (image.clone(), Retention::LastKnownGood)),
         );
-        reasons.extend(stock.needed.iter().map(|image| (image.clone(), "used by a role")));
+        reasons.extend(
+            stock
+                .needed
+                .iter()
+                .map(|image| (image.clone(), Retention::UsedByRole)),
+        );
         for (name, _) in stock.images.iter().filter(|(_, image)| image.is_wanted) {
-            reasons.entry(name.clone()).or_insert("being transferred");
+            reasons.entry(name.clone()).or_insert(Retention::InTransfer);
         }
         reasons
     }
@@ -147,7 +152,7 @@ impl Keeping {
         &mut self,
         stock: &Stock,
         scheduled: &Scheduled,
-        reasons: &mut BTreeMap<String, &'static str>,
+        reasons: &mut BTreeMap<String, Retention>,
         now: u64,
     ) -> Result<(), String> {
         if lists(stock, reasons).values().any(|(_, free)| !free.is_empty()) {
@@ -158,7 +163,7 @@ impl Keeping {
                      is fixed"
                 )
             })? {
-                reasons.entry(image).or_insert("scheduled in the last day");
+                reasons.entry(image).or_insert(Retention::RecentlyScheduled);
             }
         }
         let lists = lists(stock, reasons);
@@ -189,8 +194,11 @@ impl Keeping {
     }
 
     /// Why an image that is here stays.
-    pub fn reason(&self, image: &str) -> &'static str {
-        self.reasons.get(image).copied().unwrap_or("used by lithos")
+    pub fn reason(&self, image: &str) -> Retention {
+        self.reasons
+            .get(image)
+            .copied()
+            .unwrap_or(Retention::UsedByLithos)
     }
 
     /// Why nothing is removed.
@@ -208,7 +216,7 @@ impl Keeping {
     }
 }
 
-fn lists(stock: &Stock, reasons: &BTreeMap<String, &'static str>) -> Lists {
+fn lists(stock: &Stock, reasons: &BTreeMap<String, Retention>) -> Lists {
     let mut lists = Lists::new();
     for (name, image) in stock
         .images

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::flags::{Opt, TOOL};
 use super::Node;
+use crate::carrier::lines::Retention;
 use crate::carrier::record::{application_of, is_application, CONFIGURATION};
 use crate::carrier::send::Deployment;
 use crate::carrier::PORT_AFTER;
@@ -156,7 +157,8 @@ pub fn images_text(images: &Value) -> String {
                 text(&image["version"]),
                 text(&image["by"]),
                 machines.join(", "),
-                text(&image["kept"]),
+                serde_json::from_value::<Retention>(image["kept"].clone())
+                    .map_or_else(|_| text(&image["kept"]), |reason| reason.label().into()),
             ]);
         }
     }
@@ -206,7 +208,7 @@ mod tests {
     #[test]
     fn a_line_tells_who_has_an_image() {
         let images = json!({
-            "shop.1": {"machines": {"beta": 0.6, "alpha": 1.0}, "version": "v1", "by": "ci", "kept": "last known good"},
+            "shop.1": {"machines": {"beta": 0.6, "alpha": 1.0}, "version": "v1", "by": "ci", "kept": "it ran well"},
             "shop.2": {"machines": {}},
         });
         let text = images_text(&images);
