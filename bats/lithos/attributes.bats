@@ -13,12 +13,14 @@ setup() { setup_lithos; }
     shell job "trap '' TERM; touch /data/on; while :; do sleep 1; done" 'kill-timeout: 0.2' 'volumes: {/data: !Persistent /data}'
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'job: {image: img.v1, config: /config/job.yaml}' | processes
     contains "$(lithos_check -C "$L/master.yaml" --explain app/web)" 'restart-timeout 250ms'
+    read -r before_start _ < /proc/uptime
     start_tree
     five() { [ "$(wc -l < "$L/host/data/starts")" -ge 5 ] && [ -e "$L/host/data/on" ]; }
     eventually five
     # Four pauses: never less than a second together, one of them less than a second alone.
-    awk 'NR > 1 { gap = $1 - last; if (gap < 1) short = 1 } NR == 1 { first = $1 } NR == 5 { all = $1 - first } { last = $1 }
-        END { exit !(short && all > 0.9) }' "$L/host/data/starts" || { cat "$L/host/data/starts" "$L/log/master.log"; false; }
+    # The pauses count from the decision to start, which precedes the first line of the program by the time that its setup takes.
+    awk -v first="$before_start" 'NR > 1 { gap = $1 - last; if (gap < 1) short = 1 } NR == 5 { all = $1 - first } { last = $1 }
+        END { exit !(short && all > 0.99) }' "$L/host/data/starts" || { cat "$L/host/data/starts" "$L/log/master.log"; false; }
     : | processes
     reload
     eventually grep -q 'did not respond to SIGTERM in 200ms' "$L/log/stderr/app.log"
