@@ -163,7 +163,7 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
         _ => {
             return Err(Refusal(
                 400,
-                "the request line or the headers are malformed; check that the client uses plain HTTP/1.1 \
+                "the request line or the headers are malformed; check that the client uses plain HTTP \
              and not HTTPS",
             ))
         }

@@ -501,7 +501,7 @@ impl Launch {
             group.add(pid).map_err(|e| {
                 format!(
                     "cannot add the container to its cgroup: {e}; the container was not started, so \
-                     check that nothing else modifies the cgroups of lithos"
+                     if lithos runs under systemd, check that its unit has Delegate=yes"
                 )
             })?;
         }

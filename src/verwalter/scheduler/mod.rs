@@ -459,7 +459,9 @@ impl Scheduler {
             Ok(Some(frame)) => return self.report(now, &frame),
             Ok(None) if begun.is_some_and(|begun| now >= begun + longest(self.limits)) => {
                 let limit = seconds(self.limits);
-                format!("the scheduler timed out after {limit} s and was killed")
+                format!(
+                    "the scheduler timed out after {limit} s and was killed; check it for an infinite loop"
+                )
             }
             Ok(None) => return None,
             Err(why) => why,

@@ -356,7 +356,10 @@ fn an_action_that_hurts_is_set_aside_and_the_others_are_done() {
     let Some(Event::SetAside(aside)) = event else {
         panic!("{event:?}")
     };
-    assert_eq!(aside.error, "the scheduler timed out after 4 s and was killed");
+    assert_eq!(
+        aside.error,
+        "the scheduler timed out after 4 s and was killed; check it for an infinite loop"
+    );
     daemon.until(|scheduler, _| scheduler.actions().pending().count() == 0);
     assert_eq!(daemon.scheduler.actions().aside().count(), 2);
 }

@@ -151,8 +151,7 @@ impl Lifecycle<'_> {
             Some(version) => Ok(version),
             None => Version::of_nothing().map_err(|e| {
                 fail(format!(
-                    "cannot generate a name for the image of {name:?}: {e}; the host's random number source \
-                     failed, so run the build again"
+                    "cannot generate a name for the image of {name:?}: {e}; check that no seccomp filter or sandbox blocks getrandom(2)"
                 ))
             }),
         }

@@ -145,7 +145,8 @@ impl Environment {
             LuaValue::Table(_) => self.marks.to_json(returned)?,
             other => {
                 return Err(format!(
-                    "the scheduler returned {}, expected a table or a string that contains a JSON object",
+                    "the scheduler returned {}, expected a table or a string that contains a JSON object; \
+                     end the function `scheduler` in main.lua with `return plan:schedule()` or another schedule",
                     other.type_name()
                 ))
             }
