@@ -185,7 +185,7 @@ fn what_is_refused() {
         ("containers: {a: !*Include ../x.yaml }", "the path must be relative and must not contain `..`"),
         ("containers: {a: !*Include x.yaml }", "x.yaml: cannot read the file"),
         ("containers: {a: !*IncludeSeq x.yaml }", "!*IncludeSeq is not supported"),
-        ("containers: {a: {setup: [!*Unpack [x]]}}", "expected a list"),
+        ("containers: {a: {setup: [!*Unpack [x]]}}", "must be sequence"),
         ("commands: {", "unclosed"),
     ];
     for (text, fragment) in cases {
