@@ -69,7 +69,10 @@ fn fits(file: &mut File, size: u64) -> io::Result<()> {
     }
     Err(io::Error::new(
         ErrorKind::FileTooLarge,
-        format!("the file ({size} bytes) does not fit on the file system; free some disk space"),
+        format!(
+            "the file ({size} bytes) does not fit on the file system, whose total capacity is smaller; \
+             check that the archive is not corrupt, or set `storage-dir` to a larger file system"
+        ),
     ))
 }
 

@@ -58,8 +58,8 @@ impl Whiteouts {
         }
         match self.gone.len() + self.emptied.len() > MAX {
             true => Err(ArchiveError::new(
-                "the layer has too many whiteout (file deletion) entries; the limit is 1048576, \
-                     so flatten the image into fewer layers",
+                "the layer has too many whiteout (file deletion) entries; the limit is 1048576, so \
+                 flatten the image into a single layer",
             )),
             false => Ok(()),
         }

@@ -153,7 +153,8 @@ impl Job<'_> {
             if found != expected {
                 return Err(Failure::new(format!(
                     "checksum mismatch: expected {expected} but got {found} ({url}); the download is \
-                     corrupt, or image-cache-sha256 is out of date"
+                     corrupt, or the expected checksum (from the signed manifest or image-cache-sha256) \
+                     is out of date"
                 )));
             }
             file.seek(SeekFrom::Start(0)).at("read", &path)?;

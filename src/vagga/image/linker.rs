@@ -142,7 +142,7 @@ impl Linker {
         if !intact {
             log::warn!(
                 "not hard-linking {path:?}: its checksum does not match the image's index; the file \
-                 changed after the build, so rebuild its container with `vagga _build --force`"
+                 changed after the build, so rebuild its container with `vagga _build --force CONTAINER`"
             );
         }
         self.checked.insert(key, intact);

@@ -38,8 +38,10 @@ impl Manifest {
 
     /// Reads the text. Errors: one line.
     pub fn parse(text: &[u8]) -> Result<Manifest, String> {
-        let text = std::str::from_utf8(text)
-            .map_err(|_| "the manifest is not valid UTF-8, so the published image must be signed again")?;
+        let text = std::str::from_utf8(text).map_err(|_| {
+            "the manifest is not valid UTF-8; publish the image again with a push-image-script that \
+             signs $manifest_path unchanged"
+        })?;
         let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(TITLE) {
             return Err(format!(
@@ -52,7 +54,10 @@ impl Manifest {
                 .next()
                 .and_then(|line| line.strip_prefix(name)?.strip_prefix(": "));
             value.map(String::from).ok_or_else(|| {
-                format!("the manifest has no {name:?} field, so the published image must be signed again")
+                format!(
+                    "the manifest has no {name:?} field; publish the image again with a push-image-script \
+                     that signs $manifest_path unchanged"
+                )
             })
         };
         Ok(Manifest {
@@ -60,7 +65,8 @@ impl Manifest {
             short_hash: field("version")?,
             sha256: field("sha256")?,
             size: field("size")?.parse().map_err(|_| {
-                "the manifest has an invalid size, so the published image must be signed again"
+                "the manifest has an invalid size; publish the image again with a push-image-script that \
+                 signs $manifest_path unchanged"
             })?,
         })
     }

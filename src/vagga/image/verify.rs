@@ -143,8 +143,9 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
         }
         Err(why) => {
             return Err(fail(format!(
-                "cannot use the index {path:?}: {why}; to replace this list of file checksums, rebuild \
-             with `vagga _build --force` and run `vagga _hardlink`"
+                "cannot use the index {path:?}: {why}; if you passed it with --against, use the index.ds1 \
+                 file of an image; otherwise rebuild with `vagga _build --force CONTAINER` and run `vagga \
+                 _hardlink`"
             )))
         }
     };
@@ -154,8 +155,8 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
     match view.run(|| report(&image, index, view.own, against.is_some(), &mut out))? {
         Status::Exited(code) => Ok(code),
         _ => Err(fail(
-            "the process that reads the image exited unexpectedly; the image was not verified, \
-                 so run the command again"
+            "the process that reads the image exited unexpectedly, so the image was not verified; check \
+             the kernel log (`dmesg`) for the OOM killer, then run the command again"
                 .into(),
         )),
     }

@@ -131,8 +131,8 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
     let bytes = match std::fs::metadata(path).map(|m| m.len()) {
         Ok(length) if length > MAX_FILE => {
             return Err(fail(
-                "the credentials file is too large; the limit is 1 MiB, so check that it is a \
-                 registry login file"
+                "the credentials file is too large; the limit is 1 MiB, so move it away and log in to the \
+                 registry again"
                     .into(),
             ));
         }

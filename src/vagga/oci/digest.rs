@@ -56,8 +56,8 @@ impl Digest {
         match self == actual {
             true => Ok(()),
             false => Err(Failure::new(format!(
-                "{what}: digest mismatch: expected {self} but got {actual}; the data is corrupt \
-                     or was modified, so download it again"
+                "{what}: digest mismatch: expected {self} but got {actual}; the data is corrupt or was \
+                 modified, so get the image from another source or export it again"
             ))),
         }
     }

@@ -69,7 +69,8 @@ impl Layout {
             }
         }
         Err(Failure::new(
-            "image indexes are nested too deeply; use the digest of the image for a single platform",
+            "image indexes are nested too deeply; export the image for a single platform, for example \
+             with `skopeo copy` without `--all`",
         ))
     }
 
@@ -150,8 +151,8 @@ impl Layout {
             .map_err(fail)?;
         match bytes.len() as u64 > MAX_DOCUMENT {
             true => Err(Failure::new(format!(
-                "{} is larger than {MAX_DOCUMENT} bytes, the limit for image metadata; export \
-                     the image again",
+                "{} is larger than {MAX_DOCUMENT} bytes, the limit for image metadata; check that the \
+                 archive contains a valid OCI or Docker image",
                 path.display()
             ))),
             false => Ok(bytes),

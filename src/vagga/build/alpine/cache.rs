@@ -138,7 +138,10 @@ impl Cache {
         let proxies = Proxies::by_setting(self.proxies);
         let scratch = self.scratch()?;
         fetch::fetch_all(&|| Client::new(&proxies), &files, scratch.path(), progress).map_err(|e| {
-            Failure::new(e.0).with_hint("the mirror may be in the middle of an update; try again later")
+            Failure::new(e.0).with_hint(
+                "if the mirror is reachable, it may be in the middle of an update; try again later, or \
+                 choose another with the `alpine-mirror` setting",
+            )
         })
     }
 

@@ -96,7 +96,7 @@ fn suite(
         Err(Fetch::Failed(why)) => {
             let seen = seen.ok_or_else(|| {
                 Failure::new(why.clone()).with_hint(format!(
-                    "check the mirror URL in the `{}` setting",
+                    "check that the mirror is reachable, or choose another with the `{}` setting",
                     family.setting()
                 ))
             })?;
@@ -321,8 +321,10 @@ fn fetch_index(
         }
     }
     store.by_digest(&plain, wanted, path).map_err(|e| {
-        Failure::from(e)
-            .with_hint("the mirror may be incomplete or in the middle of an update; try again later")
+        Failure::from(e).with_hint(
+            "if the mirror is reachable, it may be incomplete or in the middle of an update; try \
+             again later, or use another mirror",
+        )
     })
 }
 
@@ -362,8 +364,10 @@ pub fn fetch_packages(
         ));
     }
     store.all_by_digest(&files, progress).map_err(|e| {
-        Failure::from(e)
-            .with_hint("the mirror may be incomplete or in the middle of an update; try again later")
+        Failure::from(e).with_hint(
+            "if the mirror is reachable, it may be incomplete or in the middle of an update; try \
+             again later, or use another mirror",
+        )
     })?;
     Ok(choices.iter().map(|c| store.path_of(&c.sha256)).collect())
 }

@@ -54,7 +54,8 @@ pub fn add_ppa(b: &mut Builder, system: &mut AptSystem, ppa: &str) -> Result<(),
         return Err(bad());
     }
     let about = format!("{LAUNCHPAD}/~{owner}/+archive/ubuntu/{name}");
-    let answer = download(b, &about).map_err(|e| e.with_hint("check that the PPA exists"))?;
+    let answer = download(b, &about)
+        .map_err(|e| e.with_hint("check that the PPA exists and that Launchpad is reachable"))?;
     let key = signing_key(&answer).ok_or_else(|| {
         Failure::new(format!(
             "{about} lists no signing key for PPA {ppa:?}, so its packages cannot be verified; check that \

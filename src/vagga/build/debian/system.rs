@@ -170,7 +170,8 @@ impl AptSystem {
         command.skip_sync = true;
         b.run(&command).map_err(|e| {
             Failure::new(format!("cannot update the package lists: {e}")).with_hint(format!(
-                "check that the mirror is reachable, or choose another with the `{}` setting",
+                "see apt's output above for the repository that failed; if it is the distribution's \
+                 mirror, choose another with the `{}` setting",
                 self.family().setting()
             ))
         })?;

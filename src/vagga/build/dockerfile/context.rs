@@ -173,8 +173,8 @@ impl Context {
         }
         if part.contains("**") {
             return Err(format!(
-                "{word:?}: `**` is not supported when copying from another stage or image; copy the whole \
-                 directory, or use `*` for each level"
+                "{word:?}: `**` is not supported in a source path; copy the whole directory, or use `*` \
+                 for each level"
             ));
         }
         let pattern = whole_path(&part.replace('{', "\\{").replace('}', "\\}"))?;

@@ -37,7 +37,7 @@ impl BuildStep for Unzip {
         if is_dotted(&self.subdir) {
             // Names in zip files are compared as they are written, and none of them begins with a dot.
             return Err(fail(ArchiveError::new(format!(
-                "directory {:?} not found in the archive; check `subdir`",
+                "directory {:?} not found in the archive; write `subdir` without the leading `./`",
                 self.subdir
             ))));
         }

@@ -203,8 +203,8 @@ fn take_configuration(b: &mut Builder, configuration: &Configuration) {
     if !from.on_build.is_empty() {
         let text = from.on_build.join("; ");
         b.progress.warn(&format!(
-            "the base image has ONBUILD instructions, which are not run here; add them to your Dockerfile: \
-             {text}"
+            "the base image has ONBUILD instructions, which are not run here; add them to your \
+             Dockerfile, or add equivalent steps after !FromImage: {text}"
         ));
     }
     b.state.startup = Startup {

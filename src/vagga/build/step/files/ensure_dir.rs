@@ -27,8 +27,8 @@ impl BuildStep for EnsureDir {
             .collect();
         for mount in outer {
             b.progress.warn(&format!(
-                "directory {path:?} is inside the volume {mount:?}, which will hide it at run time; create \
-                 the directory in the volume instead"
+                "directory {path:?} is inside the volume {mount:?}, which will hide it at run time; \
+                 create the directory in the volume instead, for example with `subdirs` of !Tmpfs"
             ));
         }
         finish::ensure_dir(&b.root, path)?;

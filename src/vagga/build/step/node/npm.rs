@@ -145,7 +145,9 @@ fn find(b: &mut Builder, config: &NpmConfig) -> Result<Npm, Failure> {
         prefix: PathBuf::new(),
     };
     let prefix = b.output_of(&npm.command(&["prefix", "--global"])).map_err(|e| {
-        e.or_hint("`install-node: false` requires npm in the container; set `npm-exe` to its name or path")
+        e.or_hint(
+            "check `npm-exe` in !NpmConfig; with `install-node: false`, an earlier step must install npm",
+        )
     })?;
     npm.prefix = PathBuf::from(String::from_utf8_lossy(&prefix).trim());
     match npm.prefix.is_absolute() {

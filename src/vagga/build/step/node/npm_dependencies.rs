@@ -135,7 +135,12 @@ impl NpmDependencies {
                 Err(_) => Ok(()),
             })
             .and_then(|()| b.run(&stage.command(npm, arguments)))
-            .map_err(|e| e.or_hint("check that the lock file matches package.json; `npm install` updates it"))
+            .map_err(|e| {
+                e.or_hint(
+                    "see npm's output above; if the lock file does not match package.json, update it with \
+                     `npm install`",
+                )
+            })
             .and_then(|()| modules::publish(b, &stage.modules(), &npm.prefix));
         stage.remove(b, result)
     }

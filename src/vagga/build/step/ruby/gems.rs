@@ -55,8 +55,8 @@ pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
         .output_of(&GuestCommand::new([gem.as_str(), "env", "gemdir"]))
         .map_err(|e| {
             e.or_hint(
-                "`install-ruby: false` requires Ruby in the container; set `gem-exe` to the path of its \
-                 gem executable",
+                "check `gem-exe` in !GemConfig; with `install-ruby: false`, an earlier step must install \
+                 Ruby",
             )
         })?;
     let dir = PathBuf::from(String::from_utf8_lossy(&dir).trim());
