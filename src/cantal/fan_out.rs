@@ -154,7 +154,7 @@ impl FanOut {
                 .sum();
             let said = match result {
                 Ok(answer) if answer.status != 200 => {
-                    Err(format!("the node responded with HTTP status {}; see its cantal log", answer.status))
+                    Err(format!("the node responded with HTTP status {}; send the query directly to that node to see the error", answer.status))
                 }
                 Ok(answer) if size + answer.body.len() > ALL => {
                     Err("the combined response of all nodes is too large; query fewer series or a shorter time range".into())

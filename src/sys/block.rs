@@ -69,8 +69,8 @@ fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
         .and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)))
         .ok_or_else(|| {
             io::Error::other(format!(
-                "{}/../dev contains no device number, so the disk of this partition is unknown; check that \
-             sysfs is mounted on /sys",
+                "{}/../dev contains no device number, so the disk of this partition is unknown; give the \
+             path of the whole disk (such as /dev/sda) instead",
                 own.display()
             ))
         })

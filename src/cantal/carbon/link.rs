@@ -104,9 +104,9 @@ impl Link {
                     .into(),
             ),
             State::Open(..) if event.is_some_and(|event| event.readable) => self.heard(),
-            State::Open(_, moved) if !self.rest.is_empty() && now >= moved + PATIENCE => {
-                Err("timed out while sending: the server is not reading data".into())
-            }
+            State::Open(_, moved) if !self.rest.is_empty() && now >= moved + PATIENCE => Err(
+                "timed out while sending: the server is not reading data; check its load and its log".into(),
+            ),
             State::Open(..) => self.flush(now).map_err(|e| e.to_string()),
             _ => Ok(()),
         };

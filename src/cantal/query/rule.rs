@@ -79,18 +79,17 @@ impl Rule {
     /// Reads a question. Errors say what is wrong with it.
     pub fn parse(json: &Json, budget: &Budget) -> Result<Rule, String> {
         let series = json.get("series").ok_or("\"series\" is missing")?;
-        let source =
-            match series.get("source").and_then(Json::as_str) {
-                Some("Fine") => Source::Fine,
-                Some("Tip") => Source::States,
-                Some("Day") => Source::Day(Of::Mean),
-                Some("DayMin") => Source::Day(Of::Min),
-                Some("DayMax") => Source::Day(Of::Max),
-                _ => return Err(
-                    "\"source\" is \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\" or \"DayMax\""
-                        .into(),
-                ),
-            };
+        let source = match series.get("source").and_then(Json::as_str) {
+            Some("Fine") => Source::Fine,
+            Some("Tip") => Source::States,
+            Some("Day") => Source::Day(Of::Mean),
+            Some("DayMin") => Source::Day(Of::Min),
+            Some("DayMax") => Source::Day(Of::Max),
+            _ => return Err(
+                "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\" or \"DayMax\""
+                    .into(),
+            ),
+        };
         let functions = json.get("functions").and_then(Json::as_array);
         Ok(Rule {
             source,

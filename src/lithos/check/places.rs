@@ -236,11 +236,12 @@ fn output(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     let shown = path.display();
     match found.stat.as_ref().is_some_and(is_disk) {
         true if found.is_mounted(Flags::READ_ONLY) => Err(Fault::Wrong(format!(
-            "cannot write to {shown}: {} is read-only",
+            "cannot write to {shown}: {} is read-only; use a path on a !Persistent or !Statedir volume",
             found.place()
         ))),
         true if !view.may_write(&found) => Err(Fault::Wrong(format!(
-            "the container's user has no permission to write to {shown}"
+            "the container's user has no permission to write to {shown}; change the owner or mode of the \
+             file or its directory, or use another path"
         ))),
         _ => Ok(()),
     }

@@ -79,7 +79,8 @@ fn current_image(file: &Path) -> Result<String, String> {
     match Vec::from_iter(images).as_slice() {
         [image] => Ok(image.to_string()),
         [] => Err(format!(
-            "{file} lists no processes; use another node, or name an image with --image"
+            "{file} lists no processes; run the command on a node where the sandbox is deployed, or name an \
+             image with --image"
         )),
         images => Err(format!(
             "{file} uses several images ({}); name one with --image",
@@ -213,7 +214,7 @@ impl Command {
         let _ = std::fs::remove_file(record);
         if let Err(e) = self.remove_group(&name) {
             complain(&format!(
-                "cannot remove the cgroup of {name}: {e}; check whether processes of the command are \
+                "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for processes that are \
                  still running\n"
             ));
         }

@@ -85,6 +85,7 @@ fn signed_by_one_of(keys: &[PathBuf], signature: &Signature) -> Result<String, S
         }
     }
     Err(format!(
-        "is not signed with any of the sandbox's image-keys{unusable}"
+        "is not signed with any of the sandbox's image-keys{unusable}; sign it with lithos crypt sign and a \
+         matching private key, or add the signer's public key to image-keys"
     ))
 }

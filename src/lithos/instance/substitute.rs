@@ -52,7 +52,10 @@ impl Variables<'_> {
             "lithos:pid" => {
                 Err("@{lithos:pid} can only be used as the entire value of an environment variable".into())
             }
-            _ if name.starts_with("lithos:") => Err(format!("unknown variable @{{{name}}}")),
+            _ if name.starts_with("lithos:") => Err(format!(
+                "unknown variable @{{{name}}}; the predefined variables are lithos:name, \
+                 lithos:config_filename and lithos:pid"
+            )),
             _ if !self.declared.contains_key(name) => Err(format!(
                 "variable @{{{name}}} is not declared in `variables` of the container file"
             )),

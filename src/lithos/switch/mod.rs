@@ -282,7 +282,8 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
         Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return none(&format!("process {pid} has exited")),
         opened => opened.map_err(|e| {
             format!(
-                "process {pid} cannot be inspected: {e}; run lithos tree --reload as root to apply the file"
+                "process {pid} cannot be inspected: {e}; fix this and run lithos tree --reload to apply the \
+                 file"
             )
         })?,
     };

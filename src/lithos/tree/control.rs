@@ -56,7 +56,8 @@ fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let mut candidates = pid_file::read(&path).into_iter().chain(main_pid);
     candidates.find_map(open).ok_or_else(|| {
         format!(
-            "cannot reload: {} does not contain the PID of a running {TREE}; start it instead",
+            "cannot reload: {} does not contain the PID of a running {TREE}; start the supervisor, or if it \
+             is already running, check runtime-dir in the master file",
             path.display()
         )
     })

@@ -85,7 +85,8 @@ impl Cgroups {
     fn from_sources(options: &Options<'_>, sources: &Sources) -> io::Result<Cgroups> {
         if options.name.is_empty() || options.name.starts_with('.') || options.name.contains(['/', '\0']) {
             return Err(invalid(format!(
-                "cgroup-name {:?} must be a single directory name without slashes",
+                "cgroup-name {:?} must be a single directory name that contains no slash and does not start \
+                 with a dot",
                 options.name
             )));
         }

@@ -80,7 +80,7 @@ fn swap_in(
     }
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
-        "cannot find an unused temporary name; remove leftover temporary files from the directory",
+        "cannot find an unused temporary name; remove the leftover .tmp.* files from the directory",
     ))
 }
 

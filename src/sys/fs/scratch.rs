@@ -42,7 +42,7 @@ impl Scratch {
         }
         Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "cannot find an unused temporary name; remove leftover temporary files from the directory",
+            "cannot create a temporary directory: other processes removed or locked each new one; try again",
         ))
     }
 

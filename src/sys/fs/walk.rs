@@ -47,7 +47,7 @@ impl Visit<'_> {
         match at::fstat(fd.as_fd())?.same_file(&self.stat) {
             true => Ok(fd),
             false => Err(io::Error::other(
-                "the directory was replaced while it was being read; try again when nothing is \
+                "the file or directory was replaced while it was being read; try again when nothing is \
                      writing to it",
             )),
         }

@@ -219,7 +219,7 @@ fn check_name(name: &str) -> io::Result<()> {
         return Err(refused(
             &format!("device name {name:?}"),
             error,
-            "must be 1 to 15 bytes long".into(),
+            "must be 1 to 15 bytes long and contain no / or %".into(),
         ));
     }
     Ok(())

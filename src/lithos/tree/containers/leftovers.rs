@@ -48,8 +48,8 @@ impl Leftovers {
         let group = match for_good {
             true => self.remove_last_group(name).map_err(|e| {
                 format!(
-                    "cannot remove the cgroup of {name}: {e}; check whether processes of the \
-                     container are still running"
+                    "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for \
+                     processes that are still running"
                 )
             }),
             false => Ok(()),
@@ -186,8 +186,8 @@ impl Leftovers {
         for name in scopes.iter().filter(|name| !is_kept(name)) {
             if let Err(e) = self.remove_group(name) {
                 remarks.push(format!(
-                    "cannot remove the cgroup of {name}: {e}; check whether processes of the \
-                     container are still running"
+                    "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for \
+                     processes that are still running"
                 ));
             }
         }
