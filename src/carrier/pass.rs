@@ -59,7 +59,9 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
     let signed = message(&request.method.to_string(), &request.path, until, &request.body);
     if !signature.is_some_and(|signature| who.key.has_signed(&signed, &signature)) {
         return Err(
-            "invalid signature: the request was modified in transit or signed with another key".into(),
+            "invalid signature: the request was modified in transit or signed with another key; if a \
+             proxy is in between, pass the address of the node itself with --to"
+                .into(),
         );
     }
     if let Some(end) = who.until.filter(|end| end.to_seconds() <= now as i64) {

@@ -191,9 +191,11 @@ impl Sandbox {
                 "sandbox {application} runs only images signed with one of its image-keys; pass such a key \
                 with --sign-key"
             )),
-            Some(digest) if digest != layout.seal() => {
-                Err("the .sig file does not match the content of the image; sign the image again".into())
-            }
+            Some(digest) if digest != layout.seal() => Err(
+                "the .sig file does not match the content of the image; sign the image again by \
+                 deploying with --sign-key"
+                    .into(),
+            ),
             Some(_) => Ok(()),
         }
     }

@@ -125,7 +125,8 @@ pub fn next_key(file: &Path) -> Result<(), String> {
         .find(|path| path.symlink_metadata().is_ok())
     {
         return Err(format!(
-"{}: a key rotation is already in progress; finish it, or remove this file on all nodes if no node signs with the new key yet",
+            "{}: a key rotation is already in progress; run the rest of the script that `verwalter \
+             rotate-key` printed, or remove this file on all nodes if no node signs with the new key yet",
             begun.display()
         ));
     }

@@ -196,8 +196,8 @@ fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Re
     if !record.is_by(&who.key) || carrier.rules.who(&said.key) != Some(who) {
         return Err((
             403,
-            "the release manifest and the request are signed with different keys; deploy again \
-                 with a single --key"
+            "the release manifest and the request are signed with different keys; sign both with the same \
+             key, as `verwalter deploy` does"
                 .into(),
         ));
     }

@@ -161,8 +161,8 @@ impl Parcel {
         };
         let record = Record::new(said, key).ok_or_else(|| {
             format!(
-                "cannot sign the release with key {}; use an OpenSSH ed25519 private key without a \
-                 passphrase",
+                "cannot sign the release with key {}; the key file may be damaged, so restore it or pass \
+                 another authorized key with --key",
                 of.key.display()
             )
         })?;

@@ -115,7 +115,7 @@ impl<'a> Entry<'a> {
         let told = serde_json::from_value(value(answer).map_err(failure)?);
         told.map_err(|e| {
             Failure::Refused(format!(
-                "{}: unexpected response; check that this is the address of a verwalter node: {e}",
+                "{}: unexpected response: {e}; check that this is the address of a verwalter node",
                 self.address
             ))
         })
@@ -197,7 +197,8 @@ impl<'a> Entry<'a> {
             rounds += 1;
         }
         Err(Failure::NotHere(format!(
-            "{} does not keep the uploaded data; run `verwalter status` on that node",
+            "{} still reports missing image data after several uploads; check `verwalter status` and \
+             `journalctl -u verwalter` on that node",
             self.address
         )))
     }

@@ -348,7 +348,8 @@ impl Building {
     pub fn abandon(&self) {
         if let Err(e) = self.images.remove_all(self.temporary()) {
             log::warn!(
-                "cannot remove the temporary image files in {}: {e}",
+                "cannot remove the temporary image files in {}: {e}; delete them by hand to free the disk \
+                 space",
                 self.path().display()
             );
         }

@@ -159,8 +159,8 @@ impl Keeping {
             self.again = Some(now + AGAIN);
             for image in scheduled.images().map_err(|why| {
                 format!(
-                    "cannot remove old images: {why}; the images are kept and use disk space until this \
-                     is fixed"
+                    "cannot remove old images: {why}; all images are kept until verwalter can read that \
+                     schedule file, so check its permissions and content"
                 )
             })? {
                 reasons.entry(image).or_insert(Retention::RecentlyScheduled);
@@ -184,7 +184,10 @@ impl Keeping {
                 .stdin(Stdio::null());
             command.args(free.into_iter().flat_map(|image| ["--only", image]));
             self.cleaner = Some(command.spawn().map_err(|e| {
-                format!("cannot start lithos_clean to remove old images: {e}; check that lithos is installed")
+                format!(
+                    "cannot start lithos_clean to remove old images: {e}; check that lithos_clean in the \
+                     directory of the verwalter binary is executable"
+                )
             })?);
         }
         if self.cleaner.is_some() {

@@ -47,7 +47,8 @@ impl TemplateWatch {
         match self.watch(root, templates) {
             Ok(watch) => self.watch = Some(watch),
             Err(e) => log::warn!(
-                "cannot watch {} for changes: {e}; check the fs.inotify limits with sysctl",
+                "cannot watch {} for changes: {e}; check that the template directories are readable, and \
+                 check the sysctls fs.inotify.max_user_watches and fs.inotify.max_user_instances",
                 root.display()
             ),
         }

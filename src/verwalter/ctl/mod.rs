@@ -195,8 +195,12 @@ fn key(parsed: &Parsed<Opt>) -> Result<Option<ClusterKey>, String> {
 
 fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketAddr, String> {
     let peers = remote.get(local, "/v1/peers");
-    let peers = peers
-        .map_err(|e| format!("cannot look up node {name}, because the local verwalter is unreachable; pass an IP address instead: {e}"))?;
+    let peers = peers.map_err(|e| {
+        format!(
+            "cannot look up node {name} through the local verwalter: {e}; pass the node's IP address \
+             instead"
+        )
+    })?;
     let is_it = |peer: &&Value| {
         [&peer["hostname"], &peer["name"]]
             .into_iter()

@@ -331,7 +331,12 @@ fn write(files: &[File]) -> Result<bool, String> {
     for (path, text, mode) in &missing {
         let made = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
         let written = made.and_then(|()| replace(path.as_ref(), text.as_bytes(), *mode));
-        written.map_err(|e| format!("cannot write {path}: {e}; run this command as root"))?;
+        written.map_err(|e| {
+            format!(
+                "cannot write {path}: {e}; run this command as root, and check that the file system is \
+                 writable and not full"
+            )
+        })?;
         say(&format!("wrote {path}"))?;
     }
     Ok(!missing.is_empty())

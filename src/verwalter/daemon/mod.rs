@@ -517,7 +517,8 @@ impl Daemon {
             .filter(|_| self.network.status().is_leader);
         let Some(present) = present else {
             return Err(
-                "only the leader can roll back the schedule, and only after its scheduler has produced one",
+                "only the leader can roll back the schedule, and only after its scheduler has produced \
+                 one; `verwalter status` shows the leader and any scheduler error",
             );
         };
         if self.scheduling.scheduler().is_running() {

@@ -48,10 +48,10 @@ pub const TOOL: Tool<Opt> = Tool {
     manual: Manual {
         section: 1,
         description: &[
-            "Runs a scheduler on the current or a saved state of a cluster and prints what would change: + \
-             adds a role to a node, - removes it, and ~ changes its variables. Nothing is applied. A saved \
-             state needs no daemon; save one with: curl http://LEADER:8379/v1/scheduler_input > \
-             state.json.",
+            "Runs a scheduler on the current or a saved state of a cluster and prints what would change: \
+             + adds a role to a node, - removes it, and ~ changes its variables. Nothing is applied. A \
+             saved state needs no daemon; save one as root on the leader with: curl \
+             http://127.0.0.1:8379/v1/scheduler_input > state.json.",
             "Output of the scheduler goes to standard error.",
         ],
         lists: &[(

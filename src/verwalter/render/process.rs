@@ -124,7 +124,10 @@ fn reap(pid: i32) -> Result<Option<Status>, String> {
         ..WaitOptions::default()
     };
     let ended = process::wait(Some(pid), options).map_err(|e| {
-        format!("cannot get the exit status of the command: {e}; the role may be partly applied")
+        format!(
+            "cannot get the exit status of the command: {e}; the role may be partly applied, so apply it \
+             again with `verwalter render ROLE`"
+        )
     })?;
     Ok(ended.map(|(_, status)| status))
 }
@@ -166,7 +169,10 @@ fn find(name: &str) -> Result<PathBuf, String> {
         metadata.is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0)
     };
     let mut files = env::split_paths(&path).map(|dir| dir.join(name));
-    files
-        .find(is_program)
-        .ok_or_else(|| format!("{name}: program not found in {}", path.to_string_lossy()))
+    files.find(is_program).ok_or_else(|| {
+        format!(
+            "{name}: program not found in {}; install it or use its absolute path",
+            path.to_string_lossy()
+        )
+    })
 }

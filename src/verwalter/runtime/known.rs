@@ -113,7 +113,8 @@ impl Known {
         let stored = text.and_then(|text| replace(path, &text, 0o600));
         stored.map_err(|e| {
             format!(
-                "{}: {e}; the cached runtime metadata will be lost on restart",
+                "{}: {e}; the cached runtime metadata will be lost on restart, so check free space and \
+                 permissions in that directory",
                 path.display()
             )
         })

@@ -30,7 +30,8 @@ pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
     };
     written.map_err(|e| {
         format!(
-            "cannot save the schedule to {}: {e}; after a restart, this node would start with an older schedule",
+            "cannot save the schedule to {}: {e}; after a restart, this node would start with an older \
+             schedule, so check free space and permissions in that directory",
             path.display()
         )
     })

@@ -47,7 +47,10 @@ pub fn read(file: &Path) -> Result<Value, String> {
     };
     read.map_err(|e| e.to_string())?;
     state(&text).map_err(|why| {
-        format!("{why}; save one with `curl http://LEADER:8379/v1/scheduler_input > state.json`")
+        format!(
+            "{why}; to save the input, run `curl http://127.0.0.1:8379/v1/scheduler_input > state.json` \
+             as root on the leader"
+        )
     })
 }
 

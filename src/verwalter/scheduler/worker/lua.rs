@@ -141,7 +141,8 @@ impl Environment {
     fn schedule(&self, returned: &LuaValue) -> Result<Map<String, Value>, String> {
         let value = match returned {
             LuaValue::String(text) => serde_json::from_slice(&text.as_bytes())
-                .map_err(|e| format!("the scheduler returned a string that is not valid JSON: {e}"))?,
+                .map_err(|e| format!("the scheduler returned a string that is not valid JSON: {e}; make `scheduler` \
+                     in main.lua return the schedule as a table or a JSON object"))?,
             LuaValue::Table(_) => self.marks.to_json(returned)?,
             other => {
                 return Err(format!(

@@ -40,10 +40,7 @@ impl Module {
     /// Errors: it is no module, wants functions that are not there, or does not export what it should.
     pub fn load(module: &[u8], limits: Limits) -> Result<Module, String> {
         if !module.starts_with(b"\0asm") {
-            return Err(
-                "not a WebAssembly module; compile the scheduler for the target wasm32-unknown-unknown"
-                    .into(),
-            );
+            return Err("not a WebAssembly module; compile it for the target wasm32-unknown-unknown".into());
         }
         let engine = Engine::new(Config::default().consume_fuel(true));
         let module = wasmi::Module::new(&engine, module).map_err(|e| e.to_string())?;
