@@ -104,7 +104,8 @@ fn unescape(escape: char, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) 
         'U' => numeric(8, chars)?,
         other => {
             return Err(format!(
-                "invalid escape sequence: {other:?} cannot follow a backslash"
+                "invalid escape sequence: {other:?} cannot follow a backslash; for a literal backslash, \
+                 write two backslashes or put the string in single quotes"
             ))
         }
     })

@@ -147,8 +147,8 @@ fn null() -> io::Result<OwnedFd> {
     let device = (libc::major(stat.rdev), libc::minor(stat.rdev));
     if stat.kind() != Kind::CharDevice || device != NULL_DEVICE {
         return Err(io::Error::other(format!(
-            "{NULL} on the host is not the null device (character device 1:3); recreate it as \
-                 root with `mknod -m 666`"
+            "{NULL} on the host is not the null device (character device 1:3); recreate it as root with \
+             `rm {NULL} && mknod -m 666 {NULL} c 1 3`"
         )));
     }
     mount::detach(source.as_fd(), Flags::READ_ONLY)

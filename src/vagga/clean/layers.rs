@@ -43,7 +43,7 @@ pub fn remove_idle(storage: &Storage) {
     if let Err(e) = try_remove_idle(storage) {
         log::warn!(
             "cannot remove old layers: {e}; the build is not affected, and `vagga _clean --layers` \
-             retries the cleanup"
+             removes the layers that no image uses"
         );
     }
 }

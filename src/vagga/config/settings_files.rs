@@ -159,7 +159,9 @@ fn decode(mut merged: Merged, home: Option<&Path>) -> Result<Settings, Failure> 
     }
     Settings::of(merged).map_err(|e| {
         Failure::new(format!(
-            "cannot merge the settings: {e}; check ~/.vagga.yaml and the project's settings files"
+            "cannot merge the settings: {e}; check ~/.vagga.yaml, ~/.config/vagga/settings.yaml, \
+             ~/.vagga/settings.yaml, VAGGA_SETTINGS, and the project's .vagga.settings.yaml and \
+             .vagga/settings.yaml"
         ))
         .with_exit(exit::CONFIG)
     })

@@ -102,7 +102,8 @@ impl Ids {
         }
         std::env::set_current_dir(work_dir).map_err(|e| {
             fail(format!(
-                "cannot change to the working directory {work_dir:?}: {e}"
+                "cannot change to the working directory {work_dir:?}: {e}; it must exist in the container \
+                 and be accessible to the command's user (see `work-dir` and `user-id`)"
             ))
         })?;
         if (self.uid, self.external) != (0, None) {

@@ -147,7 +147,12 @@ impl<'a> Reader<'a> {
                     }
                 }
             }
-            _ => return Err(format!("invalid Compose variable syntax after `${{{name}`")),
+            _ => {
+                return Err(format!(
+                    "invalid Compose variable syntax after `${{{name}`; expected `}}` or a modifier \
+                     such as `:-default}}`"
+                ))
+            }
         };
         match self.takes("}") {
             true => Ok(result),

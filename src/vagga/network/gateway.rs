@@ -271,7 +271,10 @@ fn as_root(
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(fail(format!("sudo: {status}"))),
-        Err(e) => Err(fail(format!("sudo: {e}")).with_hint(format!("run `vagga {builtin}` as root"))),
+        Err(e) => Err(fail(format!("sudo: {e}")).with_hint(format!(
+            "install sudo; if you run `vagga {builtin}` as root instead, it applies only to the \
+             namespaces of root"
+        ))),
     }
 }
 

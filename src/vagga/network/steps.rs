@@ -111,7 +111,9 @@ fn keep(pid: i32, kind: &str, path: &Path) -> io::Result<()> {
         .custom_flags(libc::O_NOFOLLOW | libc::O_PATH)
         .open(path)?;
     if !target.metadata()?.is_file() {
-        return Err(io::Error::other("is not a regular file"));
+        return Err(io::Error::other(
+            "the mount target is not a regular file; remove it and run `vagga _create_netns` again",
+        ));
     }
     let source = format!("/proc/{pid}/ns/{kind}");
     let target = format!("/proc/self/fd/{}", target.as_raw_fd());

@@ -148,7 +148,10 @@ impl Found {
             Err(e) => Err(Failure::new(format!(
                 "{name:?} is running as process {process}, but cannot be reached: {e}"
             ))
-            .with_hint("another user or another container started it; run this command there")),
+            .with_hint(
+                "if it was started by another user or in another container, run this command as that user \
+                 or in that container",
+            )),
         }
     }
 

@@ -152,5 +152,5 @@ fn unreachable(running: &Running, e: &io::Error) -> Failure {
     Failure::new(format!(
         "{command:?} is already running as process {process}, but cannot be reached: {e}"
     ))
-    .with_hint("another user or another container started it; stop it there first")
+    .with_hint("stop that process first; it may have been started by another user or in another container")
 }

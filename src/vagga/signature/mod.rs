@@ -254,7 +254,7 @@ fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
             }
             "BADSIG" => {
                 return Err(Refusal::Bad(
-                    "bad signature: the file was modified after it was signed".into(),
+                    "bad signature: the file was corrupted or modified after it was signed".into(),
                 ))
             }
             "NO_PUBKEY" => unknown.push(words.next().unwrap_or_default().to_string()),

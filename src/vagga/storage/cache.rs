@@ -36,7 +36,7 @@ impl Storage {
         let plain = name.components().all(|c| matches!(c, Component::Normal(_)));
         if !plain || name.as_os_str().is_empty() {
             return Err(fail(format!(
-                "invalid cache name {name:?}: it must be a relative path without `..`"
+                "invalid cache name {name:?}: it must be a relative path without `..` or a leading `./`"
             )));
         }
         let dir = self.cache.join(name);

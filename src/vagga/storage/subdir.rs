@@ -81,7 +81,9 @@ pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), F
         ));
     };
     if name.contains('/') || name.starts_with('.') || name.is_empty() {
-        return Err(refused(format!("{name:?} must be a plain directory name")));
+        return Err(refused(format!(
+            "{name:?} must be a plain directory name that contains no `/` and does not start with `.`"
+        )));
     }
     if !storage.is_dir() {
         return Err(missing(storage));
@@ -118,8 +120,8 @@ fn is_link_missing(link: &Path, target: &Path) -> Result<bool, Failure> {
         Some(found) if same_dir(&found, target) => Ok(false),
         Some(found) => Err(
             fail(format!("{link:?} points to {found:?}, not to {target:?}")).with_hint(format!(
-                "remove {link:?} if its current target is no longer needed, or use --allow-multiple for a \
-             shared directory"
+                "remove {link:?} if its current target is no longer needed; if the target is another \
+                 project that should share the directory, pass --allow-multiple instead"
             )),
         ),
         None => Ok(true),

@@ -113,8 +113,8 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
         (Status::Exited(WRONG), ()) => Ok(COMMAND.wrong("").exit),
         (Status::Exited(code), ()) => Ok(code),
         (status, ()) => Err(Failure::new(format!(
-            "_deploy: `verwalter deploy` terminated abnormally: {status:?}; the rollout may \
-                 still be running, so check the cluster's status before you deploy again"
+            "_deploy: `verwalter deploy` terminated abnormally: {status:?}; the rollout may still be \
+             running, so check `verwalter status --node ADDRESS` before you deploy again"
         ))),
     }
 }
@@ -126,7 +126,7 @@ fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure
     if !parsed.has(TO.key) {
         if settings.deploy_to.is_empty() {
             return Err(
-                COMMAND.wrong("no cluster address; pass --to ADDRESS or set deploy-to in your settings")
+                COMMAND.wrong("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml")
             );
         }
         words.extend(settings.deploy_to.iter().map(|to| format!("--to={to}").into()));
@@ -136,7 +136,7 @@ fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure
         .map(Path::new)
         .or(settings.deploy_key.as_deref());
     let key = key
-        .ok_or_else(|| COMMAND.wrong("no deploy key; pass --key FILE or set deploy-key in your settings"))?;
+        .ok_or_else(|| COMMAND.wrong("no deploy key; pass --key FILE or set deploy-key in ~/.vagga.yaml"))?;
     std::fs::File::open(key).map_err(|e| Failure::io("read", key, &e))?;
     words.extend(["--key".into(), key.into()]);
     Ok(words)

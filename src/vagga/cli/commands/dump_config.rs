@@ -20,8 +20,7 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     };
     let text = text.map_err(|e| {
         Failure::new(format!(
-            "cannot write the configuration as JSON: {e}; check vagga.yaml for values that JSON cannot \
-             represent, or report this as a bug"
+            "cannot write the configuration as JSON: {e}; please report this bug"
         ))
     })?;
     output::out(&(text + "\n"))

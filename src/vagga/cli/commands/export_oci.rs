@@ -38,7 +38,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
         Failure::new(format!(
             "cannot read the environment variables of image {:?}: {e}; rebuild the container with `vagga \
-             _build --force`",
+             _build --force CONTAINER`",
             image.dir
         ))
     })?;

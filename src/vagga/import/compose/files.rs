@@ -76,7 +76,11 @@ pub fn translate(whole: &Item, variables: &dyn Variables, item: &Item, notes: &m
 /// Errors: what is wrong with it, and what to do.
 fn content(known: Option<&Item>, variables: &dyn Variables) -> Result<Content, String> {
     let Some(known) = known else {
-        return Err("is not defined at the top level of the Compose file".into());
+        return Err(
+            "is not defined at the top level of the Compose file; define it there, or remove it from the \
+             service"
+                .into(),
+        );
     };
     if let Some(name) = known.text_of("environment") {
         let value = variables.get(name).map(|value| Content::Text(value.into()));

@@ -82,8 +82,8 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
     let services = whole.get("services").filter(|s| !s.entries().is_empty());
     let services = services.ok_or_else(|| {
         format!(
-            "{first}: no `services` are defined; the obsolete Compose file format version 1 is not \
-             supported"
+            "{first}: no `services` are defined; list the services under a top-level `services` key \
+             (Compose file format version 1, which lacks that key, is not supported)"
         )
     })?;
     let taken = Taken {

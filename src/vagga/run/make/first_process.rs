@@ -334,8 +334,8 @@ impl Init<'_> {
             let mut events = Vec::new();
             let ready = poll::wait(&[signals.fd(), self.link.fd()], deadline).map_err(|e| {
                 fail(format!(
-                    "cannot wait for the command: {e}; the container is stopping, so check free \
-                     memory and run the command again"
+                    "cannot wait for the command, so the container is stopping: {e}; check free memory, \
+                     then run the command again"
                 ))
             })?;
             if ready.get(1) == Some(&true) {

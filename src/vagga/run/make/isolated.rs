@@ -24,8 +24,8 @@ pub fn network() -> Result<Place, Failure> {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
                 crate::tell!(
-                    "vagga: cannot bring up the loopback interface: {e}; the isolated network \
-                     (isolate-network) cannot be used without it"
+                    "vagga: cannot set up the isolated network (isolate-network) and its loopback \
+                     interface: {e}"
                 );
             }
             process::exit_now(0)

@@ -129,8 +129,8 @@ impl Networked {
         for (role, process) in self.roles.iter().zip(processes) {
             places.push(self.place(*role, process, &spaces).map_err(|e| {
                 Failure::new(format!(
-                    "cannot join the network of the services: {e}; run `vagga _doctor` to check \
-                         this host's network support"
+                    "cannot join the network of the services: {e}; check the open file limit \
+                     (`ulimit -n`)"
                 ))
             })?);
         }

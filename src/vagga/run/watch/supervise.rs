@@ -60,8 +60,8 @@ pub fn run(
             let forwarder = spaces.place_of_bridge().and_then(|bridge| ports.forward(&bridge));
             let forwarder = forwarder.map_err(|e| {
                 Failure::new(format!(
-                    "cannot forward ports to the services: {e}; run `vagga _doctor` to check this \
-                     host's network support"
+                    "cannot forward ports to the services: {e}; check the process and open file limits \
+                     (`ulimit -a`)"
                 ))
             })?;
             (places, Some((forwarder, spaces)))

@@ -402,7 +402,7 @@ fn cache_dir(path: &Path, s: &Sources<'_>) -> Result<Source, Failure> {
     }
     if !path.components().all(|c| matches!(c, Component::Normal(_))) {
         return Err(fail(format!(
-            "cannot mount !CacheDir {path:?}: the path must not contain `..`"
+            "cannot mount !CacheDir {path:?}: the path must not contain `..` or start with `./`"
         )));
     }
     Ok(Source::Beneath {
