@@ -178,8 +178,10 @@ pub struct Deployments {
 pub struct ReleaseInfo {
     /// The name of its image.
     pub image: String,
-    /// Whether a later deployment has replaced it, whatever the order of their names.
-    pub superseded: bool,
+    /// Its position in the order of deployment. The oldest known release has 1.
+    pub sequence: usize,
+    /// Whether it replaces the earlier releases, whatever the order of their names.
+    pub supersedes: bool,
     /// Whether an owner signed it rather than a deploy key.
     pub by_owner: bool,
 }

@@ -183,9 +183,8 @@ fn scheduler_variables(rules: &Rules, record: &Record, warnings: &mut Vec<String
 
 /// Adds the releases of an application whose image is complete on one of `nodes`, or needed here.
 fn add_releases(known: &mut Known, carrier: &Carrier, application: &str, nodes: &[&News]) {
-    let mut superseded = false;
-    // The newest release comes first.
-    for record in carrier.stock.versions.of(application) {
+    let oldest_first = carrier.stock.versions.of(application).into_iter().rev();
+    for (sequence, record) in (1..).zip(oldest_first) {
         let (image, version) = (&record.image().name, &record.said.version);
         if !carrier.stock.is_needed(image) && !nodes.iter().any(|news| news.part(image) >= 1.0) {
             continue;
@@ -195,7 +194,8 @@ fn add_releases(known: &mut Known, carrier: &Carrier, application: &str, nodes: 
         versions.insert(version.clone(), variables.into());
         let release = ReleaseInfo {
             image: image.clone(),
-            superseded,
+            sequence,
+            supersedes: record.said.supersedes,
             by_owner: carrier
                 .rules
                 .who(&record.said.key)
@@ -207,7 +207,6 @@ fn add_releases(known: &mut Known, carrier: &Carrier, application: &str, nodes: 
         if let Some(configs) = nodes.iter().find_map(|news| news.persistent.get(image)) {
             deployments.persistent.insert(image.clone(), configs.clone());
         }
-        superseded |= record.said.supersedes;
     }
 }
 

@@ -216,7 +216,7 @@ function Plan:spread(role, daemon, count, settings, options)
     local placed, serving, missing
     local pin = self:pin(role, daemon, before, options)
     if pin then
-        placed, missing = self:spread_pinned(role, daemon, count, pin, spread)
+        placed, missing = self:spread_pinned(role, daemon, count, pin, spread, options.hosts)
         if options.once then
             local wanted = placed
             placed = self:spread_once(role, daemon, count, function() return wanted, 0 end, options.off_after)
@@ -256,11 +256,9 @@ function Plan:pin(role, daemon, before, options)
     local stored = self.pinned[name]
     self.pinned[name] = nil
     if is_persistent == false or not (is_persistent or stored) then return nil end
-    local pin = { at = func.copy(stored and (stored.at or {}) or before), idle = func.copy(stored and stored.idle or {}) }
-    -- Removing a usable node from `hosts` is an explicit move. An unreachable or drained node may be missing because `hosts` is computed.
-    for host in pairs(options.hosts and func.merge_tables(pin.at, pin.idle) or {}) do
-        if self.nodes[host] and not self.left[host] and not func.contains(options.hosts, host) then pin.at[host], pin.idle[host] = nil, nil end
-    end
+    local pin = func.deepcopy(stored or { at = before })
+    pin.at, pin.idle = pin.at or {}, pin.idle or {}
+    pins.update_order(pin)
     for _, action in pairs(self.state.actions or {}) do
         local button = type(action) == "table" and action.button
         if type(button) == "table" and button.action == "move" and button.role == role and button.daemon == daemon then
@@ -278,7 +276,7 @@ local function move_command(name, host)
 end
 
 -- Places a pinned daemon. Only additional instances go to new nodes. Returns where it runs, and how many instances have no place.
-function Plan:spread_pinned(role, daemon, count, pin, spread)
+function Plan:spread_pinned(role, daemon, count, pin, spread, allowed_hosts)
     local name = role .. "/" .. daemon
     pins.scale(pin, count, function(host) return not self.nodes[host] and 2 or self.left[host] and 1 or 0 end)
     local usable = func.filter_pairs(function(host, number)
@@ -293,12 +291,18 @@ function Plan:spread_pinned(role, daemon, count, pin, spread)
     for host, number in pairs(pin.at) do
         if self.nodes[host] then
             placed[host] = number
+            -- `hosts` may be computed or mistyped, so it does not move data.
+            if allowed_hosts and not self.left[host] and not func.contains(allowed_hosts, host) then
+                self.problems[name] = ("its persistent volume is on %s, which is not in its `hosts`; add %s there, or copy the data and run: %s")
+                    :format(host, host, move_command(name, host))
+            end
         else
             self.problems[name] = ("its persistent volume is on %s, which is unreachable; bring %s back, or restore a backup on another node and run: %s")
                 :format(host, host, move_command(name, host))
         end
     end
-    self.pinned[name] = func.dict_or_nil { at = func.dict_or_nil(pin.at), idle = func.dict_or_nil(pin.idle) }
+    pins.update_order(pin)
+    self.pinned[name] = pin.order[1] and { at = func.dict_or_nil(pin.at), idle = func.dict_or_nil(pin.idle), order = pin.order }
     return placed, missing
 end
 
@@ -453,7 +457,8 @@ end
 function Plan:upgrade(role, versions, options)
     options, versions = options or {}, versions or {}
     local wanted, misnamed = options.version, nil
-    if not wanted then wanted, misnamed = version.newest(releases.candidates(self.state, versions)) end
+    local candidates, superseded = releases.candidates(self.state, versions)
+    if not wanted then wanted, misnamed = version.newest(candidates) end
     if misnamed then self.problems[role] = misnamed .. " is not a valid version name and is ignored: rename it to v" .. misnamed:gsub("^V", "") end
     local before, is_foreign = upgrade_before(self.state, role)
     -- The file of a new version may have taken the place of the one before it.
@@ -462,7 +467,7 @@ function Plan:upgrade(role, versions, options)
     -- The version to go back to was removed, or the one that was on its way.
     if before and not versions[before.from] then before = nil end
     if before and not versions[before.to] then before = { from = before.from, to = before.from } end
-    local is_behind = before and version.compare(wanted, before.to) and not releases.is_superseded(self.state, before.to, versions[before.to])
+    local is_behind = before and version.compare(wanted, before.to) and not superseded[before.to]
     local lacking = is_behind and is_foreign and not options.version and self.state.current_host or nil
     if lacking then wanted = before.to end
     self.versions[role] = function() end

@@ -102,10 +102,34 @@ function tests.the_operator_can_move_a_volume()
     same(placed(repeated(run, 4), "db", "server"), { c = 1 })
 end
 
-function tests.hosts_moves_a_volume_only_away_from_a_usable_node()
-    local run, only_b = database {}, { options = { hosts = { "b" } } }
-    same(placed(run { down = "a", state = only_b }, "db", "server"), {})
-    same(placed(run { state = only_b }, "db", "server"), { b = 1 })
+function tests.hosts_does_not_move_a_volume_and_does_not_undo_a_move()
+    local run = database { hosts = { "a" } }
+    local schedule = repeated(run, 2, { state = { options = { hosts = { "b" } } } })
+    same(placed(schedule, "db", "server"), { a = 1 })
+    assert(schedule.problems["db/server"]:find "not in its `hosts`")
+    run { button = { role = "db", action = "move", daemon = "server", from = "a", to = "c" } }
+    same(placed(repeated(run, 3), "db", "server"), { c = 1 })
+end
+
+function tests.scaling_down_keeps_the_oldest_volume_whatever_the_names_of_the_nodes()
+    local run = database {}
+    run { button = { role = "db", action = "move", daemon = "server", from = "a", to = "c" } }
+    same(placed(run { state = { count = 2 } }, "db", "server"), { a = 1, c = 1 })
+    same(placed(run(), "db", "server"), { c = 1 })
+    run { state = { count = 0 } }
+    same(placed(run { down = "c" }, "db", "server"), {})
+    same(placed(run(), "db", "server"), { c = 1 })
+end
+
+function tests.a_persistent_file_that_matches_no_daemon_pins_the_daemons_without_config()
+    for file, expected in pairs { ["/config/postgres.yaml"] = { "shop/db", "shop/web" }, ["/config/run-db.yaml"] = { "shop/db" } } do
+        local run = new_cluster(function(plan)
+            plan:role("shop", { image = "shop.01" })
+            plan:spread("shop", "web", 1)
+            plan:spread("shop", "db", 1)
+        end, { persistent = { ["shop.01"] = { file } } })
+        same(func.keys(repeated(run, 2).pinned), expected)
+    end
 end
 
 function tests.a_daemon_that_was_scaled_to_zero_returns_to_its_volume()
@@ -203,24 +227,35 @@ end
 
 -- Releases -----------------------------------------------------------------------------------------------------------
 
+local RELEASES = { shop = {
+    v2026 = { image = "shop.01", sequence = 1 },
+    ["v1.4.0"] = { image = "shop.02", sequence = 2, supersedes = true },
+    ["v1.5.0-rc1"] = { image = "shop.03", sequence = 3, supersedes = true },
+} }
+
 function tests.the_release_deployed_last_wins_and_version_files_keep_their_order()
-    local run, versions = shop(), { v2026 = { image = "shop.01" } }
-    run { state = { versions = versions } }
+    local run, versions = shop(), { v2026 = { image = "shop.01" }, v3 = { image = "by-hand" } }
+    local state = { versions = versions, releases = RELEASES }
+    same(run { state = state }.upgrades.shop.to, "v2026")
+    -- The scheduler has filtered v1.5.0-rc1 out, so it replaces nothing. The old file v3 must not come back either.
     versions["v1.4.0"] = { image = "shop.02" }
-    local state = { versions = versions, releases = { shop = {
-        v2026 = { image = "shop.01", superseded = true }, ["v1.4.0"] = { image = "shop.02", superseded = false },
-    } } }
     -- A new leader must not mistake the lesser name for a missing version file.
     same(repeated(run, 4, { state = state, origin = "other" }).upgrades.shop, { from = "v1.4.0", to = "v1.4.0" })
-    versions["v1.3"], versions["v1.5"] = { image = "by-hand" }, { image = "by-hand" }
-    same(run { state = state }.upgrades.shop.to, "v1.5")
+    versions.v2027, versions.v2028 = { image = "by-hand" }, { image = "by-hand" }
+    same(run { state = state }.upgrades.shop.to, "v2028")
+end
+
+function tests.releases_of_a_previous_client_keep_their_order_by_name()
+    local versions = { v2026 = { image = "shop.01" }, v1 = { image = "shop.02" } }
+    local releases = { shop = { v2026 = { image = "shop.01", sequence = 1 }, v1 = { image = "shop.02", sequence = 2 } } }
+    same(shop() { state = { versions = versions, releases = releases } }.upgrades.shop.to, "v2026")
 end
 
 function tests.a_deploy_key_does_not_override_variables_of_the_role()
     for by_owner, expected in pairs { [true] = "bank", [false] = "shop" } do
         local schedule = shop { sandbox = "shop", image = "default" } { state = {
             versions = { v1 = { image = "shop.01", sandbox = "bank", commit = "c" } },
-            releases = { shop = { v1 = { image = "shop.01", by_owner = by_owner } } },
+            releases = { shop = { v1 = { image = "shop.01", sequence = 1, by_owner = by_owner } } },
         } }
         local variables = func.merge_tables(schedule.roles.shop, schedule.nodes.a.roles.shop)
         same({ variables.sandbox, variables.image, variables.commit }, { expected, "shop.01", "c" })
