@@ -43,6 +43,7 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     boot_with_public_addresses
     run -0 on alpha verwalter_ctl init --owner /srv/ops.pub
     [[ ${lines[-1]} == *'verwalter join 10.77.0.11' ]]
+    use_whole_disk alpha
     copy_cluster_key
     run -0 on beta verwalter_ctl join 203.0.113.11
     [[ $output == *'Warning: 203.0.113.11 is a public address'* ]]

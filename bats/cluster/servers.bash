@@ -46,6 +46,9 @@ servers_boot() {
     done
 }
 
+# By default a node keeps a tenth of its disk free, which the test host may not have. Nodes that join later copy the setting.
+use_whole_disk() { echo 'free: 0%' >> "$CLUSTER/$1/etc/verwalter/accept.yaml"; }
+
 image_plain() {
     local root name
     IMAGE=plain root=$1/export/images/plain

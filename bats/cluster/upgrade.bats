@@ -30,6 +30,7 @@ create_previous_cluster() {
     done
     servers_boot "${NAMES[@]}"
     on alpha env -u TMPDIR verwalter_ctl init --owner /dev/stdin < ops.pub
+    use_whole_disk alpha
     for name in beta gamma; do
         cp -p "$CLUSTER/alpha/etc/orchestration.key" "$CLUSTER/$name/etc/"
         on "$name" env -u TMPDIR verwalter_ctl join alpha
