@@ -260,7 +260,7 @@ impl Builder<'_> {
         let saved = self.take_apart(&stack).and_then(|()| {
             Root::open(&root)
                 .and_then(|root| stack.apply(&root))
-                .at("fill", &root)
+                .at("write the files to", &root)
         });
         if let Err(e) = saved {
             log::warn!(

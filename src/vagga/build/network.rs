@@ -24,7 +24,7 @@ pub(super) fn isolated() -> Result<OwnedFd, Failure> {
             let id = fs::read_link("/proc/self").map(|p| p.to_string_lossy().into_owned());
             let text = match (up, id) {
                 (Ok(()), Ok(id)) => id,
-                (Err(e), _) | (_, Err(e)) => format!("error: {e}"),
+                (Err(e), _) | (_, Err(e)) => e.to_string(),
             };
             let _ = name_end.write_all(text.as_bytes());
             drop(name_end);

@@ -108,7 +108,7 @@ pub fn change_times(root: &Root, new: NewTime<'_>) -> io::Result<()> {
         };
         match at::set_times(visit.dir, visit.name, time, time) {
             Err(e) if e.kind() != io::ErrorKind::ReadOnlyFilesystem => {
-                let text = format!("cannot set the timestamp of {:?}: {e}", visit.path);
+                let text = format!("cannot set the timestamp of {:?} in the image: {e}", visit.path);
                 Err(io::Error::new(e.kind(), text))
             }
             _ => Ok(()),

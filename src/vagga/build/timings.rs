@@ -43,8 +43,8 @@ impl Timings {
         self.last = now;
         if let Err(e) = self.file.write_all(line.as_bytes()) {
             log::warn!(
-                "cannot write timings.log: {e}; the build continues, but its log of step durations \
-                 is incomplete"
+                "cannot write timings.log in the build directory: {e}; the build continues, but its log \
+                 of step durations is incomplete"
             );
         }
     }

@@ -47,7 +47,7 @@ pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
         Ok(m) if !m.is_dir() => {
             return Err(io::Error::new(
                 io::ErrorKind::NotADirectory,
-                "must be a directory; remove it",
+                "expected a directory, but found a file or symbolic link; move it away or remove it",
             ));
         }
         Ok(_) => {}

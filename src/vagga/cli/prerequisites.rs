@@ -95,7 +95,8 @@ impl Expansion<'_> {
             None => "not found",
         };
         Err(Failure::new(format!(
-            "command {name:?} {why} (it is the init-command of volume {volume:?})"
+            "command {name:?} {why} (it is the init-command of volume {volume:?}); set `init-command` to \
+             the name of a !Command in vagga.yaml"
         )))
     }
 }

@@ -18,7 +18,11 @@ use crate::vagga::failure::{exit, Failure};
 pub fn check(project: &Project) -> Result<(), Failure> {
     let root = &project.root;
     let metadata = fs::metadata(root).map_err(|e| {
-        Failure::new(format!("cannot check the owner of {}: {e}", root.display())).with_exit(exit::CONFIG)
+        Failure::new(format!(
+            "cannot check the owner of {}: {e}; check that you can access this directory and its parents",
+            root.display()
+        ))
+        .with_exit(exit::CONFIG)
     })?;
     let caller = nix::unistd::getuid().as_raw();
     decide(root, metadata.uid(), caller)?;

@@ -52,18 +52,17 @@ impl Name {
             Some((rest, digest)) => (rest, Some(Digest::parse(digest)?)),
             None => (text, None),
         };
-        let (host, rest) = match rest.split_once('/') {
-            Some((host, rest)) if is_host(host) => (host, rest),
-            _ => match registry {
-                Some(registry) => (registry, rest),
-                None => {
-                    return Err(bad("no registry specified").with_hint(
-                        "run `docker login` if you have Docker, or set `image-registry: HOST` in \
-                             ~/.vagga.yaml to the registry that `docker pull` uses",
-                    ))
-                }
-            },
-        };
+        let (host, rest) =
+            match rest.split_once('/') {
+                Some((host, rest)) if is_host(host) => (host, rest),
+                _ => match registry {
+                    Some(registry) => (registry, rest),
+                    None => return Err(bad("no registry specified").with_hint(
+                        "set `image-registry: HOST` in ~/.vagga.yaml, or run `docker login` so that vagga \
+                         finds Docker Hub in Docker's configuration",
+                    )),
+                },
+            };
         let (repository, tag) = match rest.split_once(':') {
             Some((repository, tag)) => (repository, tag),
             None => (rest, LATEST),

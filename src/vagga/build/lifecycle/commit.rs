@@ -137,5 +137,9 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), Failure> {
 }
 
 fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
-    fs::rename(from, to).map_err(|e| fail(format!("cannot rename {from:?} to {to:?}: {e}")))
+    fs::rename(from, to).map_err(|e| {
+        fail(format!(
+            "cannot rename {from:?} to {to:?}: {e}; check that the parent directory is writable"
+        ))
+    })
 }

@@ -134,8 +134,8 @@ impl Lifecycle<'_> {
                 _ => String::new(),
             };
             return Err(fail(format!(
-                "cannot compute the version of container {name:?} even after building it{why}; \
-                     check that the files that its steps depend on exist"
+                "cannot compute the version of container {name:?} even after building it, because a file \
+                 that its steps depend on is missing or out of date{why}"
             )));
         }
         let is_outdated = from.iter().any(|image| self.outdated.borrow().contains(image));

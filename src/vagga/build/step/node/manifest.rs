@@ -22,7 +22,7 @@ pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, St
             .into_iter()
             .collect()),
         Some(_) => Err(format!(
-            "{group:?} must be a mapping from package names to versions"
+            "{group:?} in the package.json file must be a mapping from package names to versions"
         )),
     }
 }

@@ -238,7 +238,11 @@ fn find_pip(b: &mut Builder, family: Family, interpreter: String) -> Result<Pip,
     if !answer.is_empty() {
         let words = [pip.interpreter.as_str(), "-c", BUNDLED];
         let wheel = b.output_of(&GuestCommand::new(words)).map_err(|e| {
-            Failure::new(format!("pip is not available for {}: {e}", pip.interpreter)).with_hint(
+            Failure::new(format!(
+                "pip is not available for {}, and the search for a bundled copy failed: {e}",
+                pip.interpreter
+            ))
+            .with_hint(
                 "install pip for the interpreter set in `python-exe`, for example with !Install or !Sh",
             )
         })?;

@@ -71,7 +71,8 @@ impl GitDescribe {
         }
         let why = String::from_utf8_lossy(&output.stderr);
         Err(format!(
-            "git describe failed in repository {:?}: {}",
+            "git describe failed in repository {:?} (!GitDescribe needs a git repository with an annotated \
+             tag, which must match `pattern` if that is set): {}",
             self.repo,
             why.lines().next().unwrap_or("git failed").trim()
         ))

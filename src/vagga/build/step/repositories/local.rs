@@ -41,7 +41,9 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
             "use ./NAME for a directory in the project, or add the directory to `external-volumes` in your \
              settings and use /volumes/NAME",
         ),
-        false => Failure::new(format!("{url}: cannot read the repository: {e}")),
+        false => Failure::new(format!(
+            "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
+        )),
     };
     if dir.is_relative() {
         return Err(failed(io::ErrorKind::NotFound.into()));
@@ -57,7 +59,9 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
             "{url}: parts of the repository are stored outside the project"
         ))
         .with_hint("clone the repository into the project with `git clone --no-local`"),
-        false => Failure::new(format!("{url}: cannot read the repository: {e}")),
+        false => Failure::new(format!(
+            "{url}: cannot read the repository: {e}; check that this path is a readable git repository"
+        )),
     })
 }
 
