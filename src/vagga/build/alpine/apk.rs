@@ -46,7 +46,7 @@ impl Apk {
         }
         let data = input.position;
         let length = usize::try_from(data - begin)
-            .map_err(|_| invalid("the package's control section is too large to load into memory"))?;
+            .map_err(|_| invalid("its control section is too large to be valid"))?;
         let mut control = vec![0; length];
         file.read_exact_at(&mut control, begin)?;
         let members = segment::files(&part)?;

@@ -77,7 +77,12 @@ impl Keys {
     ///
     /// Errors: a file that cannot be read or is not a key, a directory without any.
     pub fn add_path(&mut self, path: &Path) -> Result<Vec<(String, String)>, String> {
-        let bad = |e: std::io::Error| format!("cannot read key {}: {e}", path.display());
+        let bad = |e: std::io::Error| {
+            format!(
+                "cannot list key directory {}: {e}; check that your user can read it",
+                path.display()
+            )
+        };
         let mut files = vec![path.to_path_buf()];
         if path.is_dir() {
             let entries: Result<Vec<_>, _> = std::fs::read_dir(path).map_err(bad)?.collect();
@@ -94,8 +99,12 @@ impl Keys {
         }
         let mut read = Vec::new();
         for file in files {
-            let pem = std::fs::read_to_string(&file)
-                .map_err(|e| format!("cannot read key {}: {e}", file.display()))?;
+            let pem = std::fs::read_to_string(&file).map_err(|e| {
+                format!(
+                    "cannot read key {}: {e}; check the path and the file's permissions",
+                    file.display()
+                )
+            })?;
             let name = file
                 .file_name()
                 .unwrap_or_default()

@@ -72,7 +72,7 @@ pub fn begins(file: &[u8], prefix: &[u8]) -> io::Result<bool> {
 fn check_format(start: &[u8]) -> io::Result<()> {
     match start.starts_with(b"ADB") {
         true => Err(invalid(
-            "the apk v3 (ADB) format is not supported; use a repository with v2 packages and APKINDEX.tar.gz",
+            "the file is in the apk v3 (ADB) format, but vagga supports only v2",
         )),
         false => Ok(()),
     }

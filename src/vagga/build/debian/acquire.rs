@@ -322,8 +322,8 @@ fn fetch_index(
     }
     store.by_digest(&plain, wanted, path).map_err(|e| {
         Failure::from(e).with_hint(
-            "if the mirror is reachable, it may be incomplete or in the middle of an update; try \
-             again later, or use another mirror",
+            "the mirror may be unreachable or in the middle of an update; to change mirrors, set \
+             `debian-mirror` or `ubuntu-mirror` in your settings, or `mirror` of !DebianRelease",
         )
     })
 }
@@ -365,8 +365,8 @@ pub fn fetch_packages(
     }
     store.all_by_digest(&files, progress).map_err(|e| {
         Failure::from(e).with_hint(
-            "if the mirror is reachable, it may be incomplete or in the middle of an update; try \
-             again later, or use another mirror",
+            "the mirror may be unreachable or in the middle of an update; to change mirrors, set \
+             `debian-mirror` or `ubuntu-mirror` in your settings, or `mirror` of !DebianRelease",
         )
     })?;
     Ok(choices.iter().map(|c| store.path_of(&c.sha256)).collect())

@@ -26,8 +26,8 @@ pub fn show(b: &mut Builder) -> Result<(), Failure> {
             b.show_dir(dir)?;
         } else {
             b.progress.warn(&format!(
-                "apt in the container cannot use {dir:?} because it is outside the project; set it as \
-                 `debian-mirror` or `ubuntu-mirror` in your settings"
+                "apt in the container cannot use {dir:?} because it is outside the project; to allow \
+                 access, set `debian-mirror` or `ubuntu-mirror` to its `file:` URL in your settings"
             ));
         }
     }

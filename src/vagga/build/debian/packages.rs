@@ -155,10 +155,8 @@ impl Index {
         let start = self.text.len();
         self.text.push_str(text);
         let at = |n: usize| {
-            u32::try_from(n).map_err(|_| {
-                "the package indexes are too large (over 4 GiB of text); use fewer repository components"
-                    .to_string()
-            })
+            u32::try_from(n)
+                .map_err(|_| "the package indexes together exceed the limit of 4 GiB of text".to_string())
         };
         Ok(at(start)?..at(self.text.len())?)
     }

@@ -48,9 +48,12 @@ impl<'a> Unpacker<'a> {
 
     /// Unpacks the package file `path`.
     pub fn unpack(&self, path: &Path) -> Result<Unpacked, Failure> {
-        let what = || {
-            path.file_name()
-                .map_or_else(String::new, |n| n.to_string_lossy().into_owned())
+        let invalid_package = |why: &str| {
+            Failure::new(format!(
+                "invalid package file {}: {why}; use another mirror, or report the package to the \
+                 repository's maintainer",
+                path.display()
+            ))
         };
         let bad = |e: io::Error| {
             Failure::new(format!(
@@ -67,10 +70,10 @@ impl<'a> Unpacker<'a> {
                 .find(|(n, ..)| n == name)
                 .map(|(_, _, b)| String::from_utf8_lossy(b))
         };
-        let fields = text("control").ok_or_else(|| Failure::new(format!("{}: no control file", what())))?;
+        let fields = text("control").ok_or_else(|| invalid_package("no control file"))?;
         let conffiles = parse_conffiles(&text("conffiles").unwrap_or_default());
         let unpacked = describe(&fields, &conffiles, &text("triggers").unwrap_or_default())
-            .map_err(|why| Failure::new(format!("{}: {why}", what())))?;
+            .map_err(|why| invalid_package(&why))?;
         let list = self
             .data(&deb, &conffiles)
             .map_err(|e| Failure::new(format!("cannot unpack {}: {e}", unpacked.info_name)))?;

@@ -311,7 +311,9 @@ fn run(rest: &str, documents: &[Document]) -> Result<Run, String> {
             ("network", "default" | "host") | ("security", "sandbox") => {}
             ("security", _) => {
                 return Err(
-                    "--security=insecure is not supported: builds run without privileges on the host".into(),
+                    "--security=insecure is not supported: builds run without privileges on the host; \
+                     remove the flag"
+                        .into(),
                 )
             }
             _ => {
@@ -365,7 +367,7 @@ fn mount(text: &str) -> Result<Option<Mount>, String> {
         return match required {
             true => Err(format!(
                 "--mount=type={kind},required is not supported: vagga does not pass secrets or SSH agents \
-                 to builds"
+                 to builds; remove `required` if the command can run without the mount"
             )),
             false => Ok(None),
         };
