@@ -248,7 +248,7 @@ fn welcome(remote: &mut Remote, key: &Key, carrier: SocketAddr) -> Result<Welcom
         .ok_or("no response")?;
     let answer = answer.map_err(|why| {
         format!(
-            "{why}; check that this address is a running node with an accept.yaml, as set up by `verwalter init`"
+            "{why}; this port is open only on a running node that has an accept.yaml, which `verwalter init` creates"
         )
     })?;
     if answer.status != 200 {

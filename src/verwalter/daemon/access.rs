@@ -134,8 +134,8 @@ pub fn fetches(
     match request.headers.get(pass::FETCH) {
         Some(_) => Err(Response::error(
             409,
-            "the schedule has changed in the meantime, or the nodes have different cluster keys; fetch \
-             it again, and compare the keys if this repeats",
+            "the requested schedule has been replaced, or the nodes have different cluster keys (compare \
+             the keys if this repeats)",
         )),
         None => Ok(false),
     }

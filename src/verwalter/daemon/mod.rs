@@ -522,7 +522,7 @@ impl Daemon {
             );
         };
         if self.scheduling.scheduler().is_running() {
-            return Err("the scheduler is running; try again in a second");
+            return Err("cannot roll back while a schedule is being computed; try again in a second");
         }
         let data = rollback::data(earlier.data(), present.data());
         let schedule = Schedule::new(data, now.wall, self.options.id);

@@ -130,7 +130,7 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
         report::print(session.written).unwrap_or_else(|e| {
             complain(&format!(
                 "warning: cannot print the report: {e}; the role was applied, but later changes to its \
-                 files will not be detected\n"
+                 files will not be detected until you apply it again with `verwalter render ROLE`\n"
             ))
         });
     }
@@ -160,7 +160,10 @@ fn queue(logs: &Logs, input: &Input) -> Result<Lock, Refusal> {
             Err(e) => {
                 return refuse(
                     exit::LOGS,
-                    format!("cannot lock role {role:?}: {e}; check that its template directory is readable"),
+                    format!(
+                        "cannot lock role {role:?}: {e}; check that its template directory {} is readable",
+                        input.folder.display()
+                    ),
                 )
             }
         }

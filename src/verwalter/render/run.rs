@@ -272,7 +272,7 @@ fn warn(written: io::Result<()>) {
 pub fn lost(e: &io::Error) {
     crate::cli::output::complain(&format!(
         "warning: cannot write the deployment logs: {e}; rendering continues, but check free space and \
-         permissions in the log directory\n"
+         permissions in the log directory (--log-dir, by default /var/log/verwalter)\n"
     ));
 }
 

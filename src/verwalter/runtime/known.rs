@@ -104,7 +104,8 @@ impl Known {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Known::default()),
             Err(e) => Err(e),
         };
-        known.map_err(|e| format!("{}: {e}; discarding the cached runtime metadata", path.display()))
+        known.map_err(|e| format!("{}: {e}; discarding the cached runtime metadata and rebuilding it from runtime/, so no action is \
+                 needed unless this repeats", path.display()))
     }
 
     /// Replaces what is on the disk. Metadata may hold secrets. Errors, one line.

@@ -67,7 +67,8 @@ pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
     let path = path(storage);
     let explain = |e: &dyn std::fmt::Display| {
         format!(
-            "{}: {e}; starting without the saved schedule (backups are in the same directory)",
+            "{}: {e}; starting without the saved schedule, so this node waits for the leader's schedule; \
+             to restore a backup, see `verwalter diff list` and `verwalter rollback`",
             path.display()
         )
     };

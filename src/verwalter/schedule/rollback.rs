@@ -28,8 +28,8 @@ pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<S
             }
             (Err(error), _) | (_, Err(error)) => {
                 log::warn!(
-                    "{error}; the earlier state is restored unchanged, so check the rollout of the role \
-                     with `verwalter roles`"
+                    "{error}; the rollback continues, but the scheduler may deploy the newer version of \
+                     this role again, so watch it with `verwalter roles`"
                 )
             }
             _ => {}

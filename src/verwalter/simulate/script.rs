@@ -194,14 +194,16 @@ fn event(word: &str, text: &str) -> Result<Step, String> {
         | Step::Never(_)
         | Step::Quick(_)
         | Step::Perhaps(_)
-        | Step::Random(_) => Err(format!("{word}: expected an event such as stop, split or action")),
+        | Step::Random(_) => Err(format!(
+            "expected an event such as stop, split or action after `{word}`"
+        )),
         event => Ok(event),
     }
 }
 
 fn number<N: std::str::FromStr>(word: &str, text: &str) -> Result<N, String> {
     text.parse()
-        .map_err(|_| format!("{word}: expected a number, found {text:?}"))
+        .map_err(|_| format!("{word}: expected a number (digits only, no unit), found {text:?}"))
 }
 
 fn histories(text: &str) -> Result<Histories, String> {

@@ -59,7 +59,9 @@ impl Templates {
             "hbs" | "handlebars" => {
                 format!("{name}: Handlebars is not supported; use a Jinja (.j2) or Trimmer (.trm) template")
             }
-            "trm" | "trimmer" | "tera" | "j2" => format!("{name} does not exist or is not a usable template"),
+            "trm" | "trimmer" | "tera" | "j2" => format!(
+                "cannot load {name}; fix any error reported for that file, or create it if it is missing"
+            ),
             _ => format!("{name}: a template name must end in .trm (Trimmer), .j2 or .tera (Jinja)"),
         }
     }
@@ -82,7 +84,12 @@ fn text(folder: &Path, name: &str) -> Result<String, String> {
     if bytes.starts_with(b"\xef\xbb\xbf") {
         bytes.drain(..3);
     }
-    String::from_utf8(bytes).map_err(|_| format!("{}: the template is not valid UTF-8", path.display()))
+    String::from_utf8(bytes).map_err(|_| {
+        format!(
+            "{}: the template is not valid UTF-8; convert it to UTF-8",
+            path.display()
+        )
+    })
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
         let path = path.ok_or_else(|| {
             format!(
                 "section name {name:?} cannot be used as a file name; it must not be empty and must match \
-             the part of `dest` in parentheses"
+             the part of `dest` in parentheses, where * matches neither a slash nor a leading dot"
             )
         })?;
         if path.is_dir() {

@@ -69,7 +69,8 @@ pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
     // The envelope has some, too.
     if count > MAX_VALUES - ENVELOPE {
         return Err(format!(
-            "the schedule has {count} values, which exceeds the limit of {}; combine related values into strings",
+            "the schedule has {count} values, which exceeds the limit of {}; make the scheduler store \
+             fewer list items and object fields",
             MAX_VALUES - ENVELOPE
         ));
     }
