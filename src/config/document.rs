@@ -93,7 +93,7 @@ impl Document {
     pub fn foreign(&self, name: &str, kind: &Kind) -> Result<Option<Value>, &'static str> {
         let map = match &self.tree {
             Some(Ast::Map(_, _, map)) if self.problems.list.is_empty() => map,
-            _ => return Err("the file is not a valid YAML mapping"),
+            _ => return Err("cannot read this key, because the file is not a valid YAML mapping"),
         };
         let found = map.get(name).or_else(|| map.get(&name.replace('_', "-")));
         found

@@ -127,7 +127,9 @@ impl<'de> Deserializer<'de> for Value {
             Value::Tagged(tag, value) => visitor.visit_enum(Tagged { tag, value: *value }),
             Value::Text(tag) => visitor.visit_enum(tag.into_deserializer()),
             Value::Word(tag) => visitor.visit_enum(tag.into_deserializer()),
-            other => Err(Error::custom(format!("expected a tag, found {other:?}"))),
+            other => Err(Error::custom(format!(
+                "expected a keyword or a YAML tag (`!Name`), found {other:?}"
+            ))),
         }
     }
 

@@ -23,7 +23,9 @@ pub fn place(program: &Path, default: &Path, executes: bool) -> PathBuf {
         let env: Vec<_> = kept.chain([(CANTAL_PATH.into(), default.into())]).collect();
         let why = process::exec(program, &argv, &env);
         complain(&format!(
-            "Warning: cannot set CANTAL_PATH, so cantal will not find the metrics in {}: {why}\n",
+            "Warning: cannot re-execute {} to set CANTAL_PATH: {why}; cantal will not find the metrics \
+             unless you start the program with CANTAL_PATH={}\n",
+            program.display(),
             default.display()
         ));
     }

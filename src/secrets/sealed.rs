@@ -54,7 +54,11 @@ pub enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reason::Form => write!(f, "expected the format v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD"),
+            Reason::Form => write!(
+                f,
+                "expected the format v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD; use the complete \
+                 output of `lithos crypt encrypt`"
+            ),
             Reason::Version(version) => {
                 write!(f, "unsupported format version {version:?}; only v2 is supported")
             }

@@ -115,7 +115,12 @@ fn digits(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) ->
     let mut code: u32 = 0;
     for _ in 0..count {
         let digit = chars.next().and_then(|c| c.to_digit(16));
-        let digit = digit.ok_or_else(|| format!("this escape sequence needs {count} hexadecimal digits"))?;
+        let digit = digit.ok_or_else(|| {
+            format!(
+                "this escape sequence needs {count} hexadecimal digits; for a literal backslash, write two \
+                 backslashes or put the string in single quotes"
+            )
+        })?;
         code = code.checked_mul(16).map_or(u32::MAX, |high| high | digit);
     }
     Ok(code)

@@ -45,7 +45,11 @@ impl fmt::Display for OpError {
             error,
             ..
         } = self;
-        write!(f, "cannot mount {}: {error} ({operation})", path.display())
+        write!(
+            f,
+            "cannot mount {}: {error} (mount operation: {operation})",
+            path.display()
+        )
     }
 }
 

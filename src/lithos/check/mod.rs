@@ -216,7 +216,10 @@ fn say_who_waits(master: &Path, alternates: &BTreeMap<String, PathBuf>, report: 
 fn check_disks(name: &str, sandbox: &Sandbox, report: &mut Report) {
     for path in sandbox.max_io.keys() {
         if let Err(e) = crate::sys::block::disk(path) {
-            report.warning(&format!("sandbox {name}: max-io {}: {e}", path.display()));
+            report.warning(&format!(
+                "sandbox {name}: max-io {}: {e}; containers will start without this I/O limit",
+                path.display()
+            ));
         }
     }
 }

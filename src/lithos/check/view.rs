@@ -180,7 +180,8 @@ impl<'a> View<'a> {
         while let Some(part) = rest.pop() {
             if !found.is_directory() {
                 return Err(Fault::Wrong(format!(
-                    "{} is not a directory",
+                    "cannot resolve {}: {} is not a directory",
+                    path.display(),
                     found.path.display()
                 )));
             }

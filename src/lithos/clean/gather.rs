@@ -105,7 +105,8 @@ fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String>
     let known = last_good::read(runtime).map_err(|e| {
         format!(
             "cannot read the last good configuration in {runtime:?}: {e}; images in use cannot be \
-             identified without it, so reload the supervisor to rewrite it and try again"
+             identified without it. If permission is denied, run lithos clean as the supervisor's user; \
+             otherwise reload the supervisor to rewrite it"
         )
     })?;
     all.extend(known.iter().filter_map(|(key, entry)| {
@@ -266,7 +267,8 @@ fn add_list(area: &mut Area, list: &Path) {
         match normal(Path::new(name)).components().count() == area.levels {
             true => area.add(name),
             false => complain(&format!(
-                "{list:?}: ignoring {name:?}: an image name must have {} path components (image-dir-levels)\n",
+                "{list:?}: ignoring {name:?}: image-dir-levels is {}, so an image name must have that many \
+                 path components; correct the name in this file\n",
                 area.levels
             )),
         }

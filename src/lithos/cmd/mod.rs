@@ -155,7 +155,7 @@ impl Command {
             ),
             End::Unknown => {
                 Err("the command has no exit code: its container was killed, or could not be started; \
-                     see the log of the sandbox".into())
+                     see the sandbox's log-file (by default /var/log/lithos/SANDBOX.log)".into())
             }
         }
     }
@@ -206,16 +206,17 @@ impl Command {
         let name = self.name.to_string();
         if let Err(e) = state::remove(&self.master.state_dir(), &name) {
             complain(&format!(
-                "cannot remove the state directory of {name}: {e}; the command has finished, so you \
-                 can delete the directory by hand\n"
+                "cannot remove the state directory {}: {e}; the command has finished, so you \
+                 can delete the directory by hand\n",
+                self.master.state_dir().join(&name).display()
             ));
         }
         let record = self.master.runtime_dir.join("knots").join(format!("{name}.exit"));
         let _ = std::fs::remove_file(record);
         if let Err(e) = self.remove_group(&name) {
             complain(&format!(
-                "cannot remove the cgroup of {name}: {e}; check its cgroup.procs file for processes that are \
-                 still running\n"
+                "cannot remove the cgroup of {name}: {e}; find it below cgroup-name (lithos.slice by default) in \
+                 /sys/fs/cgroup, and check its cgroup.procs file for processes that are still running\n"
             ));
         }
     }

@@ -48,8 +48,8 @@ fn encrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
     }
     let secret = secrets::seal(&key, namespace, &data).map_err(|e| {
         format!(
-            "cannot encrypt the secret: {e}; the public key is valid, so check that getrandom(2) is \
-             allowed in this environment"
+            "cannot encrypt the secret: {e}; encryption needs random numbers, so check that no seccomp \
+             filter blocks getrandom(2)"
         )
     })?;
     write(&(secret + "\n"))

@@ -313,7 +313,10 @@ impl<'a> Scanner<'a> {
     fn alias(&mut self, start: Cursor) -> Scan<()> {
         self.name();
         if self.walk.at.offset - start.offset < 2 {
-            return Err(bad(start, "expected an alias name after `*`"));
+            return Err(bad(
+                start,
+                "expected an alias name after `*`; put a value that starts with `*` in quotes",
+            ));
         }
         self.push(Sign::Alias, start)
     }
