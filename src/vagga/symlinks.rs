@@ -84,11 +84,8 @@ fn fault(name: &str) -> Option<&'static str> {
 }
 
 fn binary() -> Result<PathBuf, Failure> {
-    std::env::current_exe().map_err(|e| {
-        Failure::new(format!(
-            "cannot locate the vagga executable: {e}; check that /proc is mounted"
-        ))
-    })
+    std::env::current_exe()
+        .map_err(|e| Failure::new(format!("cannot locate the vagga executable through /proc: {e}")))
 }
 
 /// Opens a directory below `base`, making it if it is missing.

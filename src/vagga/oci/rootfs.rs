@@ -69,7 +69,8 @@ fn unpack_layer(
 }
 
 fn open(layer: &Layer) -> Result<File, Failure> {
-    File::open(&layer.path).map_err(unreadable)
+    File::open(&layer.path)
+        .map_err(|e| Failure::from(e).about(format!("cannot open the image layer {:?}", layer.path)))
 }
 
 fn unreadable(e: io::Error) -> Failure {

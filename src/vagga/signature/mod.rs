@@ -129,7 +129,7 @@ pub fn verify_release(
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, Refusal> {
-    fs::read(file).map_err(|e| Refusal::Bad(format!("cannot read the file: {e}")))
+    fs::read(file).map_err(|e| Refusal::Bad(format!("cannot read the file {}: {e}", file.display())))
 }
 
 /// Calls `check` with key files that the verifiers can read, and a directory for its own files.
@@ -139,8 +139,12 @@ fn with_keys(
     check: impl FnOnce(&[PathBuf], &Path) -> Result<Vec<u8>, Refusal>,
 ) -> Result<Vec<u8>, Refusal> {
     let dir = scratch.join("verify");
-    fs::create_dir_all(&dir)
-        .map_err(|e| Refusal::Bad(format!("cannot create a temporary directory: {e}")))?;
+    fs::create_dir_all(&dir).map_err(|e| {
+        Refusal::Bad(format!(
+            "cannot create the temporary directory {}: {e}",
+            dir.display()
+        ))
+    })?;
     let result = binary_keyrings(keyring, &dir).and_then(|keys| check(&keys, &dir));
     if let Err(e) = fs::remove_dir_all(&dir) {
         log::warn!("cannot remove {}: {e}", dir.display());

@@ -76,7 +76,11 @@ impl Storage {
         if fs::read_link(&link).is_ok_and(|old| old == target) {
             return Ok(());
         }
-        replace_link(&link, &target).map_err(|e| fail(format!("cannot replace symlink {link:?}: {e}")))
+        replace_link(&link, &target).map_err(|e| {
+            fail(format!(
+                "cannot replace symlink {link:?}: {e}; if that path is a directory, move it away"
+            ))
+        })
     }
 
     /// Notes that the image is used now and protects it from `_clean` as long as the result lives.

@@ -130,7 +130,7 @@ pub fn is_project_dir(dir: &Path) -> bool {
 pub fn check_container_name(name: &str) -> Result<(), Failure> {
     match matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
         true => Err(fail(format!(
-            "invalid container name {name:?}: it must be a plain file name"
+            "invalid container name {name:?}: it must not contain `/` or NUL, or be empty, `.` or `..`"
         ))),
         false => Ok(()),
     }

@@ -168,7 +168,8 @@ fn own_dir(project: &Project, storage: &Path) -> Result<PathBuf, Failure> {
         }
     }
     Err(fail(format!(
-        "no free directory name in {storage:?}: {name:?} and {name:?}-1 to -{MAX_SUFFIX} already exist"
+        "no free directory name in {storage:?}: {name:?} already exists, and so do the names with the \
+         suffixes -1 to -{MAX_SUFFIX}"
     ))
     .with_hint("remove the directories of deleted projects, or set storage-subdir-from-env-var"))
 }

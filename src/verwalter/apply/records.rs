@@ -153,7 +153,8 @@ impl History {
         };
         states.unwrap_or_else(|e| {
             log::warn!(
-                "{}: {e}; the rollback history of the role is lost",
+                "cannot load the rollback history {}: {e}; this node cannot restore the role's earlier \
+                 states",
                 file.display()
             );
             States::default()

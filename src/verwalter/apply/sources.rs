@@ -101,7 +101,7 @@ impl Sources {
         self.history.keep(role, &states).map_err(|e| {
             format!(
                 "cannot save the earlier state of the role: {e}; check free space and permissions in \
-                 the storage directory"
+                 the daemon's --storage-dir (default /var/lib/verwalter)"
             )
         })?;
         self.holds.remove(role);
@@ -149,7 +149,7 @@ impl Sources {
         if let Err(e) = self.history.keep(role, states) {
             log::warn!(
                 "role {role:?}: cannot save its state for rollbacks: {e}; check free space and \
-                 permissions in the storage directory"
+                 permissions in --storage-dir (default /var/lib/verwalter)"
             );
         }
     }

@@ -72,7 +72,9 @@ fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
     needed(Opt::To, "--to ADDRESS")?;
     let mut variables = Map::new();
     for text in parsed.values(Opt::Set) {
-        set(&mut variables, &text).ok_or(format!("--set {text}: expected NAME=VALUE or NAME/NAME=VALUE"))?;
+        set(&mut variables, &text).ok_or(format!(
+            "--set {text}: expected NAME=VALUE, or NAME/NAME=VALUE for a nested variable"
+        ))?;
     }
     let wait = parsed.last(Opt::Wait).map(|text| match text {
         "0" => Ok(Duration::ZERO),
@@ -123,8 +125,7 @@ pub fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
         .split_once(':')
         .and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) = with_port.unwrap_or((text.trim_matches(['[', ']']), PORT + PORT_AFTER));
-    names::addresses(host, port)
-        .map_err(|e| format!("{text}: {e}; expected the host name or IP address of a node"))
+    names::addresses(host, port).map_err(|e| format!("cannot resolve the node address {text}: {e}"))
 }
 
 /// Images that were deployed, of one application or of all, and how much of them machines have.

@@ -197,8 +197,8 @@ fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketA
     let peers = remote.get(local, "/v1/peers");
     let peers = peers.map_err(|e| {
         format!(
-            "cannot look up node {name} through the local verwalter: {e}; pass the node's IP address \
-             instead"
+            "cannot look up node {name} through the local verwalter (pass the node's IP address to skip \
+             the lookup): {e}"
         )
     })?;
     let is_it = |peer: &&Value| {

@@ -193,8 +193,8 @@ fn verified(store: &Store<'_>, family: Family, trust: &Trust, file: &Path) -> Re
                 family.keyring_package()
             ),
             Refusal::Bad(_) => {
-                "the download is corrupt or was tampered with, and was discarded; try again or use another \
-                 mirror"
+                "if the error reports a problem on this host, fix that problem; otherwise the download is \
+                 corrupt or was tampered with, so try again or use another mirror"
                     .to_string()
             }
         };

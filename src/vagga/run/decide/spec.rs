@@ -460,7 +460,9 @@ fn command_ids(info: &CommandInfo, maps: &IdMaps) -> Result<Ids, Failure> {
                 true => failure.with_hint(
                     "without subordinate IDs, only ID 0 exists; run `vagga _doctor` for setup instructions",
                 ),
-                false => failure.with_hint("add the ID to the container's `uids` or `gids`"),
+                false => {
+                    failure.with_hint("add user IDs to the container's `uids`, and group IDs to its `gids`")
+                }
             }
         })
     };

@@ -40,7 +40,8 @@ impl Filling {
             .and_then(|root| root.rename(&self.temporary, &self.name))
             .map_err(|e| {
                 fail(format!(
-                    "cannot rename volume {:?} to {:?}: {e}",
+                    "cannot rename volume {:?} to {:?}: {e}; if the target already exists, move it away and \
+                     run the command again",
                     self.volumes.join(&self.temporary).full(),
                     self.name
                 ))

@@ -112,7 +112,7 @@ impl Asker {
         let named = |name: &str| {
             group.index(name).ok_or_else(|| {
                 refusal(format!(
-                    "the group has no service named {name:?}; `vagga _ps` lists its services"
+                    "this service group has no service named {name:?}; `vagga _ps` lists its services"
                 ))
             })
         };
