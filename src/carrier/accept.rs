@@ -166,7 +166,10 @@ impl Rules {
         }
         let mut names = accept.applications.keys();
         if let Some(bad) = names.find(|name| *name != ALL && !is_application(name)) {
-            return Err(wrong(&["applications", bad], "expected an application name or *"));
+            return Err(wrong(
+                &["applications", bad],
+                "expected an application name, or \"*\" for all applications",
+            ));
         }
         let key = settings.key.as_deref().unwrap_or(crate::cluster::KEY_FILE);
         let own = [&path, Path::new(key), &settings.storage];

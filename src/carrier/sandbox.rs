@@ -167,7 +167,7 @@ impl Sandbox {
         if record.said.ids.as_ref().is_some_and(|ids| *ids != self.ids) {
             return Err(format!(
                 "sandbox {application} has different ID maps than on the node that received {}; use the \
-                 same maps on all nodes and deploy again",
+                 same `uid-map` and `gid-map` on all nodes and deploy again",
                 record.said.version
             ));
         }

@@ -97,7 +97,7 @@ impl Document {
         };
         let found = map.get(name).or_else(|| map.get(&name.replace('_', "-")));
         found
-            .map(|ast| self.sound(ast, kind).ok_or("has an invalid value"))
+            .map(|ast| self.sound(ast, kind).ok_or("the value is invalid"))
             .transpose()
     }
 

@@ -151,7 +151,8 @@ pub fn check(name: &str, file: Document) -> Result<Config, String> {
             .ok_or(format!("{name}: each entry of `ignore` needs `rule`"))?;
         let known = || config.rules.keys().map(String::as_str).chain(built_in::NAMES);
         if !known().any(|known| known == rule) {
-            let hint = closest(rule, known()).map_or(String::new(), |near| format!("; did you mean {near}?"));
+            let hint =
+                closest(rule, known()).map_or(String::new(), |near| format!(" (did you mean {near}?)"));
             return Err(format!(
                 "{name}: `ignore` names the unknown rule {}{hint}",
                 rule.escape_debug()

@@ -68,7 +68,12 @@ pub fn load(folder: &Path) -> Result<Vec<Entry>, String> {
     let entries = match std::fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(e) => return Err(format!("cannot read {}: {e}", folder.display())),
+        Err(e) => {
+            return Err(format!(
+                "cannot read {}: {e}; check that it is a directory that the agent can read",
+                folder.display()
+            ))
+        }
     };
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|path| {

@@ -119,8 +119,8 @@ fn short(json: &Json) -> String {
 }
 
 fn condition(json: &Json, budget: &Budget) -> Result<Condition, String> {
-    const KNOWN: &str =
-        "[\"Eq\", name, value], NotEq, RegexLike, [\"Has\", name], [\"And\", a, b], Or, [\"Not\", a]";
+    const KNOWN: &str = "[\"Eq\", name, value], [\"NotEq\", name, value], [\"RegexLike\", name, regex], \
+         [\"Has\", name], [\"And\", a, b], [\"Or\", a, b], [\"Not\", a]";
     let wrong = || wrong(json, KNOWN);
     let (name, arguments) = call(json).ok_or_else(wrong)?;
     let text = |at: usize| {
@@ -179,7 +179,8 @@ fn extract(json: &Json) -> Result<Extract, String> {
 
 fn function(json: &Json) -> Result<Function, String> {
     const KNOWN: &str =
-        "[\"NonNegativeDerivative\"], [\"Sum\", \"Ignore\"], [\"SumBy\", name, \"Ignore\", total]";
+        "[\"NonNegativeDerivative\"], [\"Sum\", \"Ignore\"], [\"SumBy\", label, \"Ignore\", total], \
+         where total is true to add a grand total, or false";
     let wrong = || wrong(json, KNOWN);
     match call(json).ok_or_else(wrong)? {
         ("NonNegativeDerivative", []) => Ok(Function::Derivative),

@@ -89,7 +89,7 @@ struct Carrier {
 pub fn main() -> i32 {
     let settings = std::env::args().nth(1).unwrap_or_default();
     let carrier = serde_json::from_str(&settings)
-        .map_err(|e| format!("this internal process must be started by the verwalter daemon: {e}"))
+        .map_err(|e| format!("this internal process must be started by the verwalter daemon (invalid settings argument: {e})"))
         .and_then(Carrier::start);
     match carrier.and_then(|mut carrier| carrier.run()) {
         Ok(()) => 0,
@@ -110,8 +110,12 @@ impl Carrier {
         let lines = Lines::new(UnixStream::from(socket)).map_err(text)?;
         let poller = Poller::new().map_err(text)?;
         poller.add(&lines, VERWALTER, Interest::Read).map_err(text)?;
-        let rules = Rules::read(&settings)?
-            .ok_or("accept.yaml is missing; create it to accept deployments on this node")?;
+        let rules = Rules::read(&settings)?.ok_or_else(|| {
+            format!(
+                "{} is missing; create it to accept deployments on this node",
+                settings.config.join(super::accept::FILE).display()
+            )
+        })?;
         let keys = Keys::find(settings.key.as_deref())?;
         if keys.all().is_empty() {
             return Err("accepting images requires a cluster key; start verwalter with --cluster-key".into());

@@ -90,8 +90,8 @@ pub(super) fn answered(carrier: &mut Carrier, id: CallId, answer: io::Result<Ans
             503 => Came::Busy,
             _ => {
                 log::warn!(
-                    "cannot fetch deployment data from node {}: {}; this node will try again, but check \
-                     the verwalter log of that node if this repeats",
+                    "cannot fetch deployment data from node {} (retrying automatically); that node \
+                     responded: {}",
                     ask.machine(),
                     remote::refusal(&answer)
                 );

@@ -118,7 +118,7 @@ impl Deployment {
                 (Some(next), _) => complain(&format!("{why}; trying {next}\n")),
                 (None, Some(follower)) => {
                     complain(&format!(
-                        "{why}; {} was uploaded, but its rollout status is unknown; check `verwalter roles`\n",
+                        "{why}\n{} was uploaded, but its rollout status is unknown; run `verwalter roles` to see it\n",
                         follower.name()
                     ));
                     return Ok(UNFINISHED);

@@ -51,7 +51,8 @@ impl Parcel {
         }
         let mut layout = Layout::read(&(described.index + &described.attributes)).map_err(|e| {
             fail(&format!(
-                "these files cannot be deployed: {e}; remove or change the files that break this rule"
+                "these files cannot be deployed because the file list generated from them is invalid ({e}); \
+                 remove or change the files that break this rule"
             ))
         })?;
         if is_configuration && layout.size() > LARGEST_CONFIGURATION {

@@ -318,7 +318,13 @@ impl Building {
                 .and_then(|file| seal::of_file(&file)),
             false => seal::of_tree(&self.dir),
         };
-        if found.map_err(|e| fail("cannot verify the written image", e))? != self.layout.seal() {
+        let found = found.map_err(|e| {
+            format!(
+                "{name}: cannot verify the image written to {}: {e}; check that disk and the kernel log",
+                self.images.path().display()
+            )
+        })?;
+        if found != self.layout.seal() {
             return Err(format!(
                 "{name}: the data on disk differs from what was written; fetching the image again"
             ));

@@ -126,7 +126,7 @@ fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<
     let image = record.image();
     let found = stock.path(&image.name).zip(rules.directories().get(name));
     let ((from, target), layout) = found.zip(stock.layouts.get(image)).ok_or(
-        "the list of files of the received configuration is missing on this node; deploy the \
+        "cannot install the configuration because this node does not have its file list; deploy the \
              configuration again if this error persists",
     )?;
     let sandboxes = Sandbox::names()

@@ -360,7 +360,10 @@ impl Stock {
     ///
     /// Errors: why it cannot be had here.
     pub fn missing(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
-        let image = self.images.get(name).ok_or("no known release uses this image")?;
+        let image = self
+            .images
+            .get(name)
+            .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
         match (&image.state, &image.trouble) {
             (State::There, _) => Ok(Some(Vec::new())),
             (State::Building(building), _) => {
@@ -378,7 +381,7 @@ impl Stock {
         let image = self
             .images
             .get_mut(name)
-            .ok_or("no known release uses this image")?;
+            .ok_or_else(|| format!("this node has no release that uses image {name}; deploy again"))?;
         let building = match (&mut image.state, &image.trouble) {
             (State::Building(building), _) if building.is_searched() => building,
             (State::Known, Some((why, _))) => return Err(why.clone()),

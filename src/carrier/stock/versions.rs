@@ -41,8 +41,7 @@ impl Versions {
                     path.display()
                 ),
                 Err(why) => log::warn!(
-                    "ignoring the unreadable release manifest {}: {why}; if the file is damaged, delete \
-                     it and deploy that release again",
+                    "ignoring the unreadable release manifest {} (delete the file if it is damaged): {why}",
                     path.display()
                 ),
             }
