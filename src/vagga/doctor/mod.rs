@@ -79,7 +79,10 @@ pub fn overlay_support() -> Result<bool, Failure> {
         |why: String| Failure::new(format!("cannot set up a container: {why}")).with_exit(exit::USAGE);
     let trial = probe::attempt(&super::ids::maximal().map_err(|f| setup(f.message))?);
     if let Err(errno) = trial.clone {
-        return Err(setup(io::Error::from_raw_os_error(errno).to_string()));
+        return Err(setup(format!(
+            "the namespace test failed: {}; run `vagga _doctor` for details",
+            io::Error::from_raw_os_error(errno)
+        )));
     }
     trial.maps.map_err(setup)?;
     let errno = |wanted| {

@@ -18,7 +18,10 @@ pub fn vfork_fixed<T>(
         Some(Ok(started)) => started,
         _ => {
             if let Some(Err(e)) = locked {
-                log::info!("programs in the container will not be able to mount file systems: {e}");
+                log::info!(
+                    "cannot lock the container's mounts: {e}; the command still runs, but cannot mount \
+                     file systems"
+                );
             }
             capability::forbid_mounting()?;
             descriptors::hide()?;
@@ -38,7 +41,10 @@ pub fn fix_mounts(maps: &IdMaps, may_mount: bool) -> io::Result<()> {
     if may_mount && !maps.reach_root() {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {
             Ok(()) => return Ok(()),
-            Err(e) => log::info!("programs in the container will not be able to mount file systems: {e}"),
+            Err(e) => log::info!(
+                "cannot lock the container's mounts: {e}; the command still runs, but cannot mount \
+                 file systems"
+            ),
         }
     }
     capability::forbid_mounting()

@@ -24,8 +24,10 @@ pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
     let lines: Option<Vec<_>> = map.split_by(&ours).0.iter().map(translate).collect();
     lines.map(IdMap).ok_or_else(|| {
         io::Error::other(format!(
-            "the container's IDs are not available in this user namespace: {map}; check the \
-                 container's `uids` and `gids` against /etc/subuid and /etc/subgid"
+            "the container's IDs are not available in this user namespace; check the container's `uids` \
+             and `gids` against /etc/subuid and /etc/subgid. Requested ranges (container ID, host ID, \
+             count): {}",
+            map.to_string().trim_end().replace('\n', ", ")
         ))
     })
 }

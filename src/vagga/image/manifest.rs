@@ -81,8 +81,12 @@ impl Manifest {
                 "the keyring {keyring:?} is missing; check `image-cache-keyring`"
             ));
         }
-        let text = verify(&verifier, &Keyring::Files(vec![keyring]), file, scratch)
-            .map_err(|e| format!("cannot verify the signed manifest: {e}"))?;
+        let text = verify(&verifier, &Keyring::Files(vec![keyring]), file, scratch).map_err(|e| {
+            format!(
+                "cannot verify the signed manifest: {e}; the image must be signed with a valid key from \
+                 `image-cache-keyring`"
+            )
+        })?;
         Manifest::parse(&text)
     }
 

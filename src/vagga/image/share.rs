@@ -112,8 +112,10 @@ pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &
         Ok(found) => candidates(found, container, replaced),
         Err(e) => {
             return log::warn!(
-                "skipping deduplication of identical files: cannot list the images: {e}; the new image \
-                 works, but may use more disk space"
+                "skipping deduplication of identical files: cannot list the images in {:?} (or in other \
+                 projects under `storage-dir`, if shared): {e}; the new image works, but may use more disk \
+                 space",
+                storage.roots()
             )
         }
     };
@@ -134,7 +136,12 @@ pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8
                  .vagga directory and cannot share files"));
     }
     let found = all_images(storage, storage_dir.filter(|_| global)).map_err(|e| {
-        Failure::new(format!("_hardlink: cannot list the images: {e}")).with_exit(exit::SETUP)
+        Failure::new(format!(
+            "_hardlink: cannot list the images: {e}; check that you can read {:?} and, with --global, the \
+             projects under `storage-dir`",
+            storage.roots()
+        ))
+        .with_exit(exit::SETUP)
     })?;
     for image in &found {
         ensure_index(&image.dir)?;
@@ -208,7 +215,10 @@ fn open(dir: &Path) -> Option<(Side, Index)> {
     let index = match read_index(&dir.join(INDEX)) {
         Ok(index) => index.filter(is_ours)?,
         Err(why) => {
-            log::info!("{dir:?}: cannot use the image index: {why}");
+            log::info!(
+                "{dir:?}: cannot use the image index: {why}; this image is not deduplicated until you run \
+                 `vagga _hardlink` in its project"
+            );
             return None;
         }
     };

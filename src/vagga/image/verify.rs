@@ -143,9 +143,8 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
         }
         Err(why) => {
             return Err(fail(format!(
-                "cannot use the index {path:?}: {why}; if you passed it with --against, use the index.ds1 \
-                 file of an image; otherwise rebuild with `vagga _build --force CONTAINER` and run `vagga \
-                 _hardlink`"
+                "cannot use the index {path:?}: {why}; to create a new index, run `vagga _build --force \
+                 {name}` and then `vagga _hardlink` (--against expects the index.ds1 file of an image)"
             )))
         }
     };

@@ -119,7 +119,10 @@ impl Store {
         };
         let marker = Path::new(key).join(MARKER);
         if let Err(e) = self.root.set_times(&marker, now, now) {
-            log::info!("cannot update the last-use time of layer {key}: {e}");
+            log::info!(
+                "cannot update the last-use time of layer {:?}: {e}; the build is not affected",
+                self.dir.join(key)
+            );
         }
     }
 
@@ -218,7 +221,11 @@ fn sweep(root: &Root) {
     for entry in root.read_dir("/").unwrap_or_default() {
         if entry.name.to_string_lossy().starts_with(TEMPORARY) {
             if let Err(e) = root.remove_all(Path::new(&entry.name)) {
-                log::info!("cannot remove {:?} from the layer cache: {e}", entry.name);
+                log::info!(
+                    "cannot remove the leftover {:?} from the layer cache (.layers): {e}; it uses disk \
+                     space, but the build is not affected",
+                    entry.name
+                );
             }
         }
     }

@@ -270,10 +270,13 @@ fn as_root(
     }
     match command.status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(fail(format!("sudo: {status}"))),
+        Ok(status) => Err(fail(format!(
+            "sudo: {status}; `vagga {builtin}` runs its privileged step with sudo, so see the error above \
+             and check that you may use sudo"
+        ))),
         Err(e) => Err(fail(format!("sudo: {e}")).with_hint(format!(
-            "install sudo; if you run `vagga {builtin}` as root instead, it applies only to the \
-             namespaces of root"
+            "install sudo and try again; run `vagga {builtin}` as root only if you also run the services \
+             as root, because each user has separate namespaces"
         ))),
     }
 }

@@ -32,7 +32,8 @@ pub fn ask(name: &str, server: &str) -> Option<Entry> {
     };
     if !trouble.starts_with("credentials not found") {
         log::warn!(
-            "{program} returned no credentials for {server}: {trouble}; continuing without logging in"
+            "{program} returned no credentials for {server}: {trouble}; continuing without \
+             logging in; if the image is private, check that this program is installed and works"
         );
     }
     None

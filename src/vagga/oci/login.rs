@@ -75,7 +75,7 @@ impl Login {
             status => {
                 return Err(FetchError(format!(
                     "cannot get a registry login token from {realm}: the server returned HTTP {status}; \
-                 try again later"
+                     check the registry's authentication service"
                 )))
             }
         }

@@ -131,8 +131,8 @@ impl<'a> Registry<'a> {
             429 => return Err(self.too_often()),
             status => {
                 return Err(Failure::new(format!(
-                    "cannot download the image manifest {url}: the server returned HTTP {status}; try \
-                 again later, or check the registry's status"
+                    "cannot download the image manifest {url}: the server returned HTTP {status}; check \
+                     the image name and the registry's status"
                 )))
             }
         }
