@@ -336,7 +336,7 @@ impl Launch {
             )
         })?;
         for directory in &self.design.directories {
-            state::make_directory(directory).map_err(|e| format!("{directory}: {e}"))?;
+            state::make_directory(directory).map_err(|e| format!("cannot prepare {directory}: {e}"))?;
         }
         let mut files = Vec::new();
         for file in &self.design.files {
@@ -500,8 +500,8 @@ impl Launch {
         if let Some(group) = group {
             group.add(pid).map_err(|e| {
                 format!(
-                    "cannot add the container to its cgroup: {e}; the container was not started, so \
-                     if lithos runs under systemd, check that its unit has Delegate=yes"
+                    "cannot add the container to its cgroup: {e}; if lithos runs under systemd, \
+                     check that its unit has Delegate=yes"
                 )
             })?;
         }

@@ -37,8 +37,8 @@ pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String>
     match last_good::read(&loaded.master.runtime_dir) {
         Ok(known) => lifecycle.restore(known),
         Err(e) => problems.push(format!(
-            "cannot read the last good configuration: {e}; this preview does not use the saved copy, so \
-             it may be wrong for sandboxes with invalid files; check them with lithos check"
+            "cannot read the last good configuration (last-good/entries.json in runtime-dir): {e}; the \
+             preview may be wrong for sandboxes with invalid files, so run lithos check to find them"
         )),
     }
     let knot = program::sibling("lithos_knot").unwrap_or_default();

@@ -62,7 +62,7 @@ fn judge(
 ) -> io::Result<(Vec<Branch>, Vec<String>)> {
     if branches.is_empty() {
         return Err(invalid(
-            "no cgroup file system is mounted; mount cgroup2 on /sys/fs/cgroup, or set cgroup-name to null"
+            "cgroup-name is set, but no cgroup file system is mounted; mount cgroup2 on /sys/fs/cgroup"
                 .into(),
         ));
     }
@@ -304,7 +304,7 @@ impl Branch {
         self.write(group, "cgroup.subtree_control", value).map_err(|e| {
             let text = format!(
                 "{e}: this cgroup contains other processes; start lithos_tree in its own cgroup (a systemd \
-                 unit with Delegate=yes), or set cgroup-name to null"
+                 unit with Delegate=yes)"
             );
             io::Error::new(e.kind(), text)
         })

@@ -42,7 +42,7 @@ impl Scratch {
         }
         Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
-            "cannot create a temporary directory: other processes removed or locked each new one; try again",
+            "other processes removed or locked each new temporary directory; try again",
         ))
     }
 

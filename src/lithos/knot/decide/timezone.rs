@@ -73,8 +73,8 @@ impl Zone {
         let value = self.known.as_deref().or_else(|| rule(&self.content));
         value.map(|value| Told::Variable(value.into())).ok_or_else(|| {
             format!(
-                "timezone: this zone cannot be expressed in the TZ environment variable; add an empty file \
-             {LOCAL} to the image so that the zone can be mounted"
+                "timezone: the image has no {LOCAL}, and the configured zone cannot be passed in TZ; \
+                 add an empty file {LOCAL} to the image, and lithos will mount the zone file over it"
             )
         })
     }

@@ -101,8 +101,8 @@ fn executed(child: Child, channel: UnixStream, patience: Duration) -> io::Result
             Err(failed_child(
                 &child,
                 format!(
-                    "cannot execute the program: {e}; the process did not start in time, so check for an \
-                 unresponsive file system or an overloaded host"
+                    "timed out waiting for the program to start ({e}); check for an unresponsive \
+                     file system or an overloaded host"
                 ),
             ))
         }

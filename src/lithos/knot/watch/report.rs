@@ -36,7 +36,7 @@ impl Report {
         if let Err(e) = &opened {
             let name = &form.name;
             journal.error(&format!(
-                "{name}: cannot open the output log, so output is lost until the next reload: {e}"
+                "{name}: {e}; output is lost until you fix this and run lithos tree --reload"
             ));
         }
         Report {

@@ -180,7 +180,10 @@ impl Reader<'_> {
 
     fn sandbox(&mut self, name: &str, path: &Path) -> Reading<Entries> {
         if self.stuck.contains(name) {
-            return Reading::Broken(self.problem(format!("sandbox {name}: a configuration file {NO_END}")));
+            return Reading::Broken(self.problem(format!(
+                "sandbox {name}: a configuration file {NO_END}; check the file systems that hold \
+                 its sandbox file, processes file and images, then reload"
+            )));
         }
         (self.begins)(name);
         let (sandbox, mark): (Sandbox, u64) = match config::read_marked(path) {

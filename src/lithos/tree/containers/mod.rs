@@ -199,7 +199,7 @@ impl Containers {
                 outcome = Some(Box::new(Outcome::INIT_OOM_KILLED));
                 journal.warn(&format!(
                     "{name}: the OOM killer killed the whole container; files in !Tmpfs volumes and /dev/shm \
-                     count against memory-limit"
+                     count against memory-limit, so store less in them or raise the limit"
                 ));
             }
             // Killed as a whole.
@@ -348,8 +348,8 @@ impl Containers {
     pub fn clean(&mut self, name: &str, for_good: bool, journal: &Journal) {
         if let Err(e) = self.records.remove(name) {
             journal.warn(&format!(
-                "cannot remove the container record of {name}: {e}; the container has exited, so you \
-                 can delete the file from knots/ in runtime-dir"
+                "cannot remove the container record of {name}: {e}; the container has exited; check that \
+                 runtime-dir is writable, then delete knots/{name}.json in it"
             ));
         }
         if let Err(e) = self.leftovers.clean(name, for_good) {

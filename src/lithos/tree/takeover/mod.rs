@@ -49,8 +49,8 @@ pub fn adopt(
     for name in &findings.stale {
         if let Err(e) = containers.records().remove(name) {
             journal.warn(&format!(
-                "cannot remove the container record of {name}: {e}; the container has exited, so you \
-                 can delete the file from knots/ in runtime-dir"
+                "cannot remove the container record of {name}: {e}; the container has exited; check that \
+                 runtime-dir is writable, then delete knots/{name}.json in it"
             ));
         }
     }

@@ -78,7 +78,7 @@ impl Scope {
         results
             .into_iter()
             .collect::<io::Result<()>>()
-            .map_err(|e| io::Error::new(e.kind(), format!("cannot remove cgroup {}: {e}", self.name)))
+            .map_err(|e| io::Error::new(e.kind(), format!("cgroup {}: {e}", self.name)))
     }
 
     fn part(&self, version: Version) -> Option<&Part> {
