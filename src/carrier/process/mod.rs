@@ -112,7 +112,7 @@ impl Carrier {
         poller.add(&lines, VERWALTER, Interest::Read).map_err(text)?;
         let rules = Rules::read(&settings)?.ok_or_else(|| {
             format!(
-                "{} is missing; create it to accept deployments on this node",
+                "{} is missing, so this node accepts no deployments; `verwalter init` or `verwalter join` creates it",
                 settings.config.join(super::accept::FILE).display()
             )
         })?;

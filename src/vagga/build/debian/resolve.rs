@@ -44,7 +44,7 @@ pub fn resolve(index: &Index, arch: &str, variant: Variant, also: &[String]) -> 
         let package = chosen.best(&relation).ok_or_else(|| {
             format!(
                 "package {name:?} is not available for {arch}; check the package name and that its \
-                 repository component is enabled"
+                 repository component is enabled; if both are correct, the mirror is incomplete"
             )
         })?;
         chosen.add(package, false);

@@ -125,8 +125,8 @@ impl Module {
         let store = &mut self.store;
         refuel(store, self.limits)?;
         let length = i32::try_from(input.len()).map_err(|_| {
-            "the scheduler input is too large for the module (the limit is 2 GiB); reduce the \
-                 runtime metadata"
+            "the input of scheduler.wasm exceeds 2 GiB; remove unneeded files from runtime/ in the \
+                 configuration directory"
         })?;
         let explain = |e: Error, store: &mut Store<Host>| explain(&e, store, self.limits);
         let at = alloc.call(&mut *store, length).map_err(|e| explain(e, store))?;
