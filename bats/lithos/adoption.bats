@@ -131,7 +131,11 @@ def hold(tree, name, record):
     while time.monotonic() < limit:
         pid = set_up(tree, name)
         if pid:
-            os.kill(pid, signal.SIGSTOP)
+            try:
+                os.kill(pid, signal.SIGSTOP)
+            except ProcessLookupError:
+                # The setup process finished after it was found.
+                continue
             time.sleep(0.02)
             # It may have done its work before the signal came.
             if set_up(tree, name) == pid:
