@@ -42,6 +42,8 @@ fi
 new=$prefix/.orchestration.new
 rm -rf "$new"
 trap 'rm -rf "$new"' EXIT
+# dash does not run the EXIT trap when a signal kills it.
+trap 'exit 1' HUP INT PIPE TERM
 mkdir "$new"
 tar cf - bin lib share | tar xf - -C "$new"
 for unit in "$new"/lib/systemd/system/*.service; do

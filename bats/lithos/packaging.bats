@@ -258,6 +258,9 @@ tree() { inside cat /run/lithos/master.pid; }
     SYSTEM=$!
     "$installer" --prefix="$prefix" | grep -q vagga._doctor
     kill -0 "$SYSTEM"
+    # The staging directory is removed even if the reader of the output has exited.
+    "$installer" --prefix="$prefix" | true
+    [ ! -e "$prefix/.orchestration.new" ]
     "$prefix/bin/vagga" --version
     mkdir project
     cp "$VAGGA_FIXTURES/busybox.tar" project/
