@@ -1,5 +1,8 @@
-//! `accept.yaml`, which says what this machine takes and from whom, and `keys/NAME.yaml` beside it, one for each deploy
-//! key. **Without `accept.yaml` nothing is taken**, and no port is opened.
+//! Parses the rules that authorize deployments on this node.
+//!
+//! `accept.yaml` lists the owners and the accepted applications. Each deploy key has a file `keys/NAME.yaml`
+//! next to it. **Without `accept.yaml`, the node accepts no deployments** and does not open the distribution
+//! port.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,14 +22,14 @@ use crate::sys::calendar::Date;
 use super::lines::Settings;
 use super::record::{is_application, Record, CONFIGURATION};
 
-/// Name of the file in the configuration directory.
+/// Name of the rules file in verwalter's configuration directory.
 pub const FILE: &str = "accept.yaml";
-/// Stands for every application with a sandbox.
+/// Wildcard that matches every application that has a sandbox.
 const ALL: &str = "*";
-/// Percent of a disk that can be kept free.
+/// Largest percentage of a disk that the `free` setting may reserve.
 const MOST_FREE: u64 = 90;
 
-/// Records of an application that are kept: the newest ones.
+/// Number of recent release manifests that a node retains per application.
 pub const MOST_KEPT: usize = 20;
 
 const OWNERS: Kind = Kind::FilledList(&Kind::Text);
@@ -34,7 +37,7 @@ const KEEP: Kind = Kind::Number {
     min: 1,
     max: MOST_KEPT as i64,
 };
-/// Less would not carry one block in the time that others wait for it.
+/// Schema of the `rate` setting. At a lower rate, peers would time out before one block has been transferred.
 const RATE: Kind = Kind::Number {
     min: 10_000,
     max: i64::MAX,
@@ -78,12 +81,12 @@ keys! {
     }
 }
 
-/// What stays free on a disk.
+/// The amount of disk space that image downloads must leave free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reserve {
-    /// Of its size.
+    /// A percentage of the disk's total size.
     Percent(u64),
-    /// Bytes.
+    /// A fixed number of bytes.
     Size(u64),
 }
 
@@ -92,14 +95,14 @@ impl Reserve {
         let natural = |text: &str| u64::try_from(number::parse(text.trim()).ok()?).ok();
         match text.strip_suffix('%') {
             Some(percent) => natural(percent).filter(|n| *n <= MOST_FREE).map(Reserve::Percent),
-            // `free: 10` is meant as percent.
+            // Reject sizes from 1 to 100 bytes: the author of `free: 10` means a percentage.
             None => natural(text)
                 .filter(|size| *size == 0 || *size > 100)
                 .map(Reserve::Size),
         }
     }
 
-    /// Bytes, on a disk with so many.
+    /// Returns the number of bytes to reserve on a disk of `disk_size` bytes.
     pub fn of(self, disk: u64) -> u64 {
         match self {
             Reserve::Percent(percent) => disk / 100 * percent,
@@ -108,47 +111,49 @@ impl Reserve {
     }
 }
 
-/// The owner of a key, with what is permitted.
+/// An owner key or deploy key that this node accepts, with its permissions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Who {
-    /// The comment of an owner's key, or the name of a file in `keys/`.
+    /// Display name: the comment of an owner key, or the name of a deploy key's file in `keys/`.
     pub name: String,
-    /// Its key.
+    /// The public key that verifies this signer's requests and manifests.
     pub key: PublicKey,
-    /// `None`: an owner, who may deploy everything.
+    /// Applications that the key may deploy. `None` for an owner, who may deploy everything.
     applications: Option<Vec<String>>,
-    /// When it was taken back, or will be.
+    /// Expiry time of the key, which may be in the past.
     pub until: Option<Date>,
 }
 
 impl Who {
-    /// Whether its texts may be of any kind.
+    /// Returns whether this is an owner key, which may deploy everything and set any variable.
     pub fn is_owner(&self) -> bool {
         self.applications.is_none()
     }
 }
 
-/// Names of deploy keys by permission. A permission is `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry.
+/// Maps each permission to the name of the deploy key that holds it.
+///
+/// A permission has the form `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry.
 pub type Grants = BTreeMap<String, String>;
 
-/// The rules of a machine.
+/// This node's deployment rules, loaded from `accept.yaml` and `keys/`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rules {
     accept: Accept,
-    /// By fingerprint.
+    /// Owner keys and deploy keys, indexed by fingerprint.
     keys: BTreeMap<String, Who>,
-    /// What stays free on each disk.
+    /// Space to leave free on each disk that stores images.
     pub free: Reserve,
-    /// The file as it was read, for machines that join.
+    /// The original text of `accept.yaml`, which is sent to nodes that join the cluster.
     pub text: String,
-    /// Files in `keys/` that are wrong, one line each. Their keys are worth nothing.
+    /// One error message per invalid file in `keys/`. The keys in those files are ignored.
     pub problems: Vec<String>,
 }
 
 impl Rules {
-    /// The rules of this machine; none without `accept.yaml`.
+    /// Loads this node's rules. Returns `None` if `accept.yaml` does not exist.
     ///
-    /// Errors: one line with file, line and column.
+    /// A validation error is one line that includes the file name, line and column.
     pub fn read(settings: &Settings) -> Result<Option<Rules>, String> {
         let path = settings.config.join(FILE);
         let bytes = match read_limited(&path) {
@@ -190,7 +195,9 @@ impl Rules {
         Ok(Some(rules))
     }
 
-    /// These rules with the deploy keys that are in `keys/` now. Revocation must work while `accept.yaml` is broken.
+    /// Returns a copy of the rules with the deploy keys reloaded from `keys/`.
+    ///
+    /// Revoking a key must work even while `accept.yaml` is invalid.
     pub fn with_current_keys(&self, settings: &Settings) -> Rules {
         let mut rules = self.clone();
         rules.keys.retain(|_, who| who.is_owner());
@@ -199,7 +206,7 @@ impl Rules {
         rules
     }
 
-    /// The permissions of all deploy keys.
+    /// Returns the permissions of all deploy keys.
     pub fn grants(&self) -> Grants {
         let mut grants = Grants::new();
         for (fingerprint, who) in &self.keys {
@@ -226,7 +233,7 @@ impl Rules {
             };
             match deploy_key(&path, name) {
                 Ok(who) => {
-                    // What somebody may as an owner is not less because of a file.
+                    // A file in `keys/` must not downgrade an owner key to a deploy key.
                     self.keys.entry(openssh::fingerprint(&who.key)).or_insert(who);
                 }
                 Err(why) => self.problems.push(why),
@@ -234,12 +241,12 @@ impl Rules {
         }
     }
 
-    /// The owner of a key by its fingerprint, if it is known here.
+    /// Looks up an authorized key by its fingerprint.
     pub fn who(&self, fingerprint: &str) -> Option<&Who> {
         self.keys.get(fingerprint)
     }
 
-    /// Whether images of an application are taken here, if it has a sandbox.
+    /// Returns whether the rules accept `application`. Does not check that its sandbox exists.
     pub fn takes(&self, application: &str) -> bool {
         match application {
             CONFIGURATION => !self.accept.configuration.is_empty(),
@@ -247,22 +254,22 @@ impl Rules {
         }
     }
 
-    /// How many of the newest versions of an application keep their images.
+    /// Returns the number of recent versions of `application` whose images are retained.
     pub fn keep(&self, application: &str) -> usize {
         self.taken(application).map_or(0, |taken| taken.keep as usize)
     }
 
-    /// Where the directories of configuration are, by name.
+    /// Returns the paths of the configuration directories that owners may replace, indexed by name.
     pub fn directories(&self) -> &BTreeMap<String, PathBuf> {
         &self.accept.configuration
     }
 
-    /// Bytes a second, each way.
+    /// Returns the transfer limit in bytes per second, which applies to each direction separately.
     pub fn rate(&self) -> Option<u64> {
         self.accept.rate
     }
 
-    /// Whether an owner of this machine has signed a record.
+    /// Returns whether the manifest has a valid signature from one of this node's owners.
     pub fn is_by_owner(&self, record: &Record) -> bool {
         let who = self.who(&record.said.key);
         who.is_some_and(|who| who.is_owner() && record.is_by(&who.key))
@@ -273,7 +280,7 @@ impl Rules {
         all.get(application).or_else(|| all.get(ALL))
     }
 
-    /// Whether somebody may deploy an application. Errors: why not.
+    /// Checks that `signer` may deploy `application`.
     pub fn permit(&self, who: &Who, application: &str) -> Result<(), String> {
         let Some(may) = &who.applications else {
             return Ok(());
@@ -302,7 +309,7 @@ impl Rules {
     }
 }
 
-/// The owner of the key in a line of a `.pub` file.
+/// Parses an owner key from a line in the format of a `.pub` file.
 pub fn owner(line: &str) -> Result<Who, String> {
     let comment: Vec<&str> = line.split_ascii_whitespace().skip(2).collect();
     Ok(Who {
@@ -317,7 +324,7 @@ pub fn owner(line: &str) -> Result<Who, String> {
     })
 }
 
-/// That a directory can be replaced as a whole, without one of the paths in `spared`. Errors: why not.
+/// Checks that `dir` can be replaced as a whole without affecting any of the `protected` paths.
 pub fn replaceable<'a>(
     name: &str,
     dir: &Path,
@@ -329,7 +336,7 @@ pub fn replaceable<'a>(
     if !dir.is_absolute() || dir.components().any(|part| part == Component::ParentDir) {
         return Err("expected an absolute path without ..".into());
     }
-    // Links above it lead to the same place by another name.
+    // Resolve symlinks in the parent directories, so that two paths to the same directory compare equal.
     let real = |path: &Path| {
         let above = path.parent().and_then(|parent| parent.canonicalize().ok());
         above
@@ -369,7 +376,7 @@ fn deploy_key(path: &Path, name: &str) -> Result<Who, String> {
     })
 }
 
-/// Whoever can write these files decides what root runs.
+/// Rejects a rules file that other users can modify, because these files determine which programs root runs.
 fn guard(path: &Path) -> Result<(), String> {
     let stat = fs::metadata(path).map_err(|e| format!("{}: {e}", path.display()))?;
     let ours = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());
@@ -387,7 +394,7 @@ fn decode<T: Typed + serde::de::DeserializeOwned>(path: &Path, bytes: &[u8]) -> 
     document.decode(&T::KIND).map_err(|problems| problems.in_short())
 }
 
-/// The message for a value of a file that is sound otherwise.
+/// Formats a validation error with the source position of the value at the key path `keys`.
 fn at(path: &Path, bytes: &[u8], keys: &[&str], why: &str) -> String {
     let document = Document::parse_bytes(&path.display().to_string(), bytes);
     let keys: Vec<String> = keys.iter().map(|key| key.to_string()).collect();

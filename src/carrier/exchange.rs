@@ -1,10 +1,13 @@
-//! Which machine is asked for what: a machine without clock, socket and file.
+//! Plans which releases, image indexes and blocks to request from which peer. This state machine performs no
+//! I/O.
 //!
-//! Whoever has something new tells all others, once; so an idle cluster is silent. Who hears of a version that it lacks asks for
-//! it, then for the description of its image, then for blocks: whatever one of two machines has, in an order that is different
-//! everywhere. So all have something to give after a moment, and nobody plans anything.
+//! A node sends an announcement to every peer once after each change, so an idle cluster causes no traffic. A
+//! node that learns of a new release fetches the manifest, then the image index, then the blocks. It fetches
+//! blocks from any peer that has some, and each node uses a different order. Soon every node has blocks to
+//! offer, without central coordination.
 //!
-//! Another zone is asked only for what this one lacks, and each machine here asks it for other blocks: each crosses the link once.
+//! Nodes ask another zone only for blocks that their own zone lacks. Each node of the zone requests a
+//! different shard, so each block crosses the link between the zones once.
 
 mod peer;
 
@@ -16,30 +19,33 @@ use super::record::application_of;
 use super::told::News;
 use crate::cluster::Random;
 
-/// Requests for blocks at a time within a zone, to as many machines.
+/// Number of concurrent block requests to peers in the same zone.
 const SHARES: usize = 3;
-/// Blocks that follow one another and belong to one [`Share`].
+/// Number of consecutive blocks that are assigned to the same `BlockShard`.
 pub const STRIPE: usize = 32;
-/// Requests for records at a time.
+/// Maximum number of concurrent requests for release manifests.
 const RECORDS: usize = 8;
-/// When nothing has come for so long, the others of a zone are not waited for.
+/// Time without download progress after which a node stops waiting for its own zone and asks other zones for
+/// all missing blocks.
 const PATIENCE: u64 = 10_000;
 
-/// A question to a machine. Each is followed by one [`Exchange::done`].
+/// A request to a peer, whose name is the first field of each variant.
+///
+/// The caller must report the outcome of each request once with `ImageExchange::complete_request`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ask {
-    /// To hear our news, which have this count, and to answer with its own.
+    /// Sends this node's announcement, which has the given revision, and fetches the peer's announcement.
     News(String, u64),
-    /// For a record.
+    /// Fetches the manifest of the named release.
     Version(String, String),
-    /// For the description of an image.
+    /// Fetches the index of the named image.
     Index(String, String),
-    /// For blocks of an image.
+    /// Fetches blocks of the named image.
     Blocks(String, String, Share),
 }
 
 impl Ask {
-    /// Whom.
+    /// Returns the name of the peer that receives the request.
     pub fn machine(&self) -> &str {
         match self {
             Ask::News(of, _) | Ask::Version(of, _) | Ask::Index(of, _) | Ask::Blocks(of, ..) => of,
@@ -47,17 +53,19 @@ impl Ask {
     }
 }
 
-/// One of several parts of an image, so that requests at the same time are for different blocks.
+/// A subset of an image's blocks. Concurrent requests use different shards to avoid fetching a block twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
     place: usize,
     of: usize,
-    /// It comes from another zone.
+    /// Whether the blocks are requested from another zone.
     pub is_far: bool,
 }
 
 impl Share {
-    /// Which of the missing blocks to ask for.
+    /// Returns the `missing` blocks that belong to this shard.
+    ///
+    /// If there are none, a same-zone shard falls back to all missing blocks.
     pub fn among(self, missing: Vec<usize>) -> Vec<usize> {
         let is_ours = |number: &usize| number / STRIPE % self.of == self.place;
         let ours: Vec<usize> = missing.iter().copied().filter(is_ours).collect();
@@ -68,57 +76,60 @@ impl Share {
     }
 }
 
-/// What has come of a question.
+/// The outcome of a `DistributionRequest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Came {
-    /// What was asked for.
+    /// The peer sent the requested data.
     Good,
-    /// It has nothing of it now.
+    /// The peer currently has none of the requested data.
     Nothing,
-    /// It sends to enough others.
+    /// The peer is at its upload limit.
     Busy,
-    /// No answer.
+    /// The peer did not send a usable response.
     Silence,
-    /// Something else than it says to be.
+    /// The response failed verification.
     Wrong,
 }
 
-/// What is to be known of this machine.
+/// Reports which manifests, indexes and blocks the local image store still needs.
 pub trait Here {
-    /// Whether a record is of use.
+    /// Returns whether the release manifest with this name and precedence key should be fetched.
     fn wants_version(&self, name: &str, mark: &str) -> bool;
-    /// Images whose description is missing.
+    /// Returns the names of the images whose index is missing.
     fn wants_index(&self) -> Vec<String>;
-    /// Images whose blocks are missing, the most urgent first.
+    /// Returns the names of the images that lack blocks, most urgent first.
     fn wants_blocks(&self) -> Vec<String>;
 }
 
-/// An image that is missing here.
+/// Progress of one image download.
 #[derive(Debug)]
 struct Fetch {
-    /// When something of it came last in the usual way.
+    /// Time at which the download started or last received blocks. Blocks from the cross-zone fallback after
+    /// a stall do not count.
     moved: u64,
-    /// Machines of this zone that have had nothing more; none: all of them have, once.
+    /// Same-zone peers that reported having none of the missing blocks.
+    ///
+    /// `None` once blocks have arrived from another zone: all same-zone peers then count as exhausted.
     drained: Option<BTreeSet<String>>,
 }
 
-/// See the module.
+/// The state machine that decides which requests this node sends to its peers.
 #[derive(Debug)]
 pub struct Exchange {
     peers: BTreeMap<String, Peer>,
-    /// What this machine tells, and how often that has changed.
+    /// This node's current announcement. `revision` counts its changes.
     ours: News,
     count: u64,
     fetches: BTreeMap<String, Fetch>,
     asked: Vec<Ask>,
-    /// No blocks are asked for before then.
+    /// Time before which no blocks are requested.
     paused: u64,
     random: Random,
     now: u64,
 }
 
 impl Exchange {
-    /// Knows no other machine.
+    /// Creates an exchange without peers.
     pub fn new(seed: u64) -> Exchange {
         Exchange {
             peers: BTreeMap::new(),
@@ -132,7 +143,7 @@ impl Exchange {
         }
     }
 
-    /// The other machines. Something has changed in the cluster, so those that were silent are tried again at once.
+    /// Replaces the set of peers. The cluster has changed, so unreachable peers are retried immediately.
     pub fn meet(&mut self, machines: &BTreeMap<String, SocketAddr>) {
         self.peers
             .retain(|name, peer| machines.get(name) == Some(&peer.address));
@@ -145,19 +156,19 @@ impl Exchange {
         }
     }
 
-    /// Finds out whether a machine still answers.
+    /// Schedules an announcement to `node` to check whether it is still reachable.
     pub fn probe(&mut self, machine: &str) {
         if let Some(peer) = self.peers.get_mut(machine) {
             peer.told = 0;
         }
     }
 
-    /// Where a machine listens.
+    /// Returns the address of the distribution process on `node`.
     pub fn address(&self, machine: &str) -> Option<SocketAddr> {
         self.peers.get(machine).map(|peer| peer.address)
     }
 
-    /// What this machine has to tell now.
+    /// Sets this node's announcement. If it has changed, it will be sent to all peers.
     pub fn set_ours(&mut self, news: News) {
         if news != self.ours {
             self.ours = news;
@@ -165,12 +176,11 @@ impl Exchange {
         }
     }
 
-    /// What that is.
     pub fn ours(&self) -> &News {
         &self.ours
     }
 
-    /// A machine has told of itself.
+    /// Stores an announcement from a peer and resets the backoff for that peer.
     pub fn heard(&mut self, news: News) {
         if let Some(peer) = self.peers.get_mut(&news.machine) {
             if peer.silences > 0 {
@@ -182,20 +192,20 @@ impl Exchange {
         }
     }
 
-    /// What machines have told that answer, this one among them.
+    /// Returns the latest announcements of all reachable nodes, including this one.
     pub fn all(&self) -> impl Iterator<Item = &News> + Clone {
         let told = self.peers.values().filter(|peer| peer.silences == 0);
         let told = told.map(|peer| &peer.news).chain([&self.ours]);
         told.filter(|news| !news.machine.is_empty())
     }
 
-    /// Machines that do not answer, with what they have told last.
+    /// Returns the unreachable peers with their last announcements.
     pub fn silent(&self) -> impl Iterator<Item = (&String, &News)> {
         let silent = self.peers.iter().filter(|(_, peer)| peer.silences > 0);
         silent.map(|(name, peer)| (name, &peer.news))
     }
 
-    /// Machines whose first answer is still to come.
+    /// Returns the peers whose first response is still pending.
     pub fn unheard(&self) -> impl Iterator<Item = &String> {
         let peers = self.peers.iter();
         peers
@@ -203,23 +213,23 @@ impl Exchange {
             .map(|(name, _)| name)
     }
 
-    /// Machines that are asked for nothing, a line each.
+    /// Returns one message for each peer that is temporarily banned.
     pub fn distrusted(&self) -> impl Iterator<Item = String> + '_ {
         let peers = self.peers.iter();
         peers.filter_map(|(name, peer)| Some(format!("{name} {}", peer.distrust?.1)))
     }
 
-    /// Records are on their way, which may be newer than those that are here.
+    /// Returns whether manifests are being fetched. They may be newer than the locally stored ones.
     pub fn awaits_versions(&self) -> bool {
         self.asked.iter().any(|ask| matches!(ask, Ask::Version(..)))
     }
 
-    /// Asks for no blocks before then.
+    /// Suspends block requests until the time `until`.
     pub fn pause(&mut self, until: u64) {
         self.paused = until;
     }
 
-    /// The questions that can be asked now.
+    /// Returns the requests to send now and marks them as in flight.
     pub fn next(&mut self, here: &dyn Here, now: u64) -> Vec<Ask> {
         self.now = now;
         for peer in self.peers.values_mut() {
@@ -244,7 +254,7 @@ impl Exchange {
         self.asked.iter().skip(before).cloned().collect()
     }
 
-    /// When to call [`Exchange::next`] though nothing has happened; none: never.
+    /// Returns the time at which `next_requests` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         let of_peer = |peer: &Peer| {
             [
@@ -284,7 +294,8 @@ impl Exchange {
                 .iter()
                 .filter(|(name, mark)| here.wants_version(name, mark))
             {
-                // Whoever is asked may have another one of this name, or fail.
+                // Check this peer again later: the request may fail or return a different manifest with the
+                // same name.
                 peer.may_have_versions = true;
                 let asked = self.asked.iter().filter_map(|ask| match ask {
                     Ask::Version(_, name) => Some(name),
@@ -315,7 +326,7 @@ impl Exchange {
         self.asked.extend(from.map(|from| Ask::Index(from, image)));
     }
 
-    /// One image after the other, so that the first one is of use soon.
+    /// Plans block requests for one image after another, so that the first image becomes usable early.
     fn blocks(&mut self, images: &[String]) {
         let near = (0..SHARES).map(|place| {
             Some(Share {
@@ -341,7 +352,9 @@ impl Exchange {
         }
     }
 
-    /// What this machine fetches of an image for its zone; none: the zone has it, or may have.
+    /// Returns the shard of `image` that this node fetches from other zones on behalf of its zone.
+    ///
+    /// Returns `None` while a peer in the same zone may have the missing blocks.
     fn far_share(&mut self, image: &str) -> Option<Share> {
         let fetch = self.fetches.get_mut(image)?;
         let is_far = true;
@@ -386,9 +399,11 @@ impl Exchange {
         })
     }
 
-    /// By chance one of the machines that have something of an image and are asked least.
+    /// Picks a peer that has blocks of `image`. Prefers the peer with the fewest requests in flight and
+    /// breaks ties randomly.
     fn source(&mut self, image: &str, is_far: bool) -> Option<String> {
-        // What is sent to this machine from outside, others only have from here.
+        // While a client uploads the image to this node, other zones only have blocks that came from this
+        // node.
         if is_far && self.ours.receives.contains(image) {
             return None;
         }
@@ -413,7 +428,7 @@ impl Exchange {
         best.get(chosen).map(|name| name.to_string())
     }
 
-    /// What has come of a question.
+    /// Records the outcome of a request that `next_requests` returned.
     pub fn done(&mut self, ask: &Ask, came: Came, now: u64) {
         self.asked.retain(|asked| asked != ask);
         self.progress(ask, came, now);
@@ -435,7 +450,7 @@ impl Exchange {
             (Came::Good, true, drained) => *drained = None,
             _ => {}
         }
-        // What comes in place of the others does not show that they are at work again.
+        // Blocks from the cross-zone fallback do not show that the same-zone peers have recovered.
         if came == Came::Good && !(share.is_far && now >= fetch.moved + PATIENCE) {
             fetch.moved = now;
         }

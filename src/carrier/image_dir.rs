@@ -7,7 +7,9 @@ use std::path::Path;
 
 use crate::image::layout::{Entry, Layout, What};
 
-/// Whether users other than the owner and root's group can enter `dir`. A missing directory is created with mode 0700.
+/// Returns whether users other than the owner and root's group can enter `dir`.
+///
+/// A missing directory counts as inaccessible, because it will be created with mode 0700.
 pub fn is_open(dir: &Path) -> bool {
     let others_can_enter = |dir: &Path| {
         dir.metadata()
@@ -17,7 +19,7 @@ pub fn is_open(dir: &Path) -> bool {
         .is_ok_and(|dir| dir.ancestors().all(others_can_enter))
 }
 
-/// Refuses an image with privileged files while `dir` [is open](is_open).
+/// Rejects an image that contains setuid, setgid or capability files if other users can enter `dir`.
 pub fn check_privileged_files(dir: &Path, image: &str, layout: &Layout) -> Result<(), String> {
     // The contents of a squashfs or erofs image are mounted only inside containers.
     if layout.is_file() || !is_open(dir) {

@@ -1,4 +1,5 @@
-//! What verwalter and its carrier tell each other: JSON, a line each, over a pair of sockets. Neither waits for the other.
+//! The channel between the verwalter daemon and its distribution process: JSON lines over a non-blocking
+//! socket pair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,55 +16,55 @@ use serde_json::{Map, Value};
 use super::record::is_image_name;
 use super::volumes::PersistentConfigs;
 
-/// Bytes read at a time, and of a line.
 const PIECE: usize = 64 << 10;
 const LONGEST: usize = 64 << 20;
 
-/// How a carrier is started: the one argument of the process, as JSON.
+/// Startup settings of the distribution process, passed as JSON in its only argument.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Settings {
-    /// Where `accept.yaml` is.
+    /// The directory that contains `accept.yaml`.
     pub config: PathBuf,
-    /// What may be lost is in here.
+    /// The directory for state that can be recovered if it is lost.
     pub storage: PathBuf,
-    /// The file of the schedule that is in force; backups are beside it.
+    /// The file that holds the active schedule. Its backups are in the same directory.
     pub schedule: PathBuf,
-    /// Where to listen.
+    /// The listen address of the distribution process.
     pub address: SocketAddr,
-    /// Name of this machine in schedules.
+    /// The name of this node in schedules.
     pub hostname: String,
-    /// Its place; may be empty.
+    /// The zone of this node. May be empty.
     pub zone: String,
-    /// What verwalter calls the cluster, for machines that join; may be empty.
+    /// The cluster name, which is sent to joining nodes. May be empty.
     pub cluster: String,
-    /// File of the cluster's key, if it is not the usual one.
+    /// Path of the cluster key file, if it differs from the default.
     pub key: Option<String>,
 }
 
-/// What verwalter knows and the carrier has to.
+/// The cluster and schedule state that the verwalter daemon sends to the distribution process.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Orders {
-    /// Where the carriers of the other machines listen, by their names in schedules.
+    /// Addresses of the distribution processes on other nodes, indexed by node name.
     pub machines: BTreeMap<String, SocketAddr>,
-    /// Those that do not answer verwalter. A carrier finds that out only when it has something to ask.
+    /// Nodes that verwalter cannot reach. The distribution process would otherwise notice this only on its
+    /// next request.
     pub silent: BTreeSet<String>,
-    /// Names of images among the variables that roles of this machine have, or are to get.
+    /// Images named in the current or pending variables of this node's roles.
     pub needed: BTreeSet<String>,
-    /// The roles that have some, by name.
+    /// The roles whose variables name images, indexed by role name.
     pub roles: BTreeMap<String, Role>,
-    /// By role.
+    /// The rollout of each role, indexed by role name.
     pub upgrades: BTreeMap<String, Upgrade>,
     /// Hash of the schedule.
     pub schedule: String,
-    /// Why no machine decides.
+    /// The reason why the cluster has no leader. `None` if there is one.
     pub lacks_leader: Option<String>,
-    /// Changes when files have changed by which the carrier goes.
+    /// A value that changes whenever the configuration files of the distribution process change.
     pub files: u64,
-    /// The effects of the configuration that was installed last.
+    /// The effects of the most recently installed configuration.
     pub activation: Activation,
 }
 
-/// Whether a node's scheduler and roles work with a newly installed configuration.
+/// A node's report on whether its scheduler and roles work with a newly installed configuration.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Activation {
@@ -75,7 +76,7 @@ pub struct Activation {
     pub schedule: String,
     /// Whether the node is still loading files, running the scheduler or rendering roles.
     pub is_pending: bool,
-    /// Why the scheduler cannot be loaded or run.
+    /// The error from loading or running the scheduler.
     pub scheduler_error: Option<String>,
     /// Roles that have failed since the installation, one line each.
     pub failures: Vec<String>,
@@ -83,21 +84,21 @@ pub struct Activation {
     pub warnings: Vec<String>,
 }
 
-/// What a role has to do with images on a machine.
+/// The images that a role uses on one node, and the role's health.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Role {
-    /// Names of images among its variables.
+    /// Image names that occur in the role's variables.
     pub images: BTreeSet<String>,
-    /// Its variable `version`: two versions can have one image.
+    /// The role's `version` variable. It distinguishes versions that share one image.
     pub version: Option<String>,
-    /// How it fares.
+    /// The health of the role on the node.
     pub state: State,
-    /// Whether some instance started too recently to have proved that it stays up.
+    /// Whether an instance of the role started too recently to count as stable.
     pub is_observed: bool,
 }
 
 impl Role {
-    /// Of its variables; earlier ones go before later ones.
+    /// Collects the image names and the version from a role's variables. Earlier sources take precedence.
     pub fn of<'a>(sources: impl IntoIterator<Item = &'a Map<String, Value>>) -> Role {
         let mut role = Role::default();
         for variables in sources {
@@ -111,16 +112,16 @@ impl Role {
     }
 }
 
-/// How a role fares on a machine; of several the greatest counts.
+/// The health of a role on one node. Variants are ordered from best to worst, so `max` selects the worst.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It is applied, and its instances are ready.
+    /// The role is applied and its instances are ready.
     Runs,
-    /// Not yet.
+    /// The role is not applied yet, or its instances are not ready yet.
     #[default]
     Starts,
-    /// What is wrong, and after that the last lines of its log.
+    /// The role has failed. Holds the error message, followed by the last lines of the log.
     Fails(Vec<String>),
 }
 
@@ -128,28 +129,31 @@ pub enum State {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Upgrade {
-    /// The version that it comes from, and that it goes back to.
+    /// The previous version, which is also the target of a rollback.
     pub from: String,
-    /// The same between upgrades.
+    /// The version being rolled out. Equal to `from` when no rollout is in progress.
     pub to: String,
-    /// A version that was given up.
+    /// The version that was rolled back, if any.
     pub failed: Option<String>,
-    /// What that did.
+    /// The reason why the `failed` version was rolled back.
     pub why: Option<String>,
 }
 
-/// What the carrier knows of the cluster.
+/// The state of images and releases in the cluster, as the distribution process reports it to the verwalter
+/// daemon.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Known {
-    /// By the name of an image how much of it machines have, up to 1; without those that have nothing.
+    /// The fraction of each image (0 to 1) that each node has, indexed by image and node. Nodes without any
+    /// block are omitted.
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
-    /// By the same names, for people.
+    /// Details for display, indexed by image name.
     pub notes: BTreeMap<String, Note>,
-    /// By application and name the variables of the versions whose image is complete on some machine.
+    /// The variables of each release whose image is complete on some node, indexed by application and
+    /// version.
     pub versions: BTreeMap<String, Map<String, Value>>,
-    /// By machine, for those that have one.
+    /// The zone of each node that has one.
     pub zones: BTreeMap<String, String>,
-    /// What is wrong on this machine, one line each.
+    /// Image distribution errors on this node, one line each.
     pub errors: Vec<String>,
     /// Releases with variables that are withheld from the scheduler, one line each.
     pub restricted_releases: Vec<String>,
@@ -161,11 +165,12 @@ pub struct Known {
     pub deployments: Deployments,
 }
 
-/// Facts about deployed releases that are not variables. The scheduler gets both fields as they are.
+/// Metadata of deployed releases, apart from their variables. Both fields are passed to the scheduler
+/// unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Deployments {
-    /// By application and version.
+    /// Releases, indexed by application and version.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub releases: BTreeMap<String, BTreeMap<String, ReleaseInfo>>,
     /// The container files with a persistent volume, by image.
@@ -173,27 +178,27 @@ pub struct Deployments {
     pub persistent: PersistentConfigs,
 }
 
-/// One deployed release.
+/// Metadata of one deployed release.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseInfo {
-    /// The name of its image.
+    /// The name of the release's image.
     pub image: String,
-    /// Its position in the order of deployment. The oldest known release has 1.
+    /// The release's position in deployment order, starting at 1 for the oldest known release.
     pub sequence: usize,
-    /// Whether it replaces the earlier releases, whatever the order of their names.
+    /// Whether the release replaces all earlier releases, regardless of how their names sort.
     pub supersedes: bool,
-    /// Whether an owner signed it rather than a deploy key.
+    /// Whether the release was signed with an owner key rather than a deploy key.
     pub by_owner: bool,
 }
 
-/// Where an image comes from, and why it stays.
+/// The origin of an image and the reason why this node retains it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Note {
-    /// The newest one that has it.
+    /// The newest version that uses the image.
     pub version: String,
-    /// Who has deployed that.
+    /// The name of the key that signed that version.
     pub by: String,
-    /// Why this machine keeps it.
+    /// The reason why this node retains the image. `None` if the image is not complete on this node.
     pub kept: Option<Retention>,
 }
 
@@ -229,7 +234,7 @@ impl Retention {
     }
 }
 
-/// All texts of a value that can be names of deployed images.
+/// Adds to `found` every string in `value` that has the form of a deployed image's name.
 pub fn names_of_images(value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::String(text) if is_image_name(text) => drop(found.insert(text.clone())),
@@ -239,7 +244,7 @@ pub fn names_of_images(value: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
-/// One end.
+/// One end of a non-blocking socket that carries one JSON message per line.
 #[derive(Debug)]
 pub struct Lines {
     stream: UnixStream,
@@ -248,7 +253,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// Errors: those of fcntl(2).
+    /// Switches `stream` to non-blocking mode and wraps it.
     pub fn new(stream: UnixStream) -> io::Result<Lines> {
         stream.set_nonblocking(true)?;
         Ok(Lines {
@@ -258,7 +263,7 @@ impl Lines {
         })
     }
 
-    /// Sends a value, now or with the next [`Lines::flush`].
+    /// Sends `value`. Data that does not fit into the socket is buffered until the next call to `flush`.
     pub fn send(&mut self, value: &impl Serialize) {
         if let Ok(text) = serde_json::to_vec(value) {
             self.writing.extend(text);
@@ -267,21 +272,23 @@ impl Lines {
         self.flush();
     }
 
-    /// Sends what the other side had no room for. False: it still has none.
+    /// Writes buffered data to the socket. Returns `false` if data remains because the socket is full.
     pub fn flush(&mut self) -> bool {
         while !self.writing.is_empty() {
             match self.stream.write(&self.writing) {
                 Ok(count) => drop(self.writing.drain(..count)),
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return false,
-                // Its end is found when something is read.
+                // The next read detects that the other process has exited.
                 Err(_) => self.writing.clear(),
             }
         }
         true
     }
 
-    /// The last value that has come, if one has. Errors: the other side has ended, or says something else.
+    /// Returns the most recent complete message, if any, and discards older ones.
+    ///
+    /// Fails if the other side has closed the socket or sent an invalid message.
     pub fn last<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
         let mut piece = vec![0; PIECE];
         loop {

@@ -1,4 +1,4 @@
-//! A directory of configuration as far as it counts whether two are alike: names, modes and contents. Owners and times do not.
+//! Compares configuration directories by file names, modes and contents. Owners and timestamps are ignored.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,10 +10,10 @@ use crate::image::layout::{Layout, What};
 use crate::image::scan::describe;
 use crate::sys::path::Root;
 
-/// A text for each entry, by its path.
+/// Maps each path in a directory to a string with its mode and content digest, or its symlink target.
 pub type Listing = BTreeMap<String, String>;
 
-/// Of a directory in an image; of all of it with an empty path.
+/// Lists the directory `dir` of an image. An empty path lists the whole image.
 pub fn below(layout: &Layout, dir: &Path) -> Listing {
     let entries = layout.entries.iter().filter_map(|entry| {
         let path = entry.path.strip_prefix(dir).ok()?;
@@ -28,7 +28,7 @@ pub fn below(layout: &Layout, dir: &Path) -> Listing {
     entries.collect()
 }
 
-/// Of a directory of this machine; none if it is not there. Errors name it.
+/// Lists a local directory. Returns `None` if it does not exist. Error messages include the path.
 pub fn of(dir: &Path) -> Result<Option<Listing>, String> {
     let fail = |why: String| format!("{}: {why}", dir.display());
     let described = match Root::open(dir) {
@@ -40,9 +40,9 @@ pub fn of(dir: &Path) -> Result<Option<Listing>, String> {
     Ok(Some(below(&layout, Path::new(""))))
 }
 
-/// What changes, in words: `new: a.yaml; removed: b.yaml`.
+/// Summarizes the changes between two listings, for example `a.yaml new; b.yaml removed`.
 pub fn difference(before: Option<&Listing>, after: &Listing) -> String {
-    /// More names are only counted.
+    /// Maximum number of paths listed per kind of change. Above this limit, only the count is shown.
     const NAMED: usize = 5;
     let Some(before) = before else {
         return "new".into();

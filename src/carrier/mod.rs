@@ -1,19 +1,19 @@
-//! Images and configuration on their way to the machines of a cluster: from a program that deploys to one machine, and from there
-//! to all.
+//! Image distribution: uploads images and configuration to one node and replicates them across the cluster.
 //!
-//! | file | what |
+//! | module | purpose |
 //! |---|---|
-//! | `accept`, `sandbox`, `pass` | who may send what, and where it belongs |
+//! | `accept`, `sandbox`, `auth` | authorization of deployments, and the directories that receive them |
 //! | `release_variables`, `image_dir` | limits on the variables and the files of a release |
-//! | `record`, `numbers`, `told` | what travels beside `image::description` |
-//! | `reader`, `listing`, `pace` | what both sides do: read blocks, compare directories, keep to a rate |
-//! | `stock` | what is here, how it becomes complete, and what stays |
+//! | `manifest`, `block_ranges`, `messages` | wire formats, in addition to `image::description` |
+//! | `reader`, `listing`, `rate_limit` | block reading, directory comparison and rate limiting for client and server |
+//! | `store` | local storage, assembly and retention of images |
 //! | `volumes` | finds the processes of an image that have persistent volumes |
-//! | `exchange` | which machine is asked for what: without sockets and clock |
-//! | `process`, `lines` | the process that verwalter starts, and what both tell each other |
-//! | `send` | the other side: `verwalter_ctl deploy` |
+//! | `exchange` | the state machine that plans requests to peers |
+//! | `process`, `ipc` | the distribution process and its channel to the verwalter daemon |
+//! | `client` | the client side: `verwalter_ctl deploy` |
 //!
-//! A process of its own moves, checks and writes images, so that no heartbeat of verwalter is late for it.
+//! A separate process transfers, verifies and writes images, so that this work cannot delay verwalter's
+//! heartbeats.
 
 pub mod accept;
 pub mod exchange;
@@ -33,9 +33,9 @@ mod stock;
 pub mod told;
 pub mod volumes;
 
-/// The port of a carrier is that of verwalter and this.
+/// Offset from verwalter's port to the port of the distribution process.
 pub const PORT_AFTER: u16 = 1;
-/// Bytes of blocks in a request or an answer, if it is more than one.
+/// Maximum size of the image blocks in one request or response. A single block may exceed this limit.
 const PIECE: usize = 1 << 20;
-/// Blocks in one.
+/// Maximum number of image blocks in one request or response.
 const MOST_BLOCKS: usize = 1024;

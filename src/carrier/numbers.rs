@@ -1,8 +1,8 @@
-//! Numbers of blocks as text, `0-31,40`: ascending, each once.
+//! Encodes sets of block numbers as text such as `0-31,40`. The numbers are ascending and unique.
 
 use std::ops::Range;
 
-/// The text of ascending numbers.
+/// Formats ascending block numbers as comma-separated ranges.
 pub fn write(numbers: impl IntoIterator<Item = usize>) -> String {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     for number in numbers {
@@ -18,7 +18,7 @@ pub fn write(numbers: impl IntoIterator<Item = usize>) -> String {
     text.collect::<Vec<_>>().join(",")
 }
 
-/// The numbers of a text, all below `end`. None: it is not what [`write()`] writes.
+/// Parses the output of `encode`. Returns `None` if the text is malformed or a number is not below `end`.
 pub fn read(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
     let mut ranges: Vec<Range<usize>> = Vec::new();
     let parts = text.split(',').filter(|_| !text.is_empty());
@@ -34,7 +34,7 @@ pub fn read(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
     Some(ranges)
 }
 
-/// Digits only.
+/// Parses a number that consists only of digits, without a sign.
 fn plain(text: &str) -> Option<usize> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| digits)

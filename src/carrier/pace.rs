@@ -1,25 +1,25 @@
-//! Keeps bytes to a rate: after each piece there is a pause in which it could have travelled.
+//! Limits the transfer rate by waiting after each batch for as long as the batch takes at that rate.
 
-/// Times are milliseconds of a steady clock.
+/// A bandwidth limiter. All times are monotonic milliseconds.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Pace {
     free_at: u64,
 }
 
 impl Pace {
-    /// Bytes of a piece, so that a slow rate has no long pauses.
+    /// Returns the batch size in bytes for `rate`. Low rates use small batches to avoid long delays.
     pub fn piece(rate: Option<u64>) -> usize {
         rate.map_or(super::PIECE, |rate| (rate / 2).min(super::PIECE as u64) as usize)
     }
 
-    /// Counts bytes. `rate`: bytes a second, if there is a limit.
+    /// Records a transfer of `bytes`. `rate` is the limit in bytes per second, if there is one.
     pub fn spend(&mut self, bytes: usize, rate: Option<u64>, now: u64) {
         if let Some(rate) = rate {
             self.free_at = self.free_at.max(now) + bytes as u64 * 1000 / rate.max(1);
         }
     }
 
-    /// How long to wait before the next piece.
+    /// Returns the number of milliseconds to wait before the next batch.
     pub fn pause(self, now: u64) -> u64 {
         self.free_at.saturating_sub(now)
     }

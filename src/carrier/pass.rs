@@ -1,8 +1,10 @@
-//! `Authorization: Deploy FINGERPRINT UNTIL SIGNATURE`: proof that a request comes from the owner of a key. Signed are
-//! method, path, the second UNTIL, and the digest of the body; so an eavesdropper can only repeat it, for a minute, and
-//! what has been deployed stays as it is.
+//! Authenticates deployment requests and responses between nodes.
 //!
-//! The other way round, a machine [seals](seal) what it answers to another one with the key of the cluster.
+//! A client sends the header `Authorization: Deploy FINGERPRINT UNTIL SIGNATURE`. The signature covers the
+//! method, the path, the expiry time `UNTIL` in seconds, and the digest of the body. An eavesdropper can
+//! therefore only replay the same request for one minute, which does not change the deployed releases.
+//!
+//! Responses to other nodes carry a MAC computed with the cluster key. See `add_response_mac`.
 
 use rustc_serialize::hex::ToHex;
 
@@ -14,7 +16,7 @@ use crate::image::layout::digest;
 use crate::secrets::{base64, openssh, PrivateKey};
 
 pub(super) const SCHEME: &str = "Deploy ";
-/// A request is good for so long, seconds.
+/// Lifetime of a request signature.
 const VALID: u64 = 60;
 
 fn message(method: &str, path: &str, until: u64, body: &[u8]) -> Vec<u8> {
@@ -25,7 +27,9 @@ fn message(method: &str, path: &str, until: u64, body: &[u8]) -> Vec<u8> {
     .into_bytes()
 }
 
-/// The value of the header. `now`: seconds since the epoch. None: the library takes offence at the key.
+/// Returns the value of the `Authorization` header for a request, or `None` if the key is invalid.
+///
+/// `now` is in seconds since the Unix epoch.
 pub fn sign(key: &PrivateKey, method: &str, path: &str, body: &[u8], now: u64) -> Option<String> {
     let until = now + VALID;
     let signature = key.sign(&message(method, path, until, body))?;
@@ -36,7 +40,7 @@ pub fn sign(key: &PrivateKey, method: &str, path: &str, body: &[u8], now: u64) -
     ))
 }
 
-/// Who asks. Errors: nobody that this machine knows, and what can be done.
+/// Verifies the signature of `request` and returns its signer. Error messages include a hint for the user.
 pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Who, String> {
     let header = request
         .headers
@@ -79,18 +83,20 @@ pub fn check<'a>(rules: &'a Rules, request: &Request, now: u64) -> Result<&'a Wh
     }
 }
 
-/// Separates these codes from others of the cluster.
+/// Domain separator that distinguishes response MACs from other MACs made with the cluster key.
 const ANSWER: &str = "carrier-answer";
 
-/// An answer with the proof that a machine of the cluster has given it at this path. Without it whoever is on the way
-/// could bring in versions, which no other machine checks.
+/// Adds the request path and a MAC to a response body, to prove that a cluster node sent it for this path.
+///
+/// Without the MAC, a man in the middle could inject releases, because only the node that receives an upload
+/// checks the deploy key.
 pub fn seal(key: &Key, path: &str, body: &[u8]) -> Vec<u8> {
     let mut sealed = [path.as_bytes(), b"\n", body].concat();
     key.seal(ANSWER, &mut sealed);
     sealed
 }
 
-/// The answer without that proof, if it holds.
+/// Verifies the MAC and the path of a response, and returns the body without them.
 pub fn open<'a>(keys: &[Key], path: &str, sealed: &'a [u8]) -> Option<&'a [u8]> {
     let opened = keys.iter().find_map(|key| key.open(ANSWER, sealed))?;
     opened.strip_prefix(path.as_bytes())?.strip_prefix(b"\n")

@@ -8,16 +8,18 @@ use std::path::Path;
 use crate::image::layout::{Layout, ONLY_FILE};
 use crate::sys::path::Root;
 
-/// Keeps the last file open: the next block is mostly of the same one.
+/// Reads image blocks by number. Keeps the last file open, because the next block is usually in the same
+/// file.
 pub struct Reader<'a> {
     layout: &'a Layout,
-    /// None: the image is a file.
+    /// The image's root directory. `None` if a single-file image was opened directly.
     dir: Option<Root>,
     open: Option<(&'a Path, File)>,
 }
 
 impl<'a> Reader<'a> {
-    /// For the image at a path, which may be a directory around an image that is a file.
+    /// Opens the image at `path`. For a single-file image, `path` is the file or a directory that contains
+    /// it.
     pub fn new(path: &Path, layout: &'a Layout) -> io::Result<Reader<'a>> {
         let (dir, open) = match path.is_dir() {
             true => (Some(Root::open(path)?), None),
@@ -26,7 +28,7 @@ impl<'a> Reader<'a> {
         Ok(Reader { layout, dir, open })
     }
 
-    /// Appends what is at the place of a block now; who takes it compares its digest.
+    /// Appends the current content of block `number` to `bytes`. The recipient must verify its digest.
     pub fn read(&mut self, number: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
         let place = self.layout.place(number).ok_or(io::ErrorKind::NotFound)?;
         let file = match self.open.take() {
@@ -45,7 +47,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// How many of these blocks travel together: as many as have `most` bytes, or one.
+/// Returns how many leading blocks of `numbers` fit into a batch of `max_bytes`. The first block always fits.
 pub fn piece(layout: &Layout, numbers: &[usize], most: usize) -> usize {
     let mut bytes = 0;
     let fits = numbers.iter().take(super::MOST_BLOCKS).take_while(|number| {

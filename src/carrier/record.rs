@@ -1,7 +1,9 @@
-//! A version of an application as it travels: two lines, JSON and the base64 of its ed25519 signature. Never changed.
+//! Signed release manifests. A manifest is immutable and consists of two lines: JSON, and its ed25519
+//! signature in base64.
 //!
-//! Signed is `verwalter-version-v1`, a line end, and the first line, byte by byte as it came. Variables end in templates and
-//! in commands that root runs: a key that may not do everything may only use texts that no shell takes for more than text.
+//! The signature covers `verwalter-version-v1`, a newline and the exact bytes of the first line. Variables
+//! end up in templates and in commands that root runs, so a deploy key may only use strings without shell
+//! metacharacters.
 
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
@@ -12,40 +14,42 @@ use crate::image::description::SHORT;
 use crate::image::layout::digest;
 use crate::secrets::{base64, PrivateKey, PublicKey};
 
-/// What this program understands.
+/// The newest manifest format that this program supports.
 const FORMAT: u64 = 1;
 const SIGNED: &str = "verwalter-version-v1\n";
-/// Bytes of a record.
+/// Maximum size of a signed manifest.
 pub const LONGEST: usize = 64 << 10;
-/// Bytes of a name, and of a text from a deploy key.
+/// Maximum length of an application name or version name.
 const LONGEST_NAME: usize = 64;
+/// Maximum length of a string in the variables that a deploy key sets.
 const LONGEST_TEXT: usize = 1024;
 
-/// In place of an application in records of configuration. No sandbox has such a name.
+/// The application name used in manifests of configuration deployments. It is not a valid sandbox name.
 pub const CONFIGURATION: &str = "_configuration";
 
-/// What a record says.
+/// Describes one release: its application, version, image and variables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Said {
-    /// Version of this form.
+    /// Version of the manifest format.
     pub format: u64,
-    /// Whose sandbox it is for.
+    /// The application, which is also the name of its lithos sandbox.
     pub application: String,
-    /// Its name.
+    /// The version name, such as `v1.2.0`.
     pub version: String,
-    /// The one image of it.
+    /// The images of the release. A valid manifest has exactly one.
     pub images: Vec<Image>,
-    /// For the scheduler.
+    /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
-    /// Of configuration: the directories at the top of its image, each of which replaces that of its name.
+    /// For a configuration deployment, the top-level directories of the image. Each replaces the node's
+    /// directory of the same name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<String>,
-    /// The maps that the owners in the image were made for.
+    /// The UID and GID maps that were applied to the file owners in the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ids: Option<Ids>,
-    /// Fingerprint of the key that signed it.
+    /// Fingerprint of the key that signed the manifest.
     pub key: String,
-    /// When, seconds since the epoch.
+    /// Signing time in seconds since the Unix epoch.
     pub signed: u64,
     /// Whether the release replaces all earlier ones, whatever their names. Releases that 0.10 deployed
     /// do not, so that an upgrade of verwalter cannot activate an old release that never ran.
@@ -61,29 +65,29 @@ impl Said {
     }
 }
 
-/// An image of a version.
+/// The image that a release manifest refers to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Image {
-    /// Of its directory: application, dot, the first digits of the id.
+    /// The image's directory name: the application, a dot and the first digits of `id`.
     pub name: String,
-    /// Of its content.
+    /// The hex digest that identifies the image's content.
     pub id: String,
-    /// The line of its `.sig` file, if it has one.
+    /// The content of the image's `.sig` file, if the image is signed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<String>,
 }
 
-/// A record of sound form.
+/// A well-formed release manifest with its signature. The signature has not necessarily been verified.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
-    /// Both lines.
+    /// The serialized form: the JSON line and the signature line.
     pub text: String,
-    /// What the first one says.
+    /// The parsed JSON line.
     pub said: Said,
 }
 
 impl Record {
-    /// Signs a new one. None: the library takes offence at the key.
+    /// Signs `manifest`. Returns `None` if the key is invalid.
     pub fn new(said: Said, key: &PrivateKey) -> Option<Record> {
         let line = serde_json::to_string(&said).ok()?;
         let signature = key.sign(format!("{SIGNED}{line}").as_bytes())?;
@@ -91,7 +95,7 @@ impl Record {
         Some(Record { text, said })
     }
 
-    /// Reads both lines. Errors: what is wrong with them.
+    /// Parses and validates a serialized manifest. Does not verify the signature.
     pub fn read(text: &str) -> Result<Record, String> {
         if text.len() > LONGEST {
             return Err(
@@ -123,7 +127,7 @@ impl Record {
         })
     }
 
-    /// Whether the owner of the key has signed it.
+    /// Returns whether the manifest has a valid signature made with `key`.
     pub fn is_by(&self, key: &PublicKey) -> bool {
         let (line, signature) = self.text.split_once('\n').unwrap_or_default();
         let signature =
@@ -131,32 +135,35 @@ impl Record {
         signature.is_some_and(|signature| key.has_signed(format!("{SIGNED}{line}").as_bytes(), &signature))
     }
 
-    /// The one image.
+    /// Returns the release's only image.
     pub fn image(&self) -> &Image {
         &self.said.images[0]
     }
 
-    /// `APPLICATION/VERSION`.
+    /// Returns the release name in the form `APPLICATION/VERSION`.
     pub fn name(&self) -> String {
         format!("{}/{}", self.said.application, self.said.version)
     }
 
-    /// Greater for the newer one of two versions.
+    /// Returns a sort key that is greater for newer releases: the signing time, then the version name.
     pub fn age(&self) -> (u64, &str) {
         (self.said.signed, &self.said.version)
     }
 
-    /// It replaces directories of configuration.
+    /// Returns whether this release contains configuration directories rather than an application image.
     pub fn is_configuration(&self) -> bool {
         self.said.application == CONFIGURATION
     }
 
-    /// The same image and variables.
+    /// Returns whether both releases have the same image and variables.
     pub fn says_the_same(&self, other: &Record) -> bool {
         self.said.content_digest() == other.said.content_digest()
     }
 
-    /// Tells records of one name apart. The lesser one counts on all machines, whichever they saw first: the earlier.
+    /// Returns a key that resolves conflicts between manifests with the same release name.
+    ///
+    /// The smaller key, which belongs to the earlier manifest, wins on every node regardless of arrival
+    /// order.
     pub fn mark(&self) -> String {
         let digest = digest(self.text.as_bytes()).to_hex();
         format!(
@@ -166,7 +173,7 @@ impl Record {
         )
     }
 
-    /// That all texts are harmless ones. Errors: which is not.
+    /// Checks that all variable names and values are short and free of shell metacharacters.
     pub fn is_plain(&self) -> Result<(), String> {
         let mut named = self.said.variables.iter();
         named.try_for_each(|(name, value)| {
@@ -238,17 +245,17 @@ fn check(said: &Said) -> Result<(), String> {
     Ok(())
 }
 
-/// The name of the directory of an image.
+/// Returns the directory name of the image with the content ID `id`.
 pub fn image_name(application: &str, id: &str) -> String {
     format!("{application}.{}", id.get(..SHORT).unwrap_or(id))
 }
 
-/// The application in such a name.
+/// Returns the application part of an image name.
 pub fn application_of(image: &str) -> Option<&str> {
     image.rsplit_once('.').map(|(application, _)| application)
 }
 
-/// Whether a text has the form of such a name.
+/// Returns whether `text` has the form that `image_name` produces.
 pub fn is_image_name(text: &str) -> bool {
     let parts = text.rsplit_once('.');
     parts.is_some_and(|(application, id)| {
@@ -260,7 +267,8 @@ fn is_hex(byte: u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
-/// `[a-z0-9][a-z0-9_.-]*`, as the names of sandboxes are.
+/// Returns whether `name` is a valid application name. Like sandbox names, these match
+/// `[a-z0-9][a-z0-9_.-]*`.
 pub fn is_application(name: &str) -> bool {
     let plain = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');
     name.len() <= LONGEST_NAME
@@ -268,7 +276,8 @@ pub fn is_application(name: &str) -> bool {
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
 }
 
-/// `v`, a digit, and what can stand in the name of a file.
+/// Returns whether `name` is a valid version name: `v`, a digit, then characters that are safe in a file
+/// name.
 pub fn is_version(name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._+-".contains(&byte);
     let digit = name.strip_prefix('v').and_then(|rest| rest.bytes().next());

@@ -1,7 +1,8 @@
 //! Limits on the variables of a release that was signed with a deploy key.
 //!
-//! Schedulers merge these variables into those of a role. A deploy key must not be able to choose what root renders and runs, so
-//! the node that receives an upload refuses such variables, and every node removes them before its scheduler sees them.
+//! Schedulers merge these variables into a role's variables. A deploy key must not control the files that
+//! root renders or the commands that it runs. The node that receives an upload therefore rejects such
+//! variables, and every node removes them before running its scheduler.
 
 use serde_json::{Map, Value};
 
@@ -23,16 +24,17 @@ const RESERVED: [&str; 10] = [
     "verwalter_version",
 ];
 
-/// Tables of processes by name. Templates copy their names and values into the processes file of lithos.
+/// Variables that map process names to settings. Templates copy these names and values into lithos's
+/// processes file.
 const PROCESS_TABLES: [&str; 2] = ["commands", "daemons"];
 
-/// The variables of `record` that a deploy key may not set, each with the reason.
+/// Returns the variables of `release` that a deploy key may not set, each with the reason.
 pub fn violations(record: &Record) -> impl Iterator<Item = (&String, String)> {
     let variables = record.said.variables.iter();
     variables.filter_map(|(name, value)| Some((name, check(record, name, value).err()?)))
 }
 
-/// The variables of `record` without its [`violations`].
+/// Returns the variables of `release` without its [`violations`].
 pub fn restricted(record: &Record) -> Map<String, Value> {
     let mut variables = record.said.variables.clone();
     for (name, _) in violations(record) {
@@ -97,7 +99,7 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
 /// Checks every string in `value`, including the keys of tables.
 fn check_strings(application: &str, value: &Value) -> Result<(), String> {
     match value {
-        // Nodes fetch, keep and wait for every image that the variables of a role name.
+        // Nodes download, retain and wait for every image that is named in a role's variables.
         Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => Err(
             format!("{text} is an image of another application; use an image of {application}"),
         ),
@@ -113,7 +115,7 @@ fn check_strings(application: &str, value: &Value) -> Result<(), String> {
     }
 }
 
-/// Whether `text` would end the value in `{key: TEXT}` and begin another entry.
+/// Returns whether `text` would end the value in the YAML mapping `{key: TEXT}` and begin another entry.
 fn adds_yaml_key(text: &str) -> bool {
     text.split_once(',')
         .is_some_and(|(_, rest)| rest.contains(": ") || rest.ends_with(':'))

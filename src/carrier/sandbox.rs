@@ -1,5 +1,5 @@
-//! What the sandbox file of lithos says about the images of an application: where they are, whose run, and who owns
-//! their files.
+//! Reads the image settings from an application's lithos sandbox file: the image directory, the trusted
+//! signing keys and the ID maps.
 
 use std::path::{Path, PathBuf};
 
@@ -17,12 +17,12 @@ use crate::secrets::openssh;
 use super::image_dir;
 use super::record::{is_application, Record};
 
-/// Where lithos looks for sandboxes.
+/// The directory that contains lithos's sandbox files.
 pub const DIR: &str = "/etc/lithos/sandboxes";
-/// Where images are if a sandbox does not say it.
+/// The image directory of a sandbox that does not set `image-dir`.
 const IMAGES: &str = "/var/lib/lithos/containers";
 
-/// The owner of what has no place in a map.
+/// The UID and GID given to files whose owner is not covered by the ID map.
 const NOBODY: u32 = 65534;
 
 keys! {
@@ -37,7 +37,7 @@ keys! {
     }
 }
 
-/// The maps of a sandbox; an empty one changes nothing.
+/// The UID and GID maps of a sandbox. An empty map leaves IDs unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ids {
     users: Vec<IdMap>,
@@ -45,11 +45,14 @@ pub struct Ids {
 }
 
 impl Ids {
-    /// Gives a file the owners that containers see as those which it has. Ids of the machine that the map leads to stay, so an
-    /// image that was made for this map does not change.
+    /// Translates a file's owner and group from container IDs to host IDs.
+    ///
+    /// IDs that are already in the host range are kept, so an image that was built for this map does not
+    /// change.
     pub fn apply(&self, file: &mut Attributes) {
         let (uid, gid) = (outside(&self.users, file.uid), outside(&self.groups, file.gid));
-        // They were meant for another user.
+        // Clear the setuid or setgid bit of an unmapped owner, because the bit was meant for a different user
+        // or group.
         file.mode &= !(uid.map_or(0o4000, |_| 0) | gid.map_or(0o2000, |_| 0));
         (file.uid, file.gid) = (uid.unwrap_or(NOBODY), gid.unwrap_or(NOBODY));
     }
@@ -64,21 +67,21 @@ fn outside(map: &[IdMap], id: u32) -> Option<u32> {
     mapped.or(stays.then_some(id))
 }
 
-/// What concerns images.
+/// The settings of a lithos sandbox that affect image deployment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sandbox {
-    /// The directory of images.
+    /// The directory that stores the application's images.
     pub images: PathBuf,
-    /// Files with public keys, one of which has to have signed an image; empty: no signature is needed.
+    /// Public key files. An image must be signed with one of these keys, unless the list is empty.
     keys: Vec<PathBuf>,
-    /// Images may be files.
+    /// Whether the sandbox allows single-file images.
     takes_files: bool,
-    /// How its containers see owners.
+    /// The ID maps of the sandbox's containers.
     pub ids: Ids,
 }
 
 impl Sandbox {
-    /// A place for images that no container runs.
+    /// Returns default settings for a directory of images that no container runs.
     pub fn plain(images: PathBuf) -> Sandbox {
         Sandbox {
             images,
@@ -88,12 +91,13 @@ impl Sandbox {
         }
     }
 
-    /// Reads the sandbox of an application. Errors: what is wrong for images that are deployed.
+    /// Reads the sandbox of `application`. Fails if the sandbox is missing, invalid or unsuitable for
+    /// deployments.
     pub fn read(application: &str) -> Result<Sandbox, String> {
         Sandbox::of(Path::new(DIR), application)
     }
 
-    /// Applications that have one.
+    /// Returns the names of all applications that have a sandbox file.
     pub fn names() -> Vec<String> {
         let files = std::fs::read_dir(DIR).into_iter().flatten().flatten();
         let name =
@@ -156,7 +160,7 @@ impl Sandbox {
         })
     }
 
-    /// Whether lithos will run the image of a version here. Errors: why not.
+    /// Checks that this sandbox allows lithos to run the image of `release`.
     pub fn permit(&self, layout: &Layout, record: &Record) -> Result<(), String> {
         let application = &record.said.application;
         if layout.is_file() && !self.takes_files {

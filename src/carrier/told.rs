@@ -1,4 +1,5 @@
-//! What carriers tell, as JSON: one another, who deploys, and machines that join. Unknown keys are ignored.
+//! JSON messages of the image distribution protocol, sent to peers, deployment clients and joining nodes.
+//! Unknown fields are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,25 +13,25 @@ use super::record::Said;
 use super::sandbox::Ids;
 use super::volumes::PersistentConfigs;
 
-/// What a machine tells others of itself.
+/// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct News {
-    /// Its name in schedules.
+    /// The node's name in schedules.
     pub machine: String,
-    /// Its place; may be empty.
+    /// The node's zone. May be empty.
     pub zone: String,
-    /// Applications whose images it takes.
+    /// Applications whose images the node accepts.
     pub takes: BTreeSet<String>,
-    /// Marks of its records by `APPLICATION/VERSION`.
+    /// The precedence key of each manifest that the node has, indexed by `APPLICATION/VERSION`.
     pub versions: BTreeMap<String, String>,
-    /// How much it has of images, by name, up to 1; without those of which it has nothing.
+    /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
     pub images: BTreeMap<String, f64>,
-    /// Why it has not more.
+    /// The errors that prevent the node from completing images, indexed by image name.
     pub troubles: BTreeMap<String, String>,
-    /// Images that are being sent to it from outside.
+    /// Images that a deployment client is currently uploading to the node.
     pub receives: BTreeSet<String>,
-    /// By application.
+    /// The active version of each application on the node.
     pub runs: BTreeMap<String, Running>,
     /// The permissions of the node's deploy keys. Release 0.10.0 does not send this field.
     pub grants: Option<Grants>,
@@ -41,100 +42,101 @@ pub struct News {
 }
 
 impl News {
-    /// How much it has of an image.
+    /// Returns the fraction of `image` that the node has, from 0 to 1.
     pub fn part(&self, image: &str) -> f64 {
         self.images.get(image).copied().unwrap_or_default()
     }
 }
 
-/// The version of an application that is in force on a machine.
+/// The version of an application that is active on a node, and its health.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Running {
-    /// Its name.
+    /// The version name.
     pub version: String,
-    /// How it fares.
+    /// The health of the roles that use this version.
     pub state: State,
-    /// Whether some instance started too recently to have proved that it stays up.
+    /// Whether an instance started too recently to count as stable.
     #[serde(default)]
     pub is_observed: bool,
 }
 
-/// What one has to know to deploy an application to a machine.
+/// The information that a client needs before it deploys an application to a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Terms {
-    /// Its name.
+    /// The name of the responding node.
     pub machine: String,
-    /// Why it does not take the application.
+    /// The reason why the node does not accept the application. `None` if it does.
     pub refusal: Option<String>,
-    /// Other machines that do.
+    /// The addresses of the other nodes that accept the application.
     pub others: BTreeMap<String, SocketAddr>,
-    /// The maps of the sandbox.
+    /// The UID and GID maps of the application's sandbox.
     pub ids: Ids,
-    /// The newest version that it knows.
+    /// The newest release of the application that the node has.
     pub newest: Option<Said>,
-    /// Of configuration: its directories as they are.
+    /// For a configuration deployment, the current content of each configuration directory.
     pub directories: BTreeMap<String, Option<Listing>>,
     /// For each directory that was deployed, all directories of that deployment. Release 0.10.0 does not send this field.
     pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
 }
 
-/// What a machine lacks of a version that it is offered.
+/// A node's response to a manifest upload: the image data that the client still has to send.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Lacks {
-    /// Both texts of the image.
+    /// The image index and the file attributes are missing.
     Description,
-    /// It still compares the image with what it has: offer it again.
+    /// The node is still searching its images for reusable blocks. The client must send the manifest again.
     Unknown,
-    /// Blocks, by their [numbers](super::numbers).
+    /// The listed blocks are missing. The string uses the range format of the `block_ranges` module.
     Blocks(String),
 }
 
-/// How far a version has come.
+/// The progress of a release across the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Course {
-    /// Those that take the application, or are to run it.
+    /// The status of each node that accepts the application or is scheduled to run it.
     pub machines: BTreeMap<String, Machine>,
-    /// Machines whose carrier does not answer.
+    /// Nodes whose distribution process does not respond.
     pub silent: BTreeSet<String>,
-    /// Why no machine decides.
+    /// The reason why the cluster has no leader. `None` if there is one.
     pub lacks_leader: Option<String>,
-    /// Of the role, if the toolbox brings it its versions.
+    /// The rollout of the application's role, if the scheduler toolbox manages its versions.
     pub upgrade: Option<Upgrade>,
-    /// Versions of the application that were deployed after this one.
+    /// Versions of the application that were deployed after this release.
     pub newer: BTreeSet<String>,
     /// For a configuration with `keys/`: the revoked keys that each node may still accept. Release 0.10.0 does not send this field.
     pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
-    /// Identifies the content that the version's name stands for on this node. Absent for a 0.10 node.
+    /// Digest of the image and variables that the responding node stores under this version name. Release
+    /// 0.10.0 does not send this field.
     pub content: Option<String>,
 }
 
-/// A machine in a [`Course`].
+/// The progress of a release on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Machine {
-    /// How much it has of the image, up to 1.
+    /// The fraction of the image that the node has, from 0 to 1.
     pub part: f64,
-    /// Why not more.
+    /// The reason why the node cannot complete the image.
     pub why: Option<String>,
-    /// The version that the schedule gives it.
+    /// The version that the schedule assigns to the node.
     pub scheduled: Option<String>,
-    /// The one that it has.
+    /// The version that is active on the node.
     pub runs: Option<Running>,
     /// For a configuration: its effects on the node, unless the node runs release 0.10.0.
     pub activation: Option<Activation>,
 }
 
-/// What a machine needs to become one of the cluster.
+/// The settings that a new node needs to join the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Welcome {
-    /// Name of the one that tells it.
+    /// The name of the responding node.
     pub machine: String,
-    /// What verwalter calls the cluster; may be empty.
+    /// The cluster name. May be empty.
     pub cluster: String,
-    /// Its `accept.yaml`.
+    /// The content of the responding node's `accept.yaml`.
     pub accept: String,
 }

@@ -1,6 +1,6 @@
 //! Finds the container files of an image that mount a `!Persistent` volume.
 //!
-//! The scheduler keeps the processes of these files on their nodes. Nodes read the image itself, so
+//! The scheduler pins the processes defined in these files to their nodes. Nodes scan the image itself, so
 //! the result also covers hand-written container files and releases that 0.10 deployed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,17 +11,17 @@ use super::stock::Stock;
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// Container files are found up to a path such as `/app/config/db.yaml`.
+/// Maximum number of path components of a container file, as in `/app/config/db.yaml`.
 const MAX_DEPTH: usize = 3;
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// Bounds the announcement that an image can make a node send to its peers.
+/// Limits how much one image can add to the announcement that a node sends to its peers.
 const MAX_FILES_PER_IMAGE: usize = 256;
 
 /// Absolute paths of container files with a persistent volume, by image name. An image without an
 /// entry is unknown: it is incomplete, unreadable, or an erofs or squashfs file.
 pub type PersistentConfigs = BTreeMap<String, BTreeSet<String>>;
 
-/// Scans the images that have become complete, and forgets those that were removed.
+/// Scans newly completed images and drops the entries of removed images.
 pub fn update(configs: &mut PersistentConfigs, stock: &Stock) {
     configs.retain(|image, _| stock.path(image).is_some());
     for record in stock.records_of_images() {
@@ -68,7 +68,9 @@ fn scan_directory(root: &Root, directory: &Path, found: &mut BTreeSet<String>) -
     Ok(())
 }
 
-/// A false positive, such as the tag inside a string, only keeps a process on its node.
+/// Returns whether `text` contains `!Persistent` outside of comment lines.
+///
+/// A false positive, such as the tag inside a string, only pins a process to its node.
 fn has_persistent_tag(text: &str) -> bool {
     text.lines()
         .any(|line| line.contains("!Persistent") && !line.trim_start().starts_with('#'))

@@ -15,7 +15,7 @@ pub enum ErrorSubject {
     Hostname,
     /// The deployment log cannot be written.
     Logs,
-    /// The metrics that the scheduler asks for are unavailable.
+    /// The metrics that the scheduler requests are unavailable.
     Metrics,
     /// The operator's query module has failed.
     Query,
@@ -34,7 +34,7 @@ pub enum ErrorSubject {
 }
 
 impl ErrorSubject {
-    /// The key in `/v1/status`.
+    /// Returns the subject's key in the `errors` of `/v1/status`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Alone => "alone",
@@ -54,7 +54,7 @@ impl ErrorSubject {
         }
     }
 
-    /// Whether a new version can have caused the error. Only such errors are included in the count
+    /// Returns whether a new version could have caused the error. Only such errors are included in the count
     /// that the leader receives, so only they can trigger a rollback.
     pub fn counts_against_rollout(self) -> bool {
         match self {
@@ -75,7 +75,7 @@ impl ErrorSubject {
         }
     }
 
-    /// Whether the error prevents the scheduler from producing a schedule with its current code.
+    /// Returns whether the error prevents the scheduler from producing a schedule with its current code.
     pub fn is_scheduler_failure(self) -> bool {
         matches!(self, Self::Scheduler | Self::SchedulerLoad)
     }

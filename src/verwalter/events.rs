@@ -1,5 +1,7 @@
-//! The history of the cluster as this machine has seen it: a line of JSON for each event, in two files of limited size. When the newer
-//! one is full, it takes the place of the older.
+//! The cluster's event history, as recorded by this node.
+//!
+//! Each event is one line of JSON. The log consists of two size-limited files: when the current file is full,
+//! it replaces the older file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -8,33 +10,33 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-/// Largest file, bytes: some thousand events, which are weeks.
+/// Size at which the log file is rotated. This holds a few thousand events, or several weeks of history.
 const LARGEST: u64 = 512 << 10;
-/// Longest text of an event, characters.
+/// Maximum length of an event's text.
 const LONGEST: usize = 500;
-/// So many of the last events are not written again.
+/// Number of recent events against which a new event is deduplicated.
 const REMEMBERED: usize = 300;
 
-/// Something that has happened.
+/// An entry in the cluster's event history.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Event {
-    /// ms since the epoch.
+    /// The time of the event, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// One line.
+    /// A one-line description of the event.
     pub text: String,
 }
 
-/// The files.
+/// The on-disk log of cluster events.
 #[derive(Debug)]
 pub struct Events {
     path: PathBuf,
     last: Vec<Event>,
-    /// The file may end with a part of a line.
+    /// Whether the file may end with an incomplete line.
     is_torn: bool,
 }
 
 impl Events {
-    /// Those in a directory.
+    /// Opens the event log in `dir`.
     pub fn new(dir: &Path) -> Events {
         let path = dir.join("events.json");
         let mut last = read(&path);
@@ -46,7 +48,7 @@ impl Events {
         }
     }
 
-    /// Writes an event down, unless it is there. Errors name the file.
+    /// Appends an event unless it duplicates a recent event. The error message names the file.
     pub fn add(&mut self, time: u64, text: &str) -> Result<(), String> {
         let text = text
             .chars()
@@ -87,11 +89,11 @@ impl Events {
             .open(&self.path)
     }
 
-    /// All events, the oldest first.
+    /// Returns all events, oldest first.
     pub fn all(&self) -> Vec<Event> {
         let mut all = read(&older(&self.path));
         all.extend(read(&self.path));
-        // Other machines have other clocks.
+        // Timestamps come from the clocks of different nodes, so the file order may not be chronological.
         all.sort();
         all
     }
@@ -101,7 +103,7 @@ fn older(path: &Path) -> PathBuf {
     path.with_extension("old.json")
 }
 
-/// The events in a file; lines that are damaged are passed over.
+/// Reads the events in a file, skipping corrupt lines.
 fn read(path: &Path) -> Vec<Event> {
     let Ok(file) = File::open(path) else {
         return Vec::new();

@@ -1,21 +1,22 @@
-//! What a machine tells the others of itself besides its state: where it stands, and what it has. Schedulers place by it.
+//! The zone and resources that a node reports to its peers. Schedulers use them to place instances.
 
 use nix::unistd::{sysconf, SysconfVar};
 use serde_derive::Serialize;
 
-/// Longest name of a zone, bytes: the longest packet has to fit.
+/// Maximum length of a zone name, chosen so that every election packet fits in its size limit.
 pub const LONGEST_ZONE: usize = 32;
 
-/// Older releases say nothing of this: they are in no zone, and may have any size.
+/// A node's zone and resources. Nodes that run older releases report none of these, so they have no zone and
+/// an unknown size.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Facts {
-    /// Its place, such as a room or a data centre; empty: the operators do not say.
+    /// The node's availability zone, such as a rack or a data center. Empty if the operator has not set one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub zone: String,
-    /// Memory, MiB; 0: unknown.
+    /// The node's total memory in MiB, or 0 if unknown.
     #[serde(skip_serializing_if = "is_unknown")]
     pub memory: u32,
-    /// Processors; 0: unknown.
+    /// The number of online CPUs, or 0 if unknown.
     #[serde(skip_serializing_if = "is_unknown")]
     pub cpus: u32,
 }
@@ -25,7 +26,7 @@ fn is_unknown(number: &u32) -> bool {
 }
 
 impl Facts {
-    /// Those of this machine as it is now.
+    /// Reads the current memory size and CPU count of this node.
     pub fn own(zone: String) -> Facts {
         let ask = |name| sysconf(name).ok().flatten().unwrap_or_default();
         let bytes = i128::from(ask(SysconfVar::_PHYS_PAGES)) * i128::from(ask(SysconfVar::PAGE_SIZE));

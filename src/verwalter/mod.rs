@@ -1,5 +1,5 @@
-//! verwalter: deciding. Elects a leader, runs the operators' scheduler there, and applies its result on every
-//! machine.
+//! verwalter, the cluster scheduler. It elects a leader, runs the operator's scheduler on the leader, and
+//! applies the resulting schedule on every node.
 
 pub mod apply;
 mod ctl;
@@ -26,7 +26,7 @@ pub mod template;
 
 pub use multicall::main;
 
-/// The programs with the tables of their options, for the reference page.
+/// Returns the name and the option tables of each program, for the reference documentation.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference() -> Vec<(&'static str, String)> {
     use crate::cli::reference::tables;

@@ -9,7 +9,7 @@ use crate::cli::{Flag, Tool, Value};
 
 const NAME: &str = "verwalter";
 
-/// Programs with a subcommand of their own. Each command of `verwalter_ctl` is a subcommand too.
+/// Programs that run as a dedicated subcommand. Each command of `verwalter_ctl` is also a subcommand.
 const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand {
         name: "plan",
@@ -31,7 +31,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     },
 ];
 
-/// Entry point of the executable; returns the exit code.
+/// Runs the selected program and returns its exit code.
 pub fn main() -> i32 {
     let mut args = std::env::args_os();
     let called = args.next().unwrap_or_default();
@@ -64,7 +64,7 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
     daemon::main()
 }
 
-/// The daemon's options together with all subcommands.
+/// Returns a command line definition that combines the daemon's options with all subcommands.
 fn overview() -> Tool<()> {
     let ctl = ctl::flags::TOOL.untyped();
     let daemon = daemon::flags::TOOL.untyped();
@@ -77,7 +77,8 @@ fn overview() -> Tool<()> {
     overview.with_subcommands(SUBCOMMANDS)
 }
 
-/// The position of the subcommand. An option's value is never one, so `--hostname status` starts the daemon.
+/// Returns the position of the subcommand in `args`. Option values are skipped, so `--hostname status` starts
+/// the daemon.
 fn command_index(overview: &Tool<()>, args: &[OsString]) -> Option<usize> {
     let command_flags = overview.commands.iter().flat_map(|command| command.flags);
     let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
@@ -107,7 +108,8 @@ fn run_command(args: &[OsString]) -> i32 {
         return run_ctl();
     }
     if name == "render" && asks_for_documentation(rest) {
-        // The command has two forms. The renderer prints the help of the second one.
+        // `render` has two forms. Print the help for `render ROLE` here. The renderer then prints the help
+        // for its own form.
         let ctl = Tool {
             name: NAME,
             manual: Tool::<()>::new("", "").manual,

@@ -1,19 +1,19 @@
-//! Where the programs of the command line find a verwalter.
+//! Address parsing and connection defaults for command line tools that connect to a verwalter daemon.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// The port of a verwalter, if nothing else is said.
+/// The default port of the verwalter daemon.
 pub const PORT: u16 = 8379;
-/// The scheduler answers within so long, milliseconds.
+/// The request timeout, which is long enough for a scheduler run to complete.
 pub const PATIENCE: u64 = 60_000;
 
-/// `IP:PORT`, or an address with the usual port.
+/// Parses `IP:PORT`, or an IP address with the default port.
 pub fn address(text: &str) -> Option<SocketAddr> {
     let ip = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
     text.parse().or_else(|_| ip()).ok()
 }
 
-/// An error of a connection, with what it means.
+/// Appends a troubleshooting hint to a "connection refused" error.
 pub fn explained(error: String) -> String {
     match error.contains("Connection refused") {
         true => error + "; check that verwalter is running at that address",

@@ -1,4 +1,4 @@
-//! From the schedule to the roles of one machine and their variables.
+//! Derives the roles of a node and their template variables from a schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,14 +7,18 @@ use serde_json::{Map, Value};
 
 use crate::config::suggest::closest;
 
-/// The roles that are rendered on `hostname`, each with its variables: the keys of `nodes.HOSTNAME.roles`.
+/// Returns the roles that are scheduled on `hostname` (the keys of `nodes.HOSTNAME.roles`), each with its
+/// template variables.
 ///
-/// Variables come from four objects, the first one that has a name wins: the role on this node, the `vars` of
-/// the node, the role, the `vars` of all. Where the winner is an object itself, the objects of the others are
-/// merged into it, one level deep. Then `role` is the name of the role, `node` that of the machine unless the
-/// schedule says otherwise, and `timestamp` is `time`: when this was asked for, as text (RFC 3339, UTC).
+/// Variables are merged from four objects. In order of decreasing priority, these are the role on this node,
+/// the node's `vars`, the cluster-wide role and the global `vars`. If the winning value is an object,
+/// lower-priority objects are merged into it, one level deep.
 ///
-/// What is not an object where one belongs counts as an empty one: Lua writes `[]` for an empty table.
+/// Three variables are then added. `role` is the role name. `node` is `hostname`, unless the schedule sets
+/// it. `timestamp` is `time`, the time of the request in RFC 3339 format (UTC).
+///
+/// A value that should be an object but is not counts as an empty object, because an empty Lua table is
+/// serialized as `[]`.
 pub fn of_node(
     data: &Map<String, Value>,
     hostname: &str,
@@ -39,7 +43,7 @@ pub fn of_node(
         .collect()
 }
 
-/// Names of all roles that the schedule knows, sorted: those of the cluster and those of every machine.
+/// Returns the sorted names of all roles in the schedule, both cluster-wide and per node.
 pub fn names(data: &Map<String, Value>) -> Vec<String> {
     let nodes = object(Some(data), "nodes").into_iter().flat_map(Map::values);
     let placed = nodes.filter_map(|node| object(node.as_object(), "roles"));
@@ -51,17 +55,18 @@ pub fn names(data: &Map<String, Value>) -> Vec<String> {
     names.into_iter().cloned().collect()
 }
 
-/// What is wrong with a schedule that gives a machine no role, because something else stands where an object with
-/// the names of machines or roles belongs.
+/// Returns a warning if a malformed schedule leaves a node without roles. This happens if `nodes`, a node or
+/// its `roles` is not an object, or if one of those keys is misspelled.
 pub fn misfit(data: &Map<String, Value>) -> Option<String> {
     place_of_misfit(data)
         .map(|place| format!("ignoring `{place}` in the schedule: it must be a table with names as keys"))
         .or_else(|| misspelt(data))
 }
 
-/// A warning for each template that a scheduled role names and that is missing from the configuration directory `config`.
+/// Returns a warning for each template that a scheduled role uses but that is missing from the configuration
+/// directory `config`.
 ///
-/// A directory without `templates/` holds only a scheduler, so it gets no warnings.
+/// A directory without `templates/` contains only a scheduler, so it produces no warnings.
 pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<String> {
     let templates = config.join("templates");
     let nodes = object(Some(data), "nodes").filter(|_| templates.is_dir());
@@ -85,14 +90,16 @@ pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<S
         .collect()
 }
 
-/// What the scheduler finds wrong with the cluster, by subject: every machine can tell it, as long as the schedule is in force.
+/// Returns the cluster problems that the scheduler reported, as pairs of subject and reason. They are part of
+/// the schedule, so every node can report them while that schedule is active.
 pub fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, String)> + '_ {
     let problems = schedule.get("problems").and_then(Value::as_object);
     let all = problems.into_iter().flatten();
     all.filter_map(|(subject, why)| Some((subject.clone(), why.as_str()?.to_string())))
 }
 
-/// A slip of the pen in a key that says what runs: the schedule is valid, and runs nothing there.
+/// Detects a misspelled `nodes` or `roles` key. Such a schedule is valid, but runs nothing on the affected
+/// nodes.
 fn misspelt(schedule: &Map<String, Value>) -> Option<String> {
     let near = |all: &Map<String, Value>, key: &str| {
         let names = all.keys().map(String::as_str);
@@ -133,7 +140,7 @@ fn object<'a>(parent: Option<&'a Map<String, Value>>, key: &str) -> Option<&'a M
     parent?.get(key)?.as_object()
 }
 
-/// The highest priority comes first.
+/// Merges variables from `sources`, which are ordered from the highest to the lowest priority.
 fn merge<'a>(sources: impl Iterator<Item = &'a Map<String, Value>>) -> Map<String, Value> {
     let mut merged: Map<String, Value> = Map::new();
     for (key, value) in sources.flatten() {

@@ -21,7 +21,7 @@ pub fn settings(dir: &Path) -> Settings {
     }
 }
 
-/// Rules with the first key of the samples as an owner.
+/// Writes and loads an `accept.yaml` that has the first sample key as its owner, followed by `extra_yaml`.
 pub fn rules(dir: &Path, more: &str) -> Result<Option<Rules>, String> {
     write(
         &dir.join(FILE),

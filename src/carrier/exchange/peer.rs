@@ -1,4 +1,4 @@
-//! Another machine: what it has told, and when it is asked again after what came of the last question.
+//! Per-peer state of the image exchange: the latest announcement, retry backoff and bans.
 
 use std::net::SocketAddr;
 
@@ -6,37 +6,42 @@ use super::{Ask, Came};
 use crate::carrier::told::News;
 use crate::cluster::Random;
 
-/// A machine is told of news this often at most, milliseconds.
+/// Minimum interval between two announcements to the same peer.
 const TELL: u64 = 200;
-/// One that had nothing of use is asked again after the first of these times, and twice as long each time, unless it has news.
+/// Initial and maximum exponential backoff after a peer had none of the requested data. A new announcement
+/// from the peer resets it.
 const NOTHING: (u64, u64) = (50, 30_000);
-/// One that was busy, between these.
+/// Range of the random delay before a busy peer is retried.
 const BUSY: (u64, u64) = (50, 200);
-/// One that does not answer, from the first time on, twice as long each time.
+/// Initial and maximum exponential backoff for an unreachable peer.
 const SILENT: (u64, u64) = (1000, 60_000);
-/// One that sent wrong blocks.
+/// Duration of the ban on a peer that sent corrupt data.
 const WRONG: u64 = 600_000;
-/// One that tells of blocks and has sent none so many times.
+/// Ban on a peer that announces blocks but does not send them: the number of failed requests that triggers
+/// it, and its duration in milliseconds.
 const MUTE: (u32, u64) = (3, 60_000);
 
-/// See the module.
+/// The state that the image exchange keeps for another node.
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub address: SocketAddr,
     pub news: News,
-    /// Its news may have a version that is missing here.
+    /// Whether the peer's announcement may list a release that this node lacks.
     pub may_have_versions: bool,
-    /// The last of ours that it has heard.
+    /// Revision of the last local announcement that the peer has received.
     pub told: u64,
-    /// When it can be told more.
+    /// Earliest time for the next announcement to the peer.
     pub tell_at: u64,
-    /// When it can be asked for something again.
+    /// Earliest time for the next data request to the peer.
     pub ask_at: u64,
-    /// Not before then for anything that counts, whatever it tells, and why.
+    /// End time and reason of a ban. No data is requested from a banned peer, regardless of its
+    /// announcements.
     pub distrust: Option<(u64, &'static str)>,
-    /// Times in a row: no answer, no blocks, no answer about blocks although it tells news.
+    /// Number of consecutive requests without a response.
     pub silences: u32,
+    /// Number of consecutive responses without the requested data.
     pub nothings: u32,
+    /// Number of consecutive block requests that failed although the peer was otherwise reachable.
     mutes: u32,
 }
 
@@ -60,12 +65,15 @@ impl Peer {
         self.ask_at <= now && self.distrust.is_none()
     }
 
-    /// Others can count on it.
+    /// Returns whether the peer is reachable and not banned.
     pub fn is_sound(&self) -> bool {
         self.silences == 0 && self.distrust.is_none()
     }
 
-    /// `is_moving`: blocks come from others, so this one will have new ones soon.
+    /// Updates the backoff and the ban after a request to this peer.
+    ///
+    /// `is_progressing` means that other peers are delivering blocks, so this peer will probably have new
+    /// ones soon.
     pub fn answered(&mut self, ask: &Ask, came: Came, random: &mut Random, is_moving: bool, now: u64) {
         let doubled = |(first, most): (u64, u64), times: u32| now + (first << times.min(16)).min(most);
         if came == Came::Silence {
@@ -75,7 +83,7 @@ impl Peer {
                 (self.distrust, self.mutes) = (Some((now + MUTE.1, why)), 0);
             }
             let again = doubled(SILENT, self.silences);
-            // Only news find out whether it is back.
+            // Only an announcement can detect that the peer is reachable again.
             (self.told, self.tell_at, self.ask_at) = (0, again, again);
             self.silences += 1;
             return;

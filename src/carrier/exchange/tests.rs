@@ -1,22 +1,23 @@
-//! Whole clusters in one process: every answer takes some time, and nothing else is real.
+//! Simulates image distribution in whole clusters. The simulation models only the time that each response
+//! takes.
 
 use super::*;
 
 const IMAGE: &str = "shop.1";
-/// Each is one stripe of blocks, and travels by itself.
+/// Number of pieces in the simulated image. Each piece is one stripe of blocks and is transferred separately.
 const PIECES: usize = 60;
-/// A machine sends one piece after the other, in this time each, ms; the link between zones takes longer.
+/// Time to send one piece within a zone. A node sends its pieces sequentially.
 const SENDING: u64 = 80;
 const CROSSING: u64 = 800;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Sound,
-    /// Sends wrong blocks, and tells that it has all.
+    /// Announces the complete image but sends corrupt blocks.
     Wrong,
-    /// Tells that it has all, and sends nothing.
+    /// Announces the complete image but never sends blocks.
     Mute,
-    /// Never answers.
+    /// Never responds.
     Dead,
 }
 
@@ -32,11 +33,11 @@ struct Node {
     zone: &'static str,
     exchange: Exchange,
     disk: Disk,
-    /// Pieces that others got from it.
+    /// Number of pieces that this node has sent.
     sent: usize,
-    /// When it got something last.
+    /// Time at which this node received its most recent piece.
     complete: u64,
-    /// When it has sent what it was asked for.
+    /// Time at which this node finishes sending the pieces requested so far.
     busy: u64,
 }
 
@@ -52,7 +53,8 @@ impl Here for Disk {
     }
 }
 
-/// An answer on its way: when it arrives, for whom, to what, and the piece in it.
+/// A response in transit: arrival time, index of the requesting node, request, outcome and the piece that it
+/// carries.
 type Flight = (u64, usize, Ask, Came, Option<usize>);
 
 struct World {
@@ -61,14 +63,15 @@ struct World {
     flights: Vec<Flight>,
     random: Random,
     questions: usize,
-    /// Pieces and descriptions that went from one zone to another, and when that link is free.
+    /// Number of pieces transferred between zones.
     crossed: usize,
     indexes_crossed: usize,
     link: u64,
 }
 
 impl World {
-    /// The first one has an image, the others nothing; from the place `far` on they are in another zone.
+    /// Creates a cluster in which node 0 has the image. The nodes from index `second_zone_start` on are in a
+    /// second zone.
     fn new(kinds: &[Kind], far: usize) -> World {
         let node = |(number, kind): (usize, &Kind)| {
             let has_all = number == 0 || matches!(kind, Kind::Wrong | Kind::Mute);
@@ -200,7 +203,7 @@ impl World {
         }
     }
 
-    /// Until nothing is waited for, or until then.
+    /// Runs the simulation until no event is pending or the time `end_time` is reached.
     fn run(&mut self, longest: u64) {
         loop {
             self.ask();
@@ -219,7 +222,7 @@ impl World {
         }
     }
 
-    /// When the last sound machine had everything.
+    /// Returns the time at which the last healthy node completed the image.
     fn took(&self) -> u64 {
         let sound = self.nodes.iter().filter(|node| node.kind == Kind::Sound);
         sound
@@ -234,7 +237,7 @@ impl World {
 fn an_image_gets_everywhere_and_then_nothing_is_said() {
     let mut world = World::new(&[Kind::Sound; 30], 30);
     world.run(600_000);
-    // As long as it takes to send the image to two machines one after the other.
+    // Distribution should take about as long as sending the image to two nodes sequentially.
     let (most, copy) = (
         world.nodes.iter().map(|node| node.sent).max().unwrap(),
         PIECES as u64 * SENDING,

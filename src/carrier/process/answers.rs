@@ -1,18 +1,21 @@
-//! What a carrier answers. Without one of the keys: nothing.
+//! Routes the HTTP requests of the distribution process. Every route requires a deploy key or the cluster
+//! key.
 //!
-//! | request | for whom | |
+//! | request | key | purpose |
 //! |---|---|---|
-//! | `GET /v1/terms/APPLICATION` | a [deploy key](crate::carrier::pass) | what one has to know to deploy it here |
-//! | `POST /v1/version` | the same | takes the record of a version; what is missing of it |
-//! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | the same | takes a part of a description |
-//! | `PUT /v1/blocks/IMAGE` | the same | takes blocks; milliseconds to wait before the next ones |
-//! | `GET /v1/follow/APPLICATION/VERSION` | the same | how far it has come |
-//! | `POST /v1/news` | the cluster's key | takes news of another machine; ours, sealed |
-//! | `GET /v1/version/APPLICATION/VERSION`, `GET /v1/welcome` | the same | a record; what a new machine needs; sealed |
-//! | `GET /v1/index/IMAGE` | the same | a description |
-//! | `POST /v1/blocks/IMAGE`, `POST /v1/far/IMAGE` | the same | of the blocks with these numbers some that are here; for another zone |
+//! | `GET /v1/terms/APPLICATION` | deploy | returns the preflight information for a deployment |
+//! | `POST /v1/version` | deploy | accepts a release manifest and reports the missing data |
+//! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a chunk of an image index |
+//! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
+//! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
+//! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
+//! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
+//! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
+//! | `GET /v1/index/IMAGE` | cluster | returns an image index |
+//! | `POST /v1/blocks/IMAGE` | cluster | returns some of the requested blocks |
+//! | `POST /v1/far/IMAGE` | cluster | returns some of the requested blocks to a peer in another zone |
 //!
-//! Blocks have a line with their numbers before them.
+//! A batch of blocks starts with a line that lists the block numbers.
 
 use super::{entry, Carrier};
 use crate::carrier::pace::Pace;
@@ -22,14 +25,16 @@ use crate::cluster::{pass as cluster, Now};
 use crate::http::{Id, Method, Request, Response};
 use crate::sys::random;
 
-/// Machines of this zone, and of others, that get blocks at the same time: the sooner one has something, the sooner it can pass it on,
-/// and a slow link holds up none that is near.
+/// Maximum number of concurrent block responses to peers in the same zone and in other zones.
+///
+/// With a low limit, each peer receives its blocks sooner and can forward them sooner. The limits are
+/// separate so that a slow cross-zone link does not delay peers in the same zone.
 const AT_ONCE: (usize, usize) = (3, 1);
 
-/// A refusal: status and sentence.
+/// The HTTP status code and error message of a rejected request.
 pub(super) type Refused = (u16, String);
 
-/// Answers a request.
+/// Dispatches `request` to its handler and sends the response.
 pub(super) fn answer(carrier: &mut Carrier, id: Id, request: &Request, now: Now) {
     let parts: Vec<&str> = request.path.split('/').skip(1).collect();
     let answer = match (request.method, &parts[..]) {
@@ -43,7 +48,7 @@ pub(super) fn answer(carrier: &mut Carrier, id: Id, request: &Request, now: Now)
             entry::follow(carrier, [application, version], request, now)
         }
         (_, parts) => {
-            // A key that others sign with may have come a moment ago.
+            // Reload the cluster keys, because the peer may sign with a key that was just added.
             let _ = carrier.keys.renew();
             match cluster::authenticate(carrier.keys.all(), request, now) {
                 Err(refusal) => Ok(refusal),

@@ -1,4 +1,5 @@
-//! Adds to the rollout status of a configuration what the nodes report about its effects.
+//! Extends the rollout status of a configuration with each node's activation report and pending key
+//! revocations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use crate::carrier::lines::State;
 use crate::carrier::record::{Record, CONFIGURATION};
 use crate::carrier::told::{Course, News};
 
-/// Completes `course`, the status of the configuration `record`.
+/// Adds activation reports and unrevoked keys to `status`, the rollout status of the configuration `release`.
 pub(super) fn complete_status(carrier: &mut Carrier, record: &Record, course: &mut Course) {
     for news in carrier.exchange.all() {
         if let Some(machine) = course.machines.get_mut(&news.machine) {

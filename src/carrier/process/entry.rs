@@ -1,5 +1,8 @@
-//! The machine to which something is deployed checks who does it. That is done once, here: the others trust the key of the cluster,
-//! so what a key has deployed outlives it. Only configuration is checked by all.
+//! Handles requests from deployment clients.
+//!
+//! Only the node that receives an upload authorizes the deploy key. The other nodes trust the cluster key, so
+//! a release stays deployed after its key is revoked. Configuration is the exception: every node verifies its
+//! signature.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -17,12 +20,12 @@ use crate::image::description::LONGEST;
 use crate::image::layout::Layout;
 use crate::sys::calendar::Date;
 
-/// The clock of a client may differ by so much, seconds.
+/// Maximum difference between a manifest's signing time and this node's clock.
 const CLOCKS: u64 = 600;
-/// Descriptions that can be on their way at a time.
+/// Maximum number of image indexes in each queue of `PendingIndexUploads`.
 const UPLOADS: usize = 4;
 
-/// Descriptions that no version names yet, by image, the oldest first.
+/// Uploaded image indexes that no stored release refers to yet, with their image names, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Uploads {
     begun: VecDeque<(String, Vec<u8>)>,
@@ -41,7 +44,9 @@ fn put<T>(into: &mut VecDeque<(String, T)>, image: &str, value: T) {
     }
 }
 
-/// Who asks, if that key may deploy the application. One that was taken back a moment ago is worth nothing any more.
+/// Authenticates `request` and checks that its key may deploy `application`.
+///
+/// Reloads the rules first, so that a revocation takes effect immediately.
 fn who(carrier: &mut Carrier, application: &str, request: &Request, now: Now) -> Result<Who, Refused> {
     carrier.renew();
     let who = pass::check(&carrier.rules, request, now.wall / 1000).map_err(|why| (401, why))?;
@@ -80,7 +85,7 @@ pub(super) fn terms(
             .of(application)
             .first()
             .map(|record| record.said.clone()),
-        // What cannot be read is replaced all the same.
+        // An unreadable directory is not an error, because the deployment replaces it anyway.
         directories: directories
             .map(|(name, dir)| (name.clone(), listing::of(dir).ok().flatten()))
             .collect(),
@@ -110,7 +115,8 @@ pub(super) fn index(
         )
     })?;
     let mut bytes = take(&mut carrier.uploads.begun, image).unwrap_or_default();
-    // After a gap it is asked for once more. Two that send the same image send the same bytes.
+    // A chunk after a gap is dropped, and the index is requested again later. Concurrent uploads of one image
+    // contain identical bytes, so overlaps can be skipped.
     let new = bytes
         .len()
         .checked_sub(offset)
@@ -190,7 +196,7 @@ pub(super) fn version(carrier: &mut Carrier, request: &Request, now: Now) -> Res
     })))
 }
 
-/// What can be said of a record without its image.
+/// Runs the checks that do not need the image: signature, variables, name conflicts and clock skew.
 fn admitted(carrier: &Carrier, who: &Who, record: Record, now: Now) -> Result<Record, Refused> {
     let said = &record.said;
     if !record.is_by(&who.key) || carrier.rules.who(&said.key) != Some(who) {

@@ -1,11 +1,12 @@
-//! The process that moves images: one loop that waits for requests, answers, verwalter and the time.
+//! The distribution process: an event loop that handles HTTP requests, peer responses, messages from
+//! verwalter and timers.
 //!
-//! | file | what |
+//! | module | purpose |
 //! |---|---|
-//! | `answers`, `entry` | what it answers to other machines, and to programs that deploy |
-//! | `questions` | what it asks of other machines, and what becomes of the answers |
+//! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
+//! | `peer_requests` | sends requests to peers and processes the responses |
 //! | `configuration` | the status of a configuration deployment on all nodes |
-//! | `reports` | what it tells them, verwalter, and who follows a version |
+//! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
 
 mod answers;
 mod configuration;
@@ -34,25 +35,26 @@ use crate::http::{self, CallId, Client, Id, Limits, Server};
 use crate::sys::poller::{Events, Interest, Poller};
 use crate::sys::{descriptors, inheritance, memory, random};
 
-/// Name by which the executable of verwalter becomes this process.
+/// Program name that makes the verwalter executable run as the distribution process.
 pub const NAME: &str = "verwalter-carrier";
-/// Number of the socket to verwalter.
+/// File descriptor of the inherited socket that connects to the verwalter daemon.
 pub const SOCKET: i32 = 3;
 
-/// Token of that socket, and parts of the poller.
+/// Poller token of the socket that connects to the verwalter daemon.
 const VERWALTER: u64 = 1;
 const SERVER: u8 = 1;
 const CLIENT: u8 = 2;
-/// When verwalter does not read, milliseconds.
+/// Delay before writing to the daemon socket again when it is full.
 const AGAIN: u64 = 100;
-/// Bytes of a request. It is read before its key can be checked, on each connection at once.
+/// Maximum size of a request body. Every connection may buffer this much before its request is authenticated.
 const REQUEST: usize = 2 * PIECE;
 
-/// Bytes of buffers that are kept for the next ones, until nothing has happened for so long, milliseconds.
+/// Amount of freed memory that the allocator keeps for reuse while the process is busy.
 const FREED: i32 = 16 << 20;
+/// Idle time after which caches are dropped and free memory is returned to the kernel.
 const REST: u64 = 3000;
 
-/// See the module.
+/// The state of the distribution process.
 struct Carrier {
     settings: Settings,
     clock: Clock,
@@ -62,7 +64,7 @@ struct Carrier {
     lines: Lines,
     keys: Keys,
     rules: Rules,
-    /// Why the rules cannot be read again.
+    /// The error from the last attempt to reload the rules or the cluster keys.
     rules_error: Option<String>,
     orders: Orders,
     stock: Stock,
@@ -74,18 +76,18 @@ struct Carrier {
     exchange: Exchange,
     questions: BTreeMap<CallId, Ask>,
     uploads: entry::Uploads,
-    /// By application the newest record that was not taken, or was replaced, and why.
+    /// For each application, the newest release that was rejected or replaced, with the reason.
     refusals: BTreeMap<String, (Record, String)>,
-    /// Machines that have not taken all of the blocks that they asked for, and whether they are in another zone.
+    /// Block responses that are still being sent, each with a flag that is true for a peer in another zone.
     sending: Vec<(Id, bool)>,
     sent: Pace,
     received: Pace,
-    /// Something has changed by which is decided what belongs here.
+    /// Whether the set of wanted images must be recomputed because one of its inputs has changed.
     is_changed: bool,
     said: Option<Known>,
 }
 
-/// Entry point of the process; ends with verwalter. Returns the exit code.
+/// Runs the distribution process until the verwalter daemon exits. Returns the exit code.
 pub fn main() -> i32 {
     let settings = std::env::args().nth(1).unwrap_or_default();
     let carrier = serde_json::from_str(&settings)
@@ -162,7 +164,7 @@ impl Carrier {
 
     fn run(&mut self) -> Result<(), String> {
         let mut events = Events::new();
-        // When there is something to think about though nothing happens.
+        // The next time at which `tick` must run even if no event occurs.
         let mut due = None;
         let mut rest_at = None;
         loop {
@@ -182,21 +184,21 @@ impl Carrier {
                 match self.lines.last() {
                     Ok(Some(orders)) => self.obey(orders),
                     Ok(None) => {}
-                    // It has ended, and starts another one.
+                    // The daemon has exited. After a restart, it spawns a new distribution process.
                     Err(_) => return Ok(()),
                 }
             }
-            // Nothing can be decided before it is known what is needed.
+            // Wait for the daemon's first message, because the needed images are unknown until then.
             if self.orders == Orders::default() {
                 continue;
             }
             let now = self.clock.read();
-            // Most turns only move some bytes of a request or an answer.
+            // Most iterations only transfer part of a request or response, and do not need a `tick`.
             if self.converse(&events, now) || self.is_changed || due.is_some_and(|at| at <= now.steady) {
                 (due, rest_at) = (self.think(now), Some(now.steady + REST));
             } else if rest_at.take_if(|at| *at <= now.steady).is_some() {
                 self.stock.layouts.forget();
-                // Then it just keeps it.
+                // If this fails, the process simply keeps the memory.
                 let _ = memory::give_back();
             }
         }
@@ -215,7 +217,7 @@ impl Carrier {
         self.is_changed = true;
     }
 
-    /// Reads rules and keys again. What is wrong leaves the former ones in force.
+    /// Reloads the rules and the cluster keys. After an error, the previous ones stay active.
     fn renew(&mut self) {
         self.rules_error = self.keys.renew().err();
         let rules = Rules::read(&self.settings).unwrap_or_else(|why| {
@@ -232,7 +234,7 @@ impl Carrier {
         }
     }
 
-    /// Takes answers over and answers requests. True: there were some.
+    /// Processes completed responses and incoming requests. Returns whether there were any.
     fn converse(&mut self, events: &Events, now: Now) -> bool {
         let mut has_happened = false;
         self.client.turn(events);
@@ -250,13 +252,15 @@ impl Carrier {
         has_happened
     }
 
-    /// Decides what belongs here.
+    /// Recomputes which images this node should store.
     fn settle(&mut self, now: Now) {
         self.is_changed = false;
         self.stock.settle(&self.rules, &self.orders, now);
     }
 
-    /// Does what follows from all that is known now. Returns when there is more to do.
+    /// Advances downloads, retention and configuration installation, then sends requests and reports.
+    ///
+    /// Returns the time at which it must be called again.
     fn think(&mut self, now: Now) -> Option<u64> {
         let is_due = |at: Option<u64>| at.is_some_and(|at| at <= now.steady);
         let is_changed = self.is_changed || self.stock.is_due(now.steady) || is_due(self.keeping.deadline());
@@ -266,7 +270,8 @@ impl Carrier {
         let runs = reports::runs(self);
         if is_changed {
             self.keeping.watch(&self.stock, &runs, now.steady);
-            // Before an image gets its name: an operator may run lithos_clean at any moment.
+            // Update the retention lists before an image gets its final name, because an operator may run
+            // `lithos_clean` at any time.
             self.is_changed |= self
                 .keeping
                 .turn(&self.stock, &self.rules, &self.scheduled, now.steady);
@@ -280,7 +285,7 @@ impl Carrier {
             self.renew();
             self.is_changed = true;
         }
-        // That may have taken its time.
+        // Read the clock again, because the disk operations above can be slow.
         let now = self.clock.read();
         let news = reports::news(self, runs, now);
         self.exchange.set_ours(news);
@@ -289,7 +294,8 @@ impl Carrier {
             questions::ask(self, ask, now);
         }
         let known = Some(reports::known(self));
-        // What the last carrier has said is better than what this one knows before it has heard the others.
+        // Delay the first report until every peer has been contacted. Until then, the daemon's report from
+        // the previous distribution process is more accurate.
         let is_early = self.said.is_none() && self.exchange.unheard().next().is_some();
         if known != self.said && !is_early {
             self.lines.send(&known);

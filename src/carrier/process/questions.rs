@@ -1,4 +1,4 @@
-//! What a carrier asks of other machines, and what becomes of the answers.
+//! Sends the requests that the image exchange has planned, and verifies and stores the responses.
 
 use std::io;
 
@@ -12,11 +12,11 @@ use crate::image::description::LONGEST;
 use crate::image::layout::Layout;
 use crate::sys::random;
 
-/// How many blocks another machine can choose from.
+/// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
 const OFFERED: usize = 32 << 10;
-/// Another machine says something within so long, milliseconds.
+/// Time without data from a peer after which a request fails.
 const SILENCE: u64 = 5000;
-/// A pass for another machine is good for so long, seconds.
+/// Lifetime of the authorization token in a request to a peer.
 const VALID: u64 = 60;
 
 fn path(ask: &Ask) -> String {
@@ -102,17 +102,17 @@ pub(super) fn answered(carrier: &mut Carrier, id: CallId, answer: io::Result<Ans
     carrier.exchange.done(&ask, came, now.steady);
 }
 
-/// Takes an answer over. Errors: it is not what it says to be.
+/// Verifies a response and stores its content. Returns an error if the content is invalid.
 fn learn(carrier: &mut Carrier, ask: &Ask, body: &[u8], now: Now) -> Result<Came, String> {
     let body = match ask {
         Ask::Index(..) | Ask::Blocks(..) => Some(body),
         Ask::News(..) | Ask::Version(..) => pass::open(carrier.keys.all(), &path(ask), body),
     };
-    // The key may be changed in this moment.
+    // An invalid MAC does not ban the peer, because a rotation of the cluster key may be in progress.
     let Some(body) = body else {
         return Ok(Came::Silence);
     };
-    // A full disk is not the fault of the other machine, which is asked again later.
+    // A local write error, such as a full disk, is not the peer's fault. The request is retried later.
     let kept = |result: Result<(), String>| {
         result
             .inspect_err(|why| log::error!("{why}"))
@@ -152,7 +152,7 @@ fn learn(carrier: &mut Carrier, ask: &Ask, body: &[u8], now: Now) -> Result<Came
             carrier
                 .received
                 .spend(body.len(), carrier.rules.rate(), now.steady);
-            // What the disk says is in the status.
+            // Disk errors are ignored here because the image's status reports them.
             if carrier.stock.write(name, body, now.steady) == Ok(false) {
                 return Err(format!(
                     "a block received for image {name} does not match its checksum"

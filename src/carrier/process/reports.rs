@@ -1,4 +1,5 @@
-//! What a carrier tells: to other machines, to verwalter, and to who follows a version.
+//! Builds status reports: announcements for peers, the report for the verwalter daemon, and rollout status
+//! for clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::carrier::release_variables;
 use crate::carrier::told::{Course, Machine, News, Running};
 use crate::cluster::Now;
 
-/// The name of the key that has signed a record, or its fingerprint.
+/// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
 pub(super) fn signer<'a>(rules: &'a Rules, record: &'a Record) -> &'a str {
     rules
         .who(&record.said.key)
@@ -23,7 +24,8 @@ fn applications(role: &Role) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
-/// By application the newest version that roles of this machine have, and how the worst of these fares.
+/// Returns, for each application, the newest version that this node's roles use and the worst state among the
+/// roles that use it.
 pub(super) fn runs(carrier: &Carrier) -> BTreeMap<String, Running> {
     let roles = carrier.orders.roles.values();
     let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
@@ -70,7 +72,7 @@ pub(super) fn news(carrier: &Carrier, mut runs: BTreeMap<String, Running>, now: 
         persistent: carrier.persistent.clone(),
     };
     for (application, (record, why)) in &carrier.refusals {
-        // Until the next deployment.
+        // Announce the rejection until a newer release is deployed.
         if stock
             .versions
             .of(application)
@@ -87,7 +89,7 @@ pub(super) fn news(carrier: &Carrier, mut runs: BTreeMap<String, Running>, now: 
     news
 }
 
-/// Why nothing comes of an image, if no machine that answers has it or is being sent it.
+/// Returns an error message if no reachable node has the complete `image` or is receiving an upload of it.
 fn stranded(carrier: &Carrier, image: &str, part: f64) -> Option<String> {
     if carrier
         .exchange
@@ -131,7 +133,7 @@ pub(super) fn known(carrier: &Carrier) -> Known {
         };
         known.notes.insert(image.clone(), note);
     }
-    // A machine that is silent for a moment takes no version away from under the scheduler.
+    // Include unreachable nodes, so that a short outage does not hide a release from the scheduler.
     let ever: Vec<&News> = all
         .into_iter()
         .chain(carrier.exchange.silent().map(|(_, news)| news))
@@ -165,8 +167,10 @@ pub(super) fn known(carrier: &Carrier) -> Known {
     known
 }
 
-/// The variables of a release that the scheduler may see. Release 0.10.0 stores and forwards records without checking names, so
-/// the check at upload is not enough. An unknown key counts as a deploy key, because it may be a revoked one.
+/// Returns the variables of `release` that the scheduler may see.
+///
+/// The check at upload time is not enough, because release 0.10.0 stores and forwards manifests without
+/// checking variable names. An unknown key counts as a deploy key, because it may have been revoked.
 fn scheduler_variables(rules: &Rules, record: &Record, warnings: &mut Vec<String>) -> Map<String, Value> {
     let refused: Vec<_> = release_variables::violations(record)
         .map(|(name, _)| name)
@@ -181,7 +185,8 @@ fn scheduler_variables(rules: &Rules, record: &Record, warnings: &mut Vec<String
     release_variables::restricted(record)
 }
 
-/// Adds the releases of an application whose image is complete on one of `nodes`, or needed here.
+/// Adds to `report` the releases of `application` whose image is complete on one of `nodes` or needed on this
+/// node.
 fn add_releases(known: &mut Known, carrier: &Carrier, application: &str, nodes: &[&News]) {
     let oldest_first = carrier.stock.versions.of(application).into_iter().rev();
     for (sequence, record) in (1..).zip(oldest_first) {

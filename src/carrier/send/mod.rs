@@ -1,11 +1,12 @@
-//! `verwalter_ctl deploy`: sends an image, or configuration, to one machine of a cluster, and looks on until it is in force on all.
+//! The client of `verwalter_ctl deploy`. It uploads an image or a configuration to one node and follows the
+//! rollout on all nodes.
 //!
-//! | file | what |
+//! | module | purpose |
 //! |---|---|
-//! | `parcel` | what is sent: its description and its record, made for a machine |
-//! | `upload`, `progress` | the requests that bring it there, and their bar |
-//! | `outcome` | from what that machine says of the others to lines and an exit code |
-//! | `omitted`, `verification` | for configuration: directories that are not sent, and the effects of those that are |
+//! | `payload` | builds the image index and the manifest for the receiving node |
+//! | `upload`, `progress` | the upload requests and their progress bar |
+//! | `outcome` | turns the rollout status into output lines and an exit code |
+//! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
 
 mod omitted;
 mod outcome;
@@ -34,57 +35,58 @@ use crate::secrets::{file, PrivateKey};
 use crate::sys::monotonic;
 use crate::sys::poll::{self, Signals};
 
-/// Between two questions how far it has come.
+/// Interval between two requests for the rollout status.
 const PAUSE: Duration = Duration::from_millis(250);
-/// A machine that has answered once is tried again for so long after it did last, milliseconds.
+/// Time since the last response from any node during which unreachable nodes are retried.
 const PATIENCE: u64 = 60_000;
 
-/// What is to be deployed.
+/// The options of one `deploy` command.
 #[derive(Debug)]
 pub struct Deployment {
-    /// The image, or the directory with those of configuration.
+    /// The image, or the directory that contains the configuration directories.
     pub path: PathBuf,
-    /// Whose it is; [`CONFIGURATION`] for that.
+    /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
-    /// Carriers that can take it, the first one that answers does.
+    /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
     pub to: Vec<SocketAddr>,
-    /// File with the private key.
+    /// The private key file that signs the requests and the manifest.
     pub key: PathBuf,
-    /// Another one for the image.
+    /// A separate private key file for signing the image.
     pub sign_key: Option<PathBuf>,
-    /// Name of the version, if it has one.
+    /// The version name. If `None`, a name is generated.
     pub version: Option<String>,
-    /// Variables for the scheduler.
+    /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
-    /// How long to follow it; zero: until a second machine has it.
+    /// Maximum time to follow the rollout. Zero means waiting only until a second node has the image.
     pub wait: Duration,
-    /// Bytes a second, if there is a limit.
+    /// Upload limit in bytes per second.
     pub rate: Option<u64>,
-    /// Only tell what would be different.
+    /// Whether to print the changes without uploading anything.
     pub is_dry: bool,
-    /// Configuration directories are omitted on purpose, so a missing `keys/` revokes nothing.
+    /// Whether configuration directories are omitted on purpose. If so, a missing `keys/` revokes no keys.
     pub is_partial: bool,
 }
 
-/// A deployment under way.
+/// The client's state during one deployment.
 struct Sender<'a> {
     deployment: &'a Deployment,
     key: &'a PrivateKey,
     parcel: Parcel,
-    /// Machines that are still to be tried, and all that were.
+    /// Nodes that have yet to be tried.
     next: VecDeque<SocketAddr>,
+    /// All nodes that have ever been added to `candidates`.
     known: Vec<SocketAddr>,
-    /// When a machine has answered last.
+    /// Time of the last response from any node.
     heard: Option<u64>,
     follower: Option<Follower>,
-    /// Only for configuration.
+    /// Checks on the result of a configuration deployment. `None` for images.
     verification: Option<Verification>,
-    /// Whether a key file on the first node is removed or changed.
+    /// Whether the deployment removes or changes a key file on the first node.
     changes_keys: bool,
 }
 
 impl Deployment {
-    /// Does it; returns the exit code. Errors: it was refused, or could not be sent.
+    /// Runs the deployment and returns the exit code. Fails if the release is rejected or cannot be uploaded.
     pub fn run(&self) -> Result<i32, String> {
         let key = read_key(&self.key)?;
         let mut sender = Sender {
@@ -144,12 +146,15 @@ fn read_key(path: &std::path::Path) -> Result<PrivateKey, String> {
 }
 
 fn say(line: &str) {
-    // Who has stopped reading does not stop a deployment.
+    // Ignore write errors: a closed stdout must not abort a deployment.
     let _ = print(&format!("{line}\n"));
 }
 
 impl Sender<'_> {
-    /// All of it, by way of one machine. The next one gets what it lacks, and is followed in its place.
+    /// Uploads the release to the node at `address` and follows the rollout there.
+    ///
+    /// After a failure, a call for the next node uploads only the data that this node lacks and resumes
+    /// following.
     fn through(&mut self, address: SocketAddr) -> Result<i32, Failure> {
         let application = &self.deployment.application;
         let mut entry = Entry::new(address, self.key, self.deployment.rate).map_err(Failure::Refused)?;
@@ -213,7 +218,8 @@ impl Sender<'_> {
         ended
     }
 
-    /// Prints how the configuration differs from that on the node, and notes whether it changes existing keys.
+    /// Prints how the configuration differs from the node's current one, and records whether it changes
+    /// existing keys.
     fn compare_directories(&mut self, record: &Record, layout: &Layout, terms: &Terms) {
         let sent = &record.said.directories;
         for (name, before) in terms.directories.iter().filter(|(name, _)| sent.contains(name)) {

@@ -1,16 +1,18 @@
-//! Decides what it means when a configuration lacks a directory that the cluster has.
+//! Handles configuration deployments that omit a directory that exists on the cluster.
 //!
-//! Git does not keep empty directories, so removing the last key also removes `keys/`. Scripts also deploy parts of a configuration
-//! on purpose. An omitted directory therefore stays and is reported, except where the operator has evidently removed `keys/`.
+//! Git does not track empty directories, so removing the last key also removes `keys/`. However, scripts also
+//! deploy parts of a configuration on purpose. An omitted directory is therefore left unchanged and reported,
+//! unless the operator has clearly removed `keys/`.
 
 use crate::carrier::told::Terms;
 
-/// The directory of deploy keys.
+/// Name of the configuration directory that holds the deploy keys.
 pub const KEYS: &str = "keys";
 
-/// Whether `keys/` must be sent as an empty directory, which revokes all deploy keys. `sent` lists the directories that exist.
+/// Returns whether `keys/` must be sent as an empty directory, which revokes all deploy keys. `sent` lists
+/// the directories in the deployment.
 ///
-/// Returns an error if a revocation cannot be told from a partial deployment.
+/// Returns an error if a revocation cannot be distinguished from a partial deployment.
 pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> {
     let is_sent = |name: &str| sent.iter().any(|sent| sent == name);
     if is_sent(KEYS) || !terms.directories.contains_key(KEYS) {
@@ -34,7 +36,7 @@ pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> 
             // Other directories can lose their last file too, but a complete configuration always has its scheduler.
             !omitted.iter().any(|name| *name == "scheduler")
         }
-        // The keys come from another source tree.
+        // The keys were deployed from a different source tree.
         Some(_) => false,
         None => terms.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
     };
@@ -50,7 +52,7 @@ pub fn revokes_all_keys(sent: &[String], terms: &Terms) -> Result<bool, String> 
     Ok(false)
 }
 
-/// A line for each directory that is not sent and has files on the node.
+/// Returns a notice for each directory that the deployment omits and that has files on the node.
 pub fn notices(sent: &[String], terms: &Terms) -> Vec<String> {
     let omitted = terms.directories.keys().filter(|name| !sent.contains(name));
     let notice = |name: &String| {
@@ -65,7 +67,7 @@ pub fn notices(sent: &[String], terms: &Terms) -> Vec<String> {
     omitted.filter_map(notice).collect()
 }
 
-/// The top-level entries of a directory on the node, without hidden ones such as `.gitkeep`.
+/// Returns the top-level entries of a directory on the node, except hidden ones such as `.gitkeep`.
 fn files<'a>(terms: &'a Terms, directory: &str) -> Vec<&'a str> {
     let listing = terms.directories.get(directory).into_iter().flatten();
     let paths = listing.flat_map(|listing| listing.keys()).map(String::as_str);
@@ -86,7 +88,8 @@ mod tests {
         text.split_whitespace().map(String::from).collect()
     }
 
-    /// A node with one file in each directory, whose newest deployment had the directories `deployed`.
+    /// Returns the preflight response of a node with one file per directory, whose newest deployment
+    /// contained the directories `deployed`.
     fn terms(deployed: &str) -> Terms {
         let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
         let mut newest = said("v1");
@@ -106,7 +109,7 @@ mod tests {
 
     #[test]
     fn keys_are_revoked_only_when_nothing_else_is_missing() {
-        // `None` stands for a refusal.
+        // `None` means that an error is expected.
         for (deployed, sent, expected) in [
             (ALL, ALL, Some(false)),
             (ALL, ALL_BUT_KEYS, Some(true)),

@@ -1,4 +1,5 @@
-//! From what a machine says of the cluster to lines for who has deployed, and to an exit code. Without clock and terminal.
+//! Turns the rollout status into progress messages and an exit code for `deploy`. This module performs no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,47 +8,49 @@ use crate::carrier::record::{Said, CONFIGURATION};
 use crate::carrier::told::{Course, Machine};
 use crate::cli::units;
 
-/// Exit code: it was tried, and the former version is back.
+/// Exit code for a release that failed and was rolled back.
 const WENT_BACK: i32 = 10;
-/// The time is up, or a newer version has taken its place.
+/// Exit code for a rollout that timed out or was superseded by a newer release.
 pub const UNFINISHED: i32 = 11;
 
-/// A version runs when all its instances have been ready for so long, milliseconds.
+/// Time for which all instances must stay ready before the rollout counts as successful.
 const STEADY: u64 = 5000;
-/// When something is wrong and nothing has changed for so long, there is no use in waiting.
+/// Time without progress after which the client stops waiting for a rollout that has a problem.
 const PATIENCE: u64 = 60_000;
-/// How much machines have of the image is told this often at most.
+/// Minimum interval between two messages about the progress of the image transfer.
 const TELL: u64 = 2000;
-/// The scheduler gets this long to select a version whose name sorts before the running one.
+/// Time that the scheduler gets to select a version whose name sorts before the running version.
 const SELECTION_TIMEOUT_MILLIS: u64 = 10_000;
-/// More machines are counted, not named.
+/// Maximum number of nodes listed in a progress message. Larger clusters get a summary.
 const NAMED: usize = 5;
 
-/// See the module.
+/// Follows the rollout of one release and decides when `deploy` exits.
 #[derive(Debug, Default)]
 pub struct Follower {
     application: String,
     version: String,
-    /// The digest of the image and variables that were deployed under that name.
+    /// Digest of the image and variables that this client deployed.
     content: String,
     begun: u64,
     wait: u64,
-    /// Lines that are said once.
+    /// Messages that have been printed and must not be repeated.
     said: BTreeSet<String>,
-    /// The last line about the image, and when it was said.
+    /// The last message about the image transfer, and the time at which it was printed.
     spread: (String, u64),
-    /// By machine why it has failed there last.
+    /// The most recent failure of the release on each node.
     reasons: BTreeMap<String, Vec<String>>,
-    /// Some machine was to run it.
+    /// Whether the release has been scheduled on any node.
     was_scheduled: bool,
-    /// Since when it runs everywhere.
+    /// Time since which the release has been running on all of its nodes.
     steady: Option<u64>,
-    /// What was seen last, and since when.
+    /// A summary of the last status and the time at which it changed. Used to detect a stalled rollout.
     seen: (String, u64),
 }
 
 impl Follower {
-    /// For a version that has arrived now. `wait`: milliseconds; 0: until a second machine has it.
+    /// Starts monitoring a release whose upload finished at `now`.
+    ///
+    /// `wait_ms` is the timeout. Zero means waiting only until a second node has the image.
     pub fn new(said: &Said, wait: u64, now: u64) -> Follower {
         Follower {
             application: said.application.clone(),
@@ -59,7 +62,7 @@ impl Follower {
         }
     }
 
-    /// `shop v7`
+    /// Returns the release's display name, such as `shop v7`.
     pub fn name(&self) -> String {
         match &*self.application {
             CONFIGURATION => "the configuration".into(),
@@ -67,7 +70,8 @@ impl Follower {
         }
     }
 
-    /// What is new, and the exit code if it is over.
+    /// Processes a status update. Returns the new lines to print and, if monitoring has finished, the exit
+    /// code.
     pub fn step(&mut self, course: &Course, now: u64) -> (Vec<String>, Option<i32>) {
         if course
             .content
@@ -158,7 +162,7 @@ impl Follower {
         lines
     }
 
-    /// Configuration.
+    /// Returns the final result of a configuration deployment once all reachable nodes have installed it.
     fn in_force(&self, course: &Course) -> Option<(i32, Vec<String>)> {
         let has_it = |machine: &&Machine| {
             let runs = machine.runs.as_ref().filter(|runs| runs.state == State::Runs);
@@ -176,7 +180,7 @@ impl Follower {
         (done == all).then(|| (0, silent.chain([last]).collect()))
     }
 
-    /// It no longer depends on the machine that it was sent to.
+    /// Returns the final result once the image no longer depends on the single node that received the upload.
     fn arrived(&self, course: &Course) -> Option<(i32, Vec<String>)> {
         let (done, all) = (
             course
@@ -189,7 +193,9 @@ impl Follower {
         (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} nodes", self.name())]))
     }
 
-    /// A `--wait` that is shorter than the observation of new instances shortens the observation.
+    /// Returns the final result once the release is running and stable on all of its nodes.
+    ///
+    /// If `--wait` expires first, the remaining observation period of new instances is skipped.
     fn runs(&mut self, course: &Course, now: u64, is_late: bool) -> Option<(i32, Vec<String>)> {
         let (well, all) = running(course, &self.version);
         self.steady = (all > 0 && well == all).then(|| self.steady.unwrap_or(now));
@@ -206,8 +212,11 @@ impl Follower {
         (is_over && has_proved_stable && now >= self.steady? + STEADY).then_some((0, vec![line]))
     }
 
-    /// Detects a scheduler that orders versions by name and keeps one that sorts after ours. This applies to
-    /// version files in `runtime/`, to custom schedulers and to a leader of version 0.10.
+    /// Detects a scheduler that orders versions by name and keeps a version that sorts after the deployed
+    /// one.
+    ///
+    /// This applies to version files in `runtime/`, to custom schedulers and to a leader that runs release
+    /// 0.10.
     fn outranked(&self, course: &Course, now: u64) -> Option<(i32, Vec<String>)> {
         let upgrade = course.upgrade.as_ref();
         let is_idle = upgrade.is_none_or(|upgrade| {
@@ -235,7 +244,7 @@ impl Follower {
         Some((UNFINISHED, vec![line]))
     }
 
-    /// It went back, or a newer one has taken its place.
+    /// Returns the final result if the release was rolled back or superseded by a newer one.
     fn gone(&self, course: &Course, is_late: bool) -> Option<(i32, Vec<String>)> {
         let scheduled: BTreeSet<&String> = course
             .machines
@@ -281,7 +290,7 @@ impl Follower {
                 self.version, self.application
             ));
         }
-        // Nothing is known of a version that was copied by hand.
+        // Nodes report no status for a version that was copied manually.
         let runs = if all == 0 {
             format!("to {former}")
         } else {
@@ -291,7 +300,8 @@ impl Follower {
         Some((WENT_BACK, lines))
     }
 
-    /// What is missing where, and whether something is wrong: an upgrade may also just take its time.
+    /// Describes the unfinished parts of the rollout. The flag is true if there is a problem, and false if
+    /// the rollout is merely slow.
     fn awaited(&self, course: &Course) -> (Vec<String>, bool) {
         let (name, mut lines) = (self.name(), Vec::new());
         let mut is_wrong = course.lacks_leader.is_some();
@@ -329,7 +339,7 @@ impl Follower {
     }
 }
 
-/// Returns whether some instance of the version started too recently to have proved that it stays up.
+/// Returns whether an instance of `version` started too recently to count as stable.
 fn is_observed(course: &Course, version: &str) -> bool {
     let mut running = course
         .machines
@@ -343,7 +353,8 @@ fn numbers_in(version: &str) -> Vec<u64> {
     numbers.filter_map(|digits| digits.parse().ok()).collect()
 }
 
-/// Machines on which a version runs as the schedule wants it, and all that are to run the application.
+/// Returns the number of nodes that run `version` as scheduled, and the number of nodes that should run the
+/// application.
 fn running(course: &Course, version: &str) -> (usize, usize) {
     let mut all: Vec<&Machine> = course
         .machines
@@ -351,7 +362,8 @@ fn running(course: &Course, version: &str) -> (usize, usize) {
         .filter(|machine| machine.scheduled.is_some())
         .collect();
     if all.is_empty() {
-        // A query module finds roles in a schedule of another form.
+        // With a query module, the schedule has a custom format and `scheduled` is not set. Count the nodes
+        // that report the application instead.
         all = course
             .machines
             .values()

@@ -1,4 +1,5 @@
-//! What is sent. Its files are read once; owners, name and signatures are made for the machine that takes it.
+//! Prepares the data of a deployment. Files are scanned once. File owners, the image name and the signatures
+//! are then computed for the receiving node.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,24 +19,24 @@ use crate::sys::calendar::{self, Date};
 use crate::sys::fs::{survey, Kind};
 use crate::sys::path::Root;
 
-/// Bytes of all configuration.
+/// Maximum total size of a configuration deployment.
 const LARGEST_CONFIGURATION: u64 = 32 << 20;
 
-/// See the module.
+/// A scanned image or configuration that is ready to be signed and uploaded.
 pub struct Parcel {
-    /// With the owners that the files have here.
+    /// The image layout with the local file owners, before ID mapping.
     layout: Layout,
-    /// Of configuration.
+    /// The top-level directories of a configuration. Empty for an image.
     directories: Vec<String>,
-    /// The line of a `.sig` beside the image, which is about these owners.
+    /// The content of an existing `.sig` file next to the image. It covers the unmapped file owners.
     signature: Option<String>,
     sign_key: Option<PrivateKey>,
-    /// Once it has a name it keeps it, whichever machine takes it.
+    /// The version name. Once chosen, it stays the same if the upload moves to another node.
     version: Option<String>,
 }
 
 impl Parcel {
-    /// Reads everything. Errors name the file.
+    /// Scans the files to deploy. Error messages include the path.
     pub fn new(of: &Deployment) -> Result<Parcel, String> {
         let sign_key = of.sign_key.as_deref().map(read_key).transpose()?;
         let fail = |why: &dyn std::fmt::Display| format!("{}: {why}", of.path.display());
@@ -60,7 +61,7 @@ impl Parcel {
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
             ));
         } else if is_configuration {
-            // It is root's, whoever has checked it out, when, and with which umask.
+            // Configuration belongs to root and must not depend on the user, time or umask of the checkout.
             layout = layout.with_attributes(|file| {
                 *file = Attributes {
                     mode: file.mode & 0o755,
@@ -81,7 +82,7 @@ impl Parcel {
         })
     }
 
-    /// The configuration directories that will be sent.
+    /// Returns the configuration directories that will be sent.
     pub fn directories(&self) -> &[String] {
         &self.directories
     }
@@ -98,7 +99,9 @@ impl Parcel {
         Ok(())
     }
 
-    /// Record and description for a machine. Errors: it would not take them.
+    /// Builds the signed manifest and the image layout for the node that sent `preflight`.
+    ///
+    /// Fails if that node would reject them.
     pub fn address(
         &mut self,
         of: &Deployment,
@@ -138,11 +141,12 @@ impl Parcel {
         variables.extend(is_image.then(|| ("image".into(), image.name.clone().into())));
         let images = vec![image];
         let newest = terms.newest.as_ref();
-        // Two in one second have an order, too.
+        // Keep signing times strictly increasing, so that two deployments within one second are ordered.
         let signed = calendar::now()
             .unsigned_abs()
             .max(newest.map_or(0, |newest| newest.signed + 1));
-        // Configuration may have been changed by hand since.
+        // Only an unchanged image reuses the newest version name. Configuration may have been edited on the
+        // nodes since it was deployed.
         let same =
             newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
         let version = self
@@ -193,7 +197,8 @@ fn image(path: &Path) -> io::Result<Description> {
     describe(&root, &|uid, gid| (uid, gid))
 }
 
-/// The directories in a directory; a README or `.git` beside them is none of the machines' business.
+/// Scans the subdirectories of `path` and adds their names to `names`. Other entries, such as a README or
+/// `.git`, are not deployed.
 fn configuration(path: &Path, names: &mut Vec<String>) -> io::Result<Description> {
     let root = Root::open(path)?;
     for entry in root.read_dir(".")? {
@@ -236,7 +241,7 @@ fn version(now: u64) -> String {
     format!("v{day}.{time}.{millis:03}")
 }
 
-/// The line beside an image that `lithos_crypt sign` has written, if there is one.
+/// Reads the `.sig` file that `lithos_crypt sign` writes next to an image, if it exists.
 fn signature_of(image: &Path) -> Result<Option<String>, String> {
     let path = std::path::absolute(image).unwrap_or(image.into());
     let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -1,4 +1,4 @@
-//! What is sent, on a terminal with a bar that moves.
+//! Shows an upload progress bar when stderr is a terminal.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -7,10 +7,10 @@ use crate::cli::output::{complain, replace_line};
 use crate::cli::units::{seconds, size};
 use crate::sys::{monotonic, tty};
 
-/// Width of the bar.
+/// Width of the progress bar in characters.
 const BAR: usize = 20;
 
-/// The line of the bar ends when it is dropped.
+/// A progress bar for an upload. Dropping it ends the terminal line.
 pub struct Progress {
     total: u64,
     sent: u64,
@@ -19,7 +19,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// For so many bytes.
+    /// Creates a progress bar for an upload of `total` bytes.
     pub fn new(total: u64) -> Progress {
         Progress {
             total,
@@ -29,7 +29,7 @@ impl Progress {
         }
     }
 
-    /// So many more have arrived.
+    /// Adds `bytes` to the uploaded amount and redraws the bar.
     pub fn add(&mut self, bytes: u64) {
         self.sent = self.total.min(self.sent + bytes);
         if !self.is_live || bytes == 0 {

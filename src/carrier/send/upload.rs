@@ -1,4 +1,4 @@
-//! The requests that bring a version to one machine, the entry.
+//! Uploads a release to one node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,46 +21,47 @@ use crate::image::layout::{digest, Layout};
 use crate::secrets::PrivateKey;
 use crate::sys::{calendar, monotonic};
 
-/// The entry answers within so long, milliseconds.
+/// Time without data from the node after which a request fails.
 const SILENCE: u64 = 10_000;
-/// Requests with blocks at a time.
+/// Maximum number of concurrent block uploads.
 const AT_ONCE: usize = 3;
-/// Bytes of the first ones. Later ones have what travels in half a second, so that a slow line is not taken for a dead one.
+/// Size of the first batches. Later batches are sized to take half a second, so that a slow link does not
+/// cause timeouts.
 const FIRST: u64 = 64 << 10;
-/// So often it may ask for the same again.
+/// Maximum number of times that the node may report missing data before the upload fails.
 const ROUNDS: usize = 5;
-/// Before it is asked again whether it has compared the image with what it has.
+/// Polling interval while the node searches its existing images for reusable blocks.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a machine did not take it.
+/// The reason why a deployment through one node failed.
 pub enum Failure {
-    /// It may come back, and another one may do.
+    /// The node did not respond. A retry or another node may succeed.
     Silent(String),
-    /// Another one may do.
+    /// This node cannot accept the release, but another node may.
     NotHere(String),
-    /// None will.
+    /// The deployment would fail on every node.
     Refused(String),
 }
 
-/// See the module.
+/// A client that sends signed, rate-limited deployment requests to one node.
 pub struct Entry<'a> {
     address: SocketAddr,
     key: &'a PrivateKey,
     remote: Remote,
     rate: Option<u64>,
     pace: Pace,
-    /// The entry has asked for a pause until then.
+    /// Time until which the node has asked the client to wait.
     paused: u64,
-    /// Since when bodies are on their way, and their bytes.
+    /// Start time and body size of each upload request in flight.
     sending: BTreeMap<CallId, (u64, u64)>,
-    /// Bytes of the next request.
+    /// Size of the next batch in bytes.
     piece: usize,
-    /// When it has answered last.
+    /// Time of the node's last response.
     pub heard: u64,
 }
 
 impl<'a> Entry<'a> {
-    /// `rate`: bytes a second, if there is a limit.
+    /// Creates a client for the node at `address`. `rate` is the upload limit in bytes per second.
     pub fn new(address: SocketAddr, key: &'a PrivateKey, rate: Option<u64>) -> Result<Entry<'a>, String> {
         Ok(Entry {
             address,
@@ -75,7 +76,7 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// What it tells at a path.
+    /// Sends a GET request for `path` and decodes the JSON response.
     pub fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, Failure> {
         self.ask(Method::Get, path, Vec::new())
     }
@@ -121,7 +122,7 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// Begins to send a body, when both rates let it.
+    /// Waits until the client's and the node's rate limits allow it, then starts a PUT request.
     fn put(&mut self, path: &str, body: Vec<u8>) {
         let now = monotonic::millis();
         let at = self.paused.max(now + self.pace.pause(now));
@@ -134,7 +135,8 @@ impl<'a> Entry<'a> {
         );
     }
 
-    /// Waits until no more than so many bodies are on their way. Returns the bytes that have arrived.
+    /// Waits until at most `max_in_flight` uploads are pending. Returns the number of bytes acknowledged in
+    /// the meantime.
     fn drain(&mut self, left: usize) -> Result<u64, Failure> {
         let mut arrived = 0;
         while self.sending.len() > left {
@@ -150,7 +152,9 @@ impl<'a> Entry<'a> {
         Ok(arrived)
     }
 
-    /// So that the line is never idle. Who waits for a rate sends nothing meanwhile, and so has none on its way.
+    /// Returns the number of uploads that may stay in flight to keep the link busy.
+    ///
+    /// Under a rate limit it is zero, because no data is sent while the client sleeps.
     fn window(&self) -> usize {
         match self.rate.is_some() || self.paused > self.heard {
             true => 0,
@@ -158,8 +162,10 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Sends what it lacks of a version whose image is at a path. `machine`: its name, if that is to be told. False: it lacked
-    /// nothing.
+    /// Uploads the parts of `release` that the node lacks, reading the image from `path`. Returns `false` if
+    /// nothing was missing.
+    ///
+    /// If `node_name` is given, a summary of the upload is printed.
     pub fn send(
         &mut self,
         record: &Record,

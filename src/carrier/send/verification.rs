@@ -5,22 +5,22 @@ use crate::carrier::lines::Activation;
 use crate::carrier::record::Said;
 use crate::carrier::told::Course;
 
-/// Time for a leader to be elected and to report.
+/// Time allowed for a leader to be elected and to send its report.
 const LEADER_TIMEOUT_MS: u64 = 20_000;
-/// Time for roles to be applied. Rendering one role may take 180 s.
+/// Time allowed for all roles to be applied. Rendering one role may take up to 180 seconds.
 const APPLY_TIMEOUT_MS: u64 = 200_000;
 
-/// Lines to print and the exit code.
+/// The lines to print and the exit code of a finished verification.
 type Verdict = (Vec<String>, i32);
 
-/// The checks of one configuration deployment.
+/// Verifies that a deployed configuration has taken effect on all nodes.
 #[derive(Debug)]
 pub struct Verification {
     version: String,
     directories: Vec<String>,
     /// Whether this deployment removes or changes a key file on the node that receives the upload.
     changes_keys: bool,
-    /// When `--wait` ends; `None` for `--wait 0`.
+    /// Time at which `--wait` expires. `None` for `--wait 0`.
     deadline: Option<u64>,
     installed_at: Option<u64>,
 }
@@ -36,9 +36,10 @@ impl Verification {
         }
     }
 
-    /// Judges a status in which all reachable nodes have installed the files. `success` is printed only if all checks pass.
+    /// Evaluates a status in which all reachable nodes have installed the files. The `success` lines are
+    /// returned only if all checks pass.
     ///
-    /// Returns `None` while the outcome is open.
+    /// Returns `None` while the result is undecided.
     pub fn step(&mut self, course: &Course, success: Vec<String>, now: u64) -> Option<Verdict> {
         let waited = now - *self.installed_at.get_or_insert(now);
         let mut unrevoked = self.unrevoked_keys(course);
@@ -172,7 +173,8 @@ mod tests {
     use crate::carrier::record::tests::said;
     use crate::carrier::told::Machine;
 
-    /// The leader alpha and the follower beta have applied the configuration; then `change` modifies beta's report.
+    /// Returns a status in which the leader alpha and the follower beta have applied the configuration.
+    /// `change` modifies beta's report.
     fn course(change: impl Fn(&mut Activation)) -> Course {
         let mut beta = Activation {
             version: "v2".into(),
@@ -199,7 +201,7 @@ mod tests {
         }
     }
 
-    /// The output and exit code after `course` has lasted for `waited` milliseconds.
+    /// Returns the output and the exit code after `status` has lasted for `waited` milliseconds.
     fn verdict(course: &Course, waited: u64) -> Option<(String, i32)> {
         let mut said = said("v2");
         said.directories = vec!["keys".into(), "scheduler".into()];

@@ -1,5 +1,8 @@
-//! An image while it is put together: `IMAGE-DIR/.carry.NAME`, which becomes `IMAGE-DIR/NAME` when everything in it is what its
-//! description says. Before that nothing else can enter it, and nothing of it counts that has not been read again.
+//! Assembles an image from its blocks in `IMAGE-DIR/.carry.NAME`.
+//!
+//! The directory is renamed to `IMAGE-DIR/NAME` once its content matches the image index. Until then, other
+//! users cannot enter it. Data that is already on disk is used only after it has been read and verified
+//! again.
 
 mod room;
 
@@ -27,25 +30,25 @@ use crate::sys::fs::{replace, Time};
 use crate::sys::monotonic;
 use crate::sys::path::Root;
 
-/// Begins the names of unfinished images; `lithos_clean` and lithos pass over such names.
+/// Name prefix of partial images. lithos and `lithos_clean` ignore entries with this prefix.
 const UNFINISHED: &str = ".carry.";
-/// How long [`Building::search`] takes at a time, milliseconds: others wait meanwhile.
+/// Time budget of one call to `ImageAssembly::search_local_blocks`, which blocks the event loop.
 const SLICE: u64 = 50;
 
-/// An image that is complete and whose description is known: what is in it need not travel.
+/// A complete local image whose files and blocks a new image can reuse instead of downloading them.
 #[derive(Debug, Clone)]
 pub struct Other {
-    /// Of its directory, or file.
+    /// The name of the image's directory or file.
     pub name: String,
-    /// What is in it.
+    /// The image's files and blocks.
     pub layout: Rc<Layout>,
 }
 
-/// See the module.
+/// An image that is being assembled from reused and downloaded blocks.
 #[derive(Debug)]
 pub struct Building {
     layout: Rc<Layout>,
-    /// The directory of images.
+    /// The directory that contains the application's images.
     images: Root,
     dir: Root,
     image: Image,
@@ -55,21 +58,21 @@ pub struct Building {
     search: Option<Search>,
 }
 
-/// What other images have, and the next entry to be looked for.
+/// The state of the search for files and blocks that can be reused from existing images.
 #[derive(Debug)]
 struct Search {
     next: usize,
-    /// By all that is said of a file.
+    /// Paths of existing files, indexed by size, content digest and attributes.
     files: HashMap<Likeness, Rc<Path>>,
-    /// By digest: the path of the file, and where in it.
+    /// The file path and offset of each existing block, indexed by digest.
     blocks: HashMap<[u8; 32], (Rc<Path>, u64)>,
 }
 
 impl Building {
-    /// Begins an image in a directory, or goes on with what is there of it. Blocks count only when [`Building::search`] has looked at
-    /// everything.
+    /// Starts or resumes assembling `image` in the directory `images`.
     ///
-    /// Errors: one line that names the image.
+    /// The set of missing blocks is only accurate after `search_local_blocks` has finished. Error messages
+    /// are one line and name the image.
     pub fn begin(
         images: &Path,
         image: &Image,
@@ -101,12 +104,12 @@ impl Building {
         Ok(building)
     }
 
-    /// What it will be.
+    /// Returns the layout of the image being assembled.
     pub fn layout(&self) -> Rc<Layout> {
         Rc::clone(&self.layout)
     }
 
-    /// Where it grows.
+    /// Returns the path of the temporary directory.
     pub fn path(&self) -> PathBuf {
         self.images.path().join(self.temporary())
     }
@@ -126,10 +129,11 @@ impl Building {
         Ok(())
     }
 
-    /// Looks for some of the files in what is here already: half of this image from before, and other images. All of it is read
-    /// and compared, so that damage does not spread. True: everything has been looked at.
+    /// Searches a previous partial download and the base images for reusable data, for one time slice.
+    /// Returns `true` when the search is complete.
     ///
-    /// Errors: the disk does not let it be written.
+    /// All reused data is read and verified, so that corruption does not spread to the new image. Fails on a
+    /// write error.
     pub fn search(&mut self) -> Result<bool, String> {
         let Some(mut search) = self.search.take() else {
             return Ok(true);
@@ -157,7 +161,7 @@ impl Building {
             for number in numbers.clone() {
                 self.count(number, self.is_in(&file, number));
             }
-            // A file of two images must not be written to.
+            // Never write to a file that is hard-linked into another image.
             let is_shared = at::fstat(file.as_fd())?.nlink > 1;
             if is_shared && !self.has_all(numbers.clone()) {
                 self.dir.unlink(&entry.path)?;
@@ -187,7 +191,7 @@ impl Building {
         Ok(())
     }
 
-    /// Gives a file of another image a second name here.
+    /// Hard-links a file of another image into this image.
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         match self.dir.unlink(to) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -217,7 +221,7 @@ impl Building {
         Ok(())
     }
 
-    /// Everything that was here has been looked at.
+    /// Returns whether the search for reusable local data has finished.
     pub fn is_searched(&self) -> bool {
         self.search.is_none()
     }
@@ -237,31 +241,33 @@ impl Building {
         }
     }
 
-    /// Whether a block is here.
+    /// Returns whether block `number` is on disk and verified.
     pub fn has(&self, number: usize) -> bool {
         self.have.get(number) == Some(&true)
     }
 
-    /// Numbers of blocks that are not here.
+    /// Returns the numbers of the missing blocks.
     pub fn missing(&self) -> impl Iterator<Item = usize> + '_ {
         let all = self.have.iter().enumerate();
         all.filter(|(_, have)| !**have).map(|(number, _)| number)
     }
 
-    /// How many blocks are not here.
+    /// Returns the number of missing blocks.
     pub fn left(&self) -> usize {
         self.left
     }
 
-    /// What is here, from 0 to 1.
+    /// Returns the fraction of blocks that are present, from 0 to 1.
     pub fn part(&self) -> f64 {
         let all = self.have.len().max(1) as f64;
         (all - self.left as f64) / all
     }
 
-    /// Writes blocks with the line of their numbers before them. False: some are wrong, and none of them counts.
+    /// Writes a batch of blocks that starts with a line of block numbers. If any block is invalid, discards
+    /// the batch and returns `false`.
     ///
-    /// Errors: one line that names the image; the disk does not take them, or others have filled it meanwhile.
+    /// Fails on a write error, or if the disk has filled up since the assembly started. Error messages are
+    /// one line and name the image.
     pub fn take(&mut self, body: &[u8]) -> Result<bool, String> {
         let Some(blocks) = checked(&self.layout, body) else {
             return Ok(false);
@@ -287,7 +293,7 @@ impl Building {
         Ok(())
     }
 
-    /// Whether a file has a block in its place.
+    /// Returns whether `file` contains block `number` at the expected offset.
     fn is_in(&self, file: &File, number: usize) -> bool {
         self.layout.place(number).is_some_and(|place| {
             let mut block = vec![0; place.length];
@@ -295,10 +301,10 @@ impl Building {
         })
     }
 
-    /// Gives everything its links, owners, modes and times, compares all of it with the description, and puts it in place.
-    /// An image that is there already stays.
+    /// Creates the symlinks, sets owners, modes and timestamps, verifies the whole image and moves it to its
+    /// final path.
     ///
-    /// Errors: one line that names the image.
+    /// An existing image with the same name is kept. Error messages are one line and name the image.
     pub fn finish(&mut self) -> Result<(), String> {
         let name = &self.image.name;
         let fail = |what: &str, e: io::Error| format!("{name}: {what}: {e}");
@@ -342,7 +348,7 @@ impl Building {
             false => self.temporary(),
         };
         match self.images.rename_new(whole, &self.image.name) {
-            // Names have the content in them: it is the same image, copied by hand.
+            // The name includes the content digest, so the existing image is a manual copy of the same image.
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
             renamed => renamed?,
         }
@@ -350,7 +356,7 @@ impl Building {
         top.sync_all()
     }
 
-    /// Removes what is there of it.
+    /// Removes the temporary directory.
     pub fn abandon(&self) {
         if let Err(e) = self.images.remove_all(self.temporary()) {
             log::warn!(
@@ -362,7 +368,8 @@ impl Building {
     }
 }
 
-/// The blocks of a body by their numbers, if all are what the description says.
+/// Splits a batch into numbered blocks. Returns `None` if it is malformed or a block does not match its
+/// digest.
 fn checked<'a>(layout: &Layout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
     let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')?);
     let numbers = numbers::read(std::str::from_utf8(line).ok()?, layout.blocks())?;
@@ -377,7 +384,7 @@ fn checked<'a>(layout: &Layout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>
     (rest.is_empty() && !blocks.is_empty()).then_some(blocks)
 }
 
-/// Half images in a directory, by name.
+/// Returns the name and path of each partial image in the directory `images`.
 pub fn unfinished(images: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(images).into_iter().flatten().flatten();
     let half = |entry: fs::DirEntry| {
@@ -389,7 +396,7 @@ pub fn unfinished(images: &Path) -> Vec<(String, PathBuf)> {
     entries.filter_map(half).collect()
 }
 
-/// Whether its signature is beside an image, if it has one.
+/// Returns whether the `.sig` file next to `image` matches its signature. Always true for an unsigned image.
 pub fn is_signed(images: &Path, image: &Image) -> bool {
     let there = || fs::read_to_string(images.join(format!("{}.sig", image.name))).unwrap_or_default();
     image
@@ -398,7 +405,7 @@ pub fn is_signed(images: &Path, image: &Image) -> bool {
         .is_none_or(|signature| there().trim_end() == signature.trim_end())
 }
 
-/// Puts it there.
+/// Writes the `.sig` file next to `image` if the image has a signature.
 pub fn sign(images: &Path, image: &Image) -> io::Result<()> {
     let file = images.join(format!("{}.sig", image.name));
     let line = image
@@ -436,7 +443,9 @@ impl Search {
     }
 }
 
-/// Owners before modes, which they take bits from, and before capabilities, which they take away.
+/// Creates `entry` if it is a symlink, and applies its metadata.
+///
+/// The owner is set first, because `chown` clears the setuid and setgid bits and file capabilities.
 fn dress(dir: &Root, entry: &Entry) -> io::Result<()> {
     let (path, a) = (&entry.path, &entry.attributes);
     if let What::Link(text) = &entry.what {
@@ -449,7 +458,7 @@ fn dress(dir: &Root, entry: &Entry) -> io::Result<()> {
         }
     }
     let stat = dir.lstat(path)?;
-    // Another image has this file, too, with the same attributes.
+    // The file is hard-linked from another image and already has the same attributes.
     if entry.what != What::Dir && stat.nlink > 1 {
         return Ok(());
     }

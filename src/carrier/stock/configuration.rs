@@ -1,7 +1,8 @@
-//! Configuration that has arrived, as an image, replaces directories of this machine.
+//! Installs configuration, which is transferred as an image, by replacing directories on this node.
 //!
-//! For each directory the newest record counts that has it and that an owner of this machine has signed. A directory is written
-//! beside its place and exchanged with it in one step; the former one stays as `.NAME.former`.
+//! Each directory comes from the newest release that contains it and is signed by one of this node's owners.
+//! The new directory is written next to the target and then swapped with it atomically. The previous
+//! directory is kept as `.NAME.former`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +24,10 @@ use crate::sys::calendar;
 use crate::sys::fs::{copy_tree, CopyOptions, Time};
 use crate::sys::path::Root;
 
-/// Who may do something comes before what they do, and the scheduler after all that it names.
+/// Returns a directory's position in the installation order.
+///
+/// Keys and sandboxes come first because they grant permissions. The scheduler comes last because it refers
+/// to the other directories.
 fn rank(name: &str) -> usize {
     match name {
         "keys" => 0,
@@ -33,7 +37,8 @@ fn rank(name: &str) -> usize {
     }
 }
 
-/// By the name of a directory of this machine the record that counts for it.
+/// Returns the release that provides each of this node's configuration directories, indexed by directory
+/// name.
 pub fn counting(versions: &Versions, rules: &Rules) -> BTreeMap<String, Rc<Record>> {
     let mut found = BTreeMap::new();
     for record in versions.of(CONFIGURATION) {
@@ -48,18 +53,19 @@ pub fn counting(versions: &Versions, rules: &Rules) -> BTreeMap<String, Rc<Recor
     found
 }
 
-/// See the module.
+/// Installs received configuration directories and records their versions.
 #[derive(Debug)]
 pub struct Installer {
     file: PathBuf,
-    /// By directory the [age](Record::age) of the record that it is from. Nothing older replaces it.
+    /// Signing time and version of the release that each directory was installed from. An older release never
+    /// replaces it.
     installed: BTreeMap<String, (u64, String)>,
-    /// What is wrong, and when it is tried again.
+    /// The last installation error and the time of the next attempt.
     trouble: Option<(String, u64)>,
 }
 
 impl Installer {
-    /// Remembers in a file what it has done.
+    /// Creates an installer that persists its state in `file`.
     pub fn open(file: &Path) -> Installer {
         Installer {
             file: file.into(),
@@ -78,7 +84,8 @@ impl Installer {
         due
     }
 
-    /// Puts in place what is new, as soon as all of it is here. True: something has changed.
+    /// Installs the new configuration directories once all of them are downloaded. Returns whether it
+    /// attempted an installation.
     pub fn turn(&mut self, stock: &Stock, rules: &Rules, now: u64) -> bool {
         self.trouble.take_if(|(_, again)| *again <= now);
         let due = self.due(stock);
@@ -96,7 +103,7 @@ impl Installer {
         true
     }
 
-    /// The newest configuration that this machine knows, and whether it is in force.
+    /// Returns the newest configuration version known to this node and its installation state.
     pub fn running(&self, stock: &Stock) -> Option<Running> {
         let version = stock.versions.of(CONFIGURATION).first()?.said.version.clone();
         let state = match &self.trouble {
@@ -111,12 +118,12 @@ impl Installer {
         })
     }
 
-    /// Why something is not in place.
+    /// Returns the error of the last failed installation.
     pub fn error(&self) -> Option<&String> {
         self.trouble.as_ref().map(|(why, _)| why)
     }
 
-    /// When that is tried again.
+    /// Returns the time at which a failed installation is retried.
     pub fn deadline(&self) -> Option<u64> {
         self.trouble.as_ref().map(|(_, again)| *again)
     }
@@ -136,7 +143,7 @@ fn install(stock: &Stock, rules: &Rules, name: &str, record: &Record) -> Result<
     replaceable(name, target, images.iter().map(PathBuf::as_path))?;
     let wanted = listing::below(&layout, name.as_ref());
     if listing::of(&from.join(name))?.as_ref() != Some(&wanted) {
-        // Without it, it comes again.
+        // Removing the modified copy causes it to be downloaded again.
         let _ = crate::sys::fs::remove_tree(&from);
         return Err(format!(
             "{} was modified on disk after it was received; it is discarded and fetched again",
@@ -163,7 +170,7 @@ fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
     let (parent, dir) = (Root::open(above)?, std::fs::File::open(above)?);
     let [new, former] = ["new", "former"].map(|end| format!(".{}.{end}", last.to_string_lossy()));
     parent.remove_all(&new)?;
-    // Programs find out by the time that a file is another one.
+    // Use the current time, because programs detect changed files by their modification time.
     let times = Some(Time {
         sec: calendar::now(),
         nsec: 0,
@@ -183,7 +190,7 @@ fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
     match renameat2(&dir, &*new, &dir, last, RenameFlags::RENAME_EXCHANGE) {
         Ok(()) => parent.rename(&new, &former)?,
         Err(Errno::ENOENT) => parent.rename(&new, last)?,
-        // A file system that cannot exchange has no directory for a moment.
+        // The file system does not support `RENAME_EXCHANGE`, so the directory is briefly missing.
         Err(Errno::EINVAL | Errno::ENOSYS) => {
             parent.rename(last, &former)?;
             parent.rename(&new, last)?;

@@ -1,14 +1,17 @@
-//! How often this machine has given which blocks of an image to others. It gives those first that it has given least: what only it has
-//! spreads at once, and others pass on the rest.
+//! Counts how often this node has sent each block of an image.
+//!
+//! The least-sent blocks go first. Blocks that only this node has then spread quickly, and peers forward the
+//! rest.
 
 use crate::carrier::exchange::STRIPE;
 
-/// By the number of a block.
+/// The number of times that each block was sent, indexed by block number.
 #[derive(Debug, Default)]
 pub struct Given(Vec<u8>);
 
 impl Given {
-    /// The place among some blocks at which a run of the least given ones begins. `chance` chooses among several.
+    /// Returns the index in `numbers` at which a run of least-sent blocks starts. `random_seed` selects one
+    /// of the runs.
     pub fn least(&self, numbers: &[usize], chance: usize) -> Option<usize> {
         let times = |number: &usize| self.0.get(*number).copied().unwrap_or(0);
         let least = numbers.iter().map(times).min()?;
@@ -22,7 +25,7 @@ impl Given {
         begins.get(chance.checked_rem(begins.len())?).copied()
     }
 
-    /// These are given now.
+    /// Increments the count of each block in `numbers`.
     pub fn count(&mut self, numbers: &[usize]) {
         let end = numbers.iter().max().map_or(0, |last| last + 1);
         self.0.resize(self.0.len().max(end), 0);

@@ -1,4 +1,4 @@
-//! An image that some version names, and how much of it is on this machine.
+//! Tracks the local state of one image that a release refers to.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -10,35 +10,35 @@ use super::AGAIN;
 use crate::carrier::record::Record;
 use crate::carrier::sandbox::Sandbox;
 
-/// How far an image is here.
+/// The download state of an image on this node.
 #[derive(Debug)]
 pub enum State {
-    /// A version names it.
+    /// A release refers to the image, but the download has not started.
     Known,
-    /// Its blocks come.
+    /// The image is being assembled from blocks.
     Building(Box<Building>),
-    /// All of it is in place.
+    /// The image is complete and installed in its directory.
     There,
 }
 
-/// See the module.
+/// An image in the local store, with its download state.
 #[derive(Debug)]
 pub struct Image {
-    /// The newest one that names it.
+    /// The newest release that uses the image.
     pub record: Rc<Record>,
-    /// The directory that it belongs into; none: it does not belong here.
+    /// The directory that stores the image. `None` if this node does not accept the application.
     pub dir: Option<PathBuf>,
     pub is_described: bool,
     pub state: State,
-    /// Why it cannot be had now, and when it is tried again.
+    /// The error that prevents storing the image, and the time of the next attempt.
     pub trouble: Option<(String, u64)>,
-    /// That is logged once.
+    /// Whether a failure has been logged. Only the first failure is logged.
     has_failed: bool,
     pub is_wanted: bool,
-    /// When it was wanted first, or got a block last.
+    /// Time at which the image became wanted or last received a block.
     pub moved: u64,
     pub given: Given,
-    /// When it was last sent to this machine from outside.
+    /// Time of the last upload request for the image from a deployment client.
     pub offered: Option<u64>,
 }
 
@@ -58,7 +58,9 @@ impl Image {
         }
     }
 
-    /// Finds out what is on the disk: others remove images, and copy them there. `sandbox`: none if it does not belong here.
+    /// Updates the state from the disk, because other programs may remove or copy images.
+    ///
+    /// `sandbox` is `None` if this node does not accept the application.
     pub fn look(&mut self, name: &str, sandbox: Option<&Sandbox>, layouts: &Layouts, now: u64) {
         let dir = sandbox.map(|sandbox| sandbox.images.clone());
         let is_there = dir.as_ref().is_some_and(|dir| dir.join(name).exists());
@@ -74,7 +76,8 @@ impl Image {
             return;
         };
         (self.state, self.offered) = (State::There, None);
-        // The same content may have been deployed again, with a signature that the sandbox asks for by now.
+        // The same content may have been deployed again with a signature that the sandbox has started to
+        // require.
         let image = self.record.image();
         let is_permitted = || {
             layouts
@@ -89,7 +92,8 @@ impl Image {
     pub fn part(&self) -> f64 {
         match &self.state {
             State::Known => 0.0,
-            // A machine with a single block can give it. Tenths, so that others hear of it ten times and not a thousand.
+            // Report at least 0.01, because a node with one block can already serve it. Round down to tenths
+            // to limit the number of announcements.
             State::Building(building) => match building.part() {
                 0.0 => 0.0,
                 part => ((part * 10.0).floor() / 10.0).clamp(0.01, 0.99),
@@ -110,7 +114,7 @@ impl Image {
         self.is_wanted && self.trouble.is_none() && !self.is_there()
     }
 
-    /// Gives back the room that it has taken.
+    /// Records a failure, frees the disk space of the partial image and schedules a retry.
     pub fn fail(&mut self, why: String, now: u64) {
         if let State::Building(building) = std::mem::replace(&mut self.state, State::Known) {
             building.abandon();

@@ -1,5 +1,8 @@
-//! Which images stay. Their names are written beside them, where `lithos_clean` finds them also when an operator runs it; it is
-//! asked to remove the others, and spares what lithos needs. Images that were not deployed are left alone.
+//! Decides which images to retain, and runs `lithos_clean` to remove the rest.
+//!
+//! The names of the retained images are written to a file in each image directory, so `lithos_clean` also
+//! respects them when an operator runs it. `lithos_clean` never removes images that lithos uses. Images that
+//! were not deployed through verwalter are not touched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,37 +17,39 @@ use crate::daemon::program;
 use crate::image::NEEDED;
 use crate::sys::fs::replace;
 
-/// A version is good when it has run for so long, milliseconds.
+/// Time for which a version must run before it counts as known good.
 const PROVED: u64 = 10_000;
-/// Good ones that stay: the last one may yet turn out to be bad.
+/// Number of known good images retained per application. The latest one may still turn out to be faulty.
 const GOOD: usize = 2;
-/// An image that lithos or a backup holds is looked at again after so long.
+/// Interval between checks of images that are retained only for lithos or a schedule backup.
 const AGAIN: u64 = 3_600_000;
-/// How often it is asked whether `lithos_clean` has ended.
+/// Interval between checks of whether `lithos_clean` has exited.
 const LOOK: u64 = 200;
 
-/// See the module.
+/// Tracks which images must be retained and triggers the removal of the others.
 #[derive(Debug)]
 pub struct Keeping {
     file: PathBuf,
-    /// By application the images that ran well last, the last one first.
+    /// The last known good images of each application, most recent first.
     good: BTreeMap<String, Vec<String>>,
-    /// Images that run and are not among these, by application, and since when.
+    /// For each application, the running image that is not yet known good and the time at which it started
+    /// running.
     trials: BTreeMap<String, (String, u64)>,
-    /// Why images stay, by name.
+    /// The retention reason of each image, indexed by image name.
     reasons: BTreeMap<String, Retention>,
-    /// What the lists were written for: by directory the images that stay, and those that may go.
+    /// The retained and removable images at the time of the last cleanup.
     listed: Lists,
     cleaner: Option<Child>,
-    /// When to look again though nothing has changed.
+    /// Time of the next check if nothing changes before then.
     again: Option<u64>,
     error: Option<String>,
 }
 
+/// The retained and the removable image names of each image directory.
 type Lists = BTreeMap<PathBuf, (BTreeSet<String>, BTreeSet<String>)>;
 
 impl Keeping {
-    /// Remembers the good ones in a file.
+    /// Creates a tracker that persists the known good images in `file`.
     pub fn open(file: &Path) -> Keeping {
         Keeping {
             file: file.into(),
@@ -58,7 +63,7 @@ impl Keeping {
         }
     }
 
-    /// Takes note of what runs here, by application.
+    /// Updates the known good images from the version of each application that is active on this node.
     pub fn watch(&mut self, stock: &Stock, runs: &BTreeMap<String, Running>, now: u64) {
         let mut trials = BTreeMap::new();
         for (application, running) in runs.iter().filter(|(_, running)| running.state == State::Runs) {
@@ -88,7 +93,9 @@ impl Keeping {
         self.trials = trials;
     }
 
-    /// Writes the lists anew if they have changed, and has removed what is on none. True: images may have gone.
+    /// Rewrites the retention lists if they have changed, and starts removing unlisted images.
+    ///
+    /// Returns `true` if `lithos_clean` has exited, so images may have been removed.
     pub fn turn(&mut self, stock: &Stock, rules: &Rules, scheduled: &Scheduled, now: u64) -> bool {
         let has_ended = self.reap(now);
         let mut reasons = self.reasons_now(stock, rules);
@@ -196,7 +203,7 @@ impl Keeping {
         Ok(())
     }
 
-    /// Why an image that is here stays.
+    /// Returns the reason why a locally stored image is retained.
     pub fn reason(&self, image: &str) -> Retention {
         self.reasons
             .get(image)
@@ -204,12 +211,13 @@ impl Keeping {
             .unwrap_or(Retention::UsedByLithos)
     }
 
-    /// Why nothing is removed.
+    /// Returns the error that prevents the removal of old images.
     pub fn error(&self) -> Option<&String> {
         self.error.as_ref()
     }
 
-    /// When to call [`Keeping::watch`] and [`Keeping::turn`] though nothing has happened.
+    /// Returns the time at which `update_known_good` and `collect_garbage` must be called even if no event
+    /// occurs.
     pub fn deadline(&self) -> Option<u64> {
         self.trials
             .values()

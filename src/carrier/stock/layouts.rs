@@ -1,4 +1,4 @@
-//! The descriptions of images: `STORAGE/carry/index/IMAGE`. Only the last few are in memory.
+//! Stores image indexes in `STORAGE/carry/index/IMAGE` and caches the most recently used ones in memory.
 
 use std::cell::RefCell;
 use std::fs;
@@ -9,19 +9,19 @@ use crate::carrier::record::Image;
 use crate::image::layout::Layout;
 use crate::sys::fs::replace;
 
-/// So many; one takes about a hundredth of its image.
+/// Number of indexes cached in memory. An index takes about 1% of the size of its image.
 const IN_MEMORY: usize = 3;
 
-/// See the module.
+/// The on-disk store of image indexes, with a small LRU cache.
 #[derive(Debug)]
 pub struct Layouts {
     dir: PathBuf,
-    /// The one that was used last comes last.
+    /// Cached indexes, with the most recently used one last.
     recent: RefCell<Vec<Rc<Layout>>>,
 }
 
 impl Layouts {
-    /// Those in a directory.
+    /// Creates a store for the indexes in `dir`.
     pub fn new(dir: &Path) -> Layouts {
         Layouts {
             dir: dir.into(),
@@ -29,17 +29,17 @@ impl Layouts {
         }
     }
 
-    /// Whether one is on the disk.
+    /// Returns whether the index of `image` is on disk.
     pub fn has(&self, image: &Image) -> bool {
         self.dir.join(&image.name).exists()
     }
 
-    /// Both texts.
+    /// Returns the serialized index of `image`, including the file attributes.
     pub fn texts(&self, image: &Image) -> Option<String> {
         fs::read_to_string(self.dir.join(&image.name)).ok()
     }
 
-    /// One that is damaged is removed, and so comes again.
+    /// Returns the parsed index of `image`. A corrupt index is deleted, so that it is downloaded again.
     pub fn get(&self, image: &Image) -> Option<Rc<Layout>> {
         let mut recent = self.recent.borrow_mut();
         let layout = match recent.iter().position(|layout| layout.id == image.id) {
@@ -59,7 +59,7 @@ impl Layouts {
         Some(layout)
     }
 
-    /// Errors: it cannot be kept on the disk.
+    /// Writes the index of `image` to disk.
     pub fn add(&self, image: &Image, layout: &Layout) -> Result<(), String> {
         let path = self.dir.join(&image.name);
         let texts = layout.description();
@@ -67,12 +67,12 @@ impl Layouts {
             .map_err(|e| format!("{}: {e}", path.display()))
     }
 
-    /// Empties the memory.
+    /// Drops all indexes from the in-memory cache.
     pub fn forget(&self) {
         self.recent.take();
     }
 
-    /// What is left of it costs room, no more.
+    /// Deletes the index of `image`. Errors are ignored, because a leftover file only wastes disk space.
     pub fn remove(&self, image: &str) {
         let _ = fs::remove_file(self.dir.join(image));
     }

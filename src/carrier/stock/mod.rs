@@ -1,15 +1,16 @@
-//! What is here: records of versions, descriptions of images, and images, complete or not.
+//! The local image store: release manifests, image indexes, and complete or partial images.
 //!
 //! ```text
-//! STORAGE/carry/versions/APPLICATION/VERSION     the record
-//! STORAGE/carry/index/IMAGE                      both texts of an image
-//! STORAGE/carry/configuration/IMAGE/             configuration as it has arrived
-//! STORAGE/carry/installed.json, good.json        which of it is in place; the images that ran well last
+//! STORAGE/carry/versions/APPLICATION/VERSION     signed release manifest
+//! STORAGE/carry/index/IMAGE                      image index and file attributes
+//! STORAGE/carry/configuration/IMAGE/             received configuration
+//! STORAGE/carry/installed.json                   installed configuration versions
+//! STORAGE/carry/good.json                        last known good images
 //! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
-//! IMAGE-DIR/.carry.IMAGE/                        an image that is not complete
+//! IMAGE-DIR/.carry.IMAGE/                        partially downloaded image
 //! ```
 //!
-//! All but `good.json` and `revoked.json` can be lost: it comes again from other machines.
+//! Everything except `good.json` and `revoked.json` can be recovered from other nodes if it is lost.
 
 mod building;
 pub mod configuration;
@@ -43,41 +44,42 @@ use crate::cluster::Now;
 use crate::image::layout::Layout;
 use crate::sys::fs::{remove_tree, replace};
 
-/// After so long what could not be done is tried again, milliseconds.
+/// Delay before a failed download or installation is retried.
 const AGAIN: u64 = 10_000;
-/// An image of which nothing has come for so long is no longer on its way.
+/// Time without new blocks after which a transfer counts as stalled.
 const STALLED: u64 = 8000;
-/// What has come of an upload stays for so long.
+/// Time for which the data of an interrupted upload is kept.
 const DAY: u64 = 24 * 3_600_000;
-/// Images in which blocks of a new one are looked for.
+/// Maximum number of existing images that are searched for blocks of a new image.
 const COMPARED: usize = 3;
 
-/// See the module.
+/// The releases and images that are stored on this node.
 #[derive(Debug)]
 pub struct Stock {
-    /// The records.
+    /// The signed manifests of all known releases.
     pub versions: Versions,
-    /// The descriptions.
+    /// The image indexes.
     pub layouts: Layouts,
-    /// Applications whose images belong here.
+    /// Applications whose images this node accepts.
     pub takes: BTreeSet<String>,
-    /// The `image-dir` of each of these applications.
+    /// The `image-dir` of each accepted application.
     pub image_dirs: BTreeSet<PathBuf>,
-    /// Where configuration arrives.
+    /// The directory that stores received configuration before it is installed.
     arrivals: PathBuf,
-    /// By name.
+    /// The images of all known releases, indexed by name.
     images: BTreeMap<String, Image>,
-    /// Images that roles of this machine need, or that upgrades go from or to.
+    /// Images that this node's roles need, or that are the source or target of a rollout.
     needed: BTreeSet<String>,
-    /// By the name of a directory of configuration the record that counts.
+    /// The release that provides each configuration directory, indexed by directory name.
     counting: BTreeMap<String, Rc<Record>>,
-    /// When that was decided last.
+    /// Time of the last call to `reconcile`.
     settled: u64,
 }
 
 impl Here for Stock {
     fn wants_version(&self, name: &str, mark: &str) -> bool {
-        // Those of other applications, too: this machine may come to lead.
+        // Fetch the manifests of all applications, even those not accepted here, because this node may become
+        // the leader.
         let is_configuration = name.split('/').next() == Some(CONFIGURATION);
         self.versions.wants(name, mark) && (!is_configuration || self.takes.contains(CONFIGURATION))
     }
@@ -92,7 +94,7 @@ impl Here for Stock {
 }
 
 impl Stock {
-    /// What the last process has left in a directory. Errors: that cannot be made.
+    /// Opens the store in `dir` and loads the saved manifests. Fails if its directories cannot be created.
     pub fn open(dir: &Path) -> Result<Stock, String> {
         let [versions, index, arrivals] = ["versions", "index", "configuration"].map(|name| dir.join(name));
         for path in [&versions, &index] {
@@ -111,7 +113,7 @@ impl Stock {
         })
     }
 
-    /// Where the images of an application belong. Errors: not on this machine, and why.
+    /// Returns the image settings of `application`, or the reason why this node does not accept it.
     pub fn sandbox(&self, rules: &Rules, application: &str) -> Result<Sandbox, String> {
         match (rules.takes(application), application) {
             (false, CONFIGURATION) => Err("its accept.yaml has no `configuration` section".into()),
@@ -121,12 +123,12 @@ impl Stock {
         }
     }
 
-    /// The newest record that names an image.
+    /// Returns the newest release that uses `image`.
     pub fn record_of(&self, image: &str) -> Option<&Rc<Record>> {
         self.images.get(image).map(|image| &image.record)
     }
 
-    /// For each configuration directory, all directories of the deployment that it comes from.
+    /// Maps each configuration directory to all directories of the deployment that provided it.
     pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
         let origins = self.counting.iter();
         origins
@@ -134,24 +136,27 @@ impl Stock {
             .collect()
     }
 
-    /// Those of all images.
+    /// Returns the newest release of each known image.
     pub fn records_of_images(&self) -> impl Iterator<Item = &Rc<Record>> {
         self.images.values().map(|image| &image.record)
     }
 
-    /// Whether a role of this machine is to run an image, or an upgrade goes from or to it.
+    /// Returns whether a role on this node needs the image, or the image is the source or target of a
+    /// rollout.
     pub fn is_needed(&self, name: &str) -> bool {
         self.needed.contains(name)
     }
 
-    /// Where an image is, if all of it is here.
+    /// Returns the path of the image if it is complete on this node.
     pub fn path(&self, name: &str) -> Option<PathBuf> {
         let image = self.images.get(name).filter(|image| image.is_there())?;
         Some(image.dir.as_ref()?.join(name))
     }
 
-    /// Decides which images belong here, and begins with those whose description is there: what roles need, what is being sent to this
-    /// machine, the newest version of every application that is taken, and the configuration that counts.
+    /// Decides which images this node should store, and starts assembling the ones whose index is available.
+    ///
+    /// The wanted images are: images that roles need, images being uploaded to this node, the newest version
+    /// of each accepted application, and the effective configuration.
     pub fn settle(&mut self, rules: &Rules, orders: &Orders, now: Now) {
         self.settled = now.steady;
         self.counting = configuration::counting(&self.versions, rules);
@@ -194,12 +199,12 @@ impl Stock {
         needed
     }
 
-    /// Forgets old records, and knows the images of the others.
+    /// Prunes old releases and updates `images` to match the remaining ones.
     fn follow_records(&mut self, now: u64) {
         let (images, needed, counting) = (&self.images, &self.needed, &self.counting);
         self.versions.prune(|record| {
             let name = &record.image().name;
-            // What may be on the disk has to be known until it is removed.
+            // Keep the manifest of an image that may still be on disk until the image has been removed.
             let may_be_here = images
                 .get(name)
                 .is_none_or(|image| *image.record == *record && image.is_begun());
@@ -257,7 +262,7 @@ impl Stock {
         }
     }
 
-    /// The newest images in a directory.
+    /// Returns the newest complete images in `dir`, from which a new image can reuse blocks.
     fn others(&self, dir: &Path) -> Vec<Other> {
         let there = self
             .images
@@ -275,7 +280,7 @@ impl Stock {
         records.into_iter().filter_map(other).take(COMPARED).collect()
     }
 
-    /// Removes half images that will never be complete, and configuration that counts no longer.
+    /// Removes partial images that are no longer wanted and configuration that has been superseded.
     fn sweep(&mut self, dirs: BTreeSet<&PathBuf>) {
         let is_wanted = |name: &str| {
             self.images
@@ -304,7 +309,7 @@ impl Stock {
         }
     }
 
-    /// Whether there is room for an image that is not known here yet. Errors: how much is missing.
+    /// Checks that there is enough disk space for a new image. The error message states the required size.
     pub fn has_room(
         &self,
         name: &str,
@@ -321,7 +326,8 @@ impl Stock {
         )
     }
 
-    /// An image is being sent to this machine, whether it is of the newest version or not.
+    /// Records that a client is uploading the image. The image is then wanted even if it is not the newest
+    /// version.
     pub fn offer(&mut self, name: &str, now: u64) {
         if !self.images.contains_key(name) {
             self.follow_records(now);
@@ -331,8 +337,10 @@ impl Stock {
         }
     }
 
-    /// Looks a while for blocks that are here already, and finishes what is complete. Returns whether there is more to look at, and
-    /// whether an image has come to be in another state.
+    /// Searches existing images for reusable blocks for one time slice, and installs the images that are
+    /// complete.
+    ///
+    /// Returns whether more searching remains, and whether an image was installed or has failed.
     pub fn work(&mut self, now: u64) -> (bool, bool) {
         let (mut has_more, mut has_changed) = (false, false);
         for image in self.images.values_mut() {
@@ -356,9 +364,9 @@ impl Stock {
         (has_more, has_changed)
     }
 
-    /// Numbers of the blocks of an image that are missing; none as long as that is not known.
+    /// Returns the numbers of the image's missing blocks, or `None` while they are not known yet.
     ///
-    /// Errors: why it cannot be had here.
+    /// Fails if this node cannot store the image.
     pub fn missing(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
         let image = self
             .images
@@ -374,9 +382,10 @@ impl Stock {
         }
     }
 
-    /// Writes blocks with the line of their numbers before them. False: some are wrong, and none of them counts.
+    /// Writes a batch of blocks that starts with a line of block numbers. If any block is invalid, discards
+    /// the batch and returns `false`.
     ///
-    /// Errors: the disk does not take them, or they are not wanted.
+    /// Fails if the image is unknown or cannot be written to disk.
     pub fn write(&mut self, name: &str, body: &[u8], now: u64) -> Result<bool, String> {
         let image = self
             .images
@@ -385,7 +394,7 @@ impl Stock {
         let building = match (&mut image.state, &image.trouble) {
             (State::Building(building), _) if building.is_searched() => building,
             (State::Known, Some((why, _))) => return Err(why.clone()),
-            // Who sends them asks afterwards what is missing.
+            // Ignoring the batch is safe, because the sender asks for the missing blocks again afterwards.
             _ => return Ok(true),
         };
         image.moved = now;
@@ -394,8 +403,10 @@ impl Stock {
             .inspect_err(|why| image.fail(why.clone(), now))
     }
 
-    /// Of the wanted blocks some that are here, `most` bytes of them, with the line of their numbers before them. `chance` chooses
-    /// among equals.
+    /// Reads up to `max_bytes` of the `requested` blocks that this node has. The batch starts with a line of
+    /// block numbers.
+    ///
+    /// Prefers the blocks that were sent least often. `random_seed` breaks ties.
     pub fn blocks(&mut self, name: &str, wanted: &str, most: usize, chance: usize) -> Option<Vec<u8>> {
         let image = self.images.get(name).filter(|image| image.is_begun())?;
         let (layout, path, building) = match &image.state {
@@ -431,7 +442,8 @@ impl Stock {
         Some(body)
     }
 
-    /// How much there is of images, by name; without those of which there is nothing.
+    /// Returns the locally available fraction of each image, indexed by name. Images without any block are
+    /// omitted.
     pub fn parts(&self) -> BTreeMap<String, f64> {
         let parts = self
             .images
@@ -440,7 +452,7 @@ impl Stock {
         parts.filter(|(_, part)| *part > 0.0).collect()
     }
 
-    /// Why images cannot be had here, by name.
+    /// Returns the error of each wanted image that cannot be stored, indexed by image name.
     pub fn troubles(&self) -> BTreeMap<String, String> {
         let troubles = self.images.iter().filter(|(_, image)| image.is_wanted);
         troubles
@@ -448,7 +460,7 @@ impl Stock {
             .collect()
     }
 
-    /// Images that are being sent to this machine.
+    /// Returns the images that a client is currently uploading to this node.
     pub fn receives(&self, now: u64) -> BTreeSet<String> {
         let sent = self
             .images
@@ -457,17 +469,17 @@ impl Stock {
         sent.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Images that are wanted, and of which nothing comes.
+    /// Returns the wanted images whose download has stalled.
     pub fn stalled(&self, now: u64) -> Vec<String> {
         self.wanted(|image| !image.is_there() && now >= image.moved + STALLED)
     }
 
-    /// Whether that time has come.
+    /// Returns whether `deadline` has passed.
     pub fn is_due(&self, now: u64) -> bool {
         self.deadline().is_some_and(|at| at <= now)
     }
 
-    /// When to call [`Stock::settle`] though nothing has happened.
+    /// Returns the time at which `reconcile` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         let times = self.images.values().flat_map(|image| {
             let offered = [STALLED, DAY].map(|time| image.offered.map(|at| at + time));
@@ -479,7 +491,8 @@ impl Stock {
         times.flatten().filter(|at| *at > self.settled).min()
     }
 
-    /// Configuration first, then what roles need.
+    /// Returns the wanted, error-free images that match `predicate`. Configuration comes first, then the
+    /// images that roles need.
     fn wanted(&self, is_so: impl Fn(&Image) -> bool) -> Vec<String> {
         let wanted = self
             .images
@@ -491,7 +504,7 @@ impl Stock {
     }
 }
 
-/// What is in a directory, without hidden names, sorted.
+/// Returns the sorted paths of the non-hidden entries of `dir`.
 fn list(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries
@@ -502,7 +515,7 @@ fn list(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The JSON of a file of ours; nothing if there is none.
+/// Loads a JSON state file. Returns the default value if the file is missing or corrupt.
 fn load<T: DeserializeOwned + Default>(file: &Path) -> T {
     let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
     let value = value.transpose().inspect_err(|e| {

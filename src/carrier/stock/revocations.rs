@@ -1,6 +1,7 @@
-//! Remembers revoked deploy keys until every node has confirmed the revocation.
+//! Tracks revoked deploy keys until every node has confirmed the revocation.
 //!
-//! Without this record, repeating a deployment would succeed although an unreachable node still has the key.
+//! Without this state, repeating a deployment would report success although an unreachable node still accepts
+//! the key.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -31,14 +32,15 @@ impl Revocations {
         self.set(revoked);
     }
 
-    /// Names of the revoked keys that a node with `grants` accepts. If its grants are unknown, it may accept all of them.
+    /// Returns the names of the revoked keys that a node with `grants` still accepts. If its grants are
+    /// unknown, returns all revoked keys.
     pub fn accepted_by(&self, grants: Option<&Grants>) -> BTreeSet<String> {
         let revoked = self.revoked.iter();
         let accepted = revoked.filter(|(grant, _)| grants.is_none_or(|grants| grants.contains_key(*grant)));
         accepted.map(|(_, name)| name.clone()).collect()
     }
 
-    /// Forgets all revocations, once every node has confirmed them.
+    /// Discards all revocations. Call this once every node has confirmed them.
     pub fn clear(&mut self) {
         self.set(Grants::new());
     }

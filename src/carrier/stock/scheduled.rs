@@ -1,5 +1,7 @@
-//! What the schedule on the disk says about images. It is read here, and only when that is asked: it can have megabytes, and
-//! verwalter has no time for them between two heartbeats.
+//! Finds the images that the schedule file and its backups refer to.
+//!
+//! The distribution process reads the file itself, on demand. A schedule can be several megabytes, and
+//! scanning it in the daemon would delay heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -13,20 +15,20 @@ use serde_json::Value;
 use super::list;
 use crate::carrier::lines::{names_of_images, Role};
 
-/// One can go back to the schedules of this time.
+/// Maximum age of the schedule backups whose images are retained for a rollback.
 const BACKUPS: Duration = Duration::from_secs(24 * 3600);
 
-/// See the module.
+/// Reads image references from the schedule file and caches the roles of each node.
 #[derive(Debug)]
 pub struct Scheduled {
     file: PathBuf,
-    /// When the file was written that `roles` are of.
+    /// Modification time of the schedule file when `roles` was computed.
     written: Option<SystemTime>,
     roles: BTreeMap<String, Vec<Role>>,
 }
 
 impl Scheduled {
-    /// Of the schedule in a file.
+    /// Creates a reader for the schedule in `file`.
     pub fn new(file: &Path) -> Scheduled {
         Scheduled {
             file: file.into(),
@@ -35,7 +37,7 @@ impl Scheduled {
         }
     }
 
-    /// By machine its roles that name images.
+    /// Returns the roles that refer to images, indexed by node name.
     pub fn roles(&mut self) -> &BTreeMap<String, Vec<Role>> {
         let written = written(&self.file);
         if written != self.written {
@@ -45,7 +47,8 @@ impl Scheduled {
         &self.roles
     }
 
-    /// All images that it names, or a backup of the last day. Errors: it cannot be read.
+    /// Returns all images named in the schedule or in a backup from the last 24 hours. Fails if the schedule
+    /// is unreadable.
     pub fn images(&self) -> Result<BTreeSet<String>, String> {
         let mut found = BTreeSet::new();
         match read(&self.file) {
@@ -56,7 +59,7 @@ impl Scheduled {
         let is_recent =
             |path: &PathBuf| written(path).is_some_and(|at| at.elapsed().unwrap_or_default() < BACKUPS);
         let beside = self.file.parent().map(list).unwrap_or_default();
-        // There is no way back to one that cannot be read.
+        // Skip unreadable backups, because they cannot be restored anyway.
         for backup in beside
             .into_iter()
             .filter(|path| *path != self.file)

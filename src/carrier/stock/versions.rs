@@ -1,4 +1,4 @@
-//! The records of versions that this machine knows: `STORAGE/carry/versions/APPLICATION/VERSION`.
+//! Stores the signed release manifests in `STORAGE/carry/versions/APPLICATION/VERSION`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,19 +11,19 @@ use crate::carrier::lines::Role;
 use crate::carrier::record::Record;
 use crate::sys::fs::replace;
 
-/// See the module.
+/// The signed manifests of all releases known to this node.
 #[derive(Debug)]
 pub struct Versions {
     dir: PathBuf,
-    /// By `APPLICATION/VERSION`.
+    /// Manifests, indexed by `APPLICATION/VERSION`.
     records: BTreeMap<String, Rc<Record>>,
     marks: BTreeMap<String, String>,
-    /// Names and marks of records that were here, or were offered, and are of no use: they are not asked for again.
+    /// Names and precedence keys of the pruned or rejected manifests, which must not be fetched again.
     declined: BTreeSet<(String, String)>,
 }
 
 impl Versions {
-    /// What the last process has left. What cannot be read comes again.
+    /// Loads the manifests in `dir`. Unreadable ones are skipped and later fetched from peers again.
     pub fn open(dir: &Path) -> Versions {
         let mut versions = Versions {
             dir: dir.into(),
@@ -54,7 +54,7 @@ impl Versions {
         self.records.insert(record.name(), Rc::new(record));
     }
 
-    /// Takes a version, in place of another one of its name. Errors: it cannot be kept on the disk.
+    /// Saves `release`, replacing any release with the same name. Fails if it cannot be written to disk.
     pub fn add(&mut self, record: Record) -> Result<(), String> {
         let path = self.dir.join(record.name());
         let dir = path.parent().unwrap_or(&path);
@@ -64,27 +64,27 @@ impl Versions {
         Ok(())
     }
 
-    /// By `APPLICATION/VERSION`.
+    /// Looks up a release by its name, `APPLICATION/VERSION`.
     pub fn get(&self, name: &str) -> Option<&Rc<Record>> {
         self.records.get(name)
     }
 
-    /// All of them.
+    /// Returns all known releases.
     pub fn all(&self) -> impl Iterator<Item = &Rc<Record>> {
         self.records.values()
     }
 
-    /// What tells records of one name apart, by name.
+    /// Returns the precedence key of each release, indexed by release name.
     pub fn marks(&self) -> &BTreeMap<String, String> {
         &self.marks
     }
 
-    /// Applications that have some.
+    /// Returns the applications that have at least one release.
     pub fn applications(&self) -> BTreeSet<&str> {
         self.all().map(|record| &*record.said.application).collect()
     }
 
-    /// Those of an application, the newest first.
+    /// Returns the releases of `application`, newest first.
     pub fn of(&self, application: &str) -> Vec<&Rc<Record>> {
         let from = self
             .records
@@ -97,7 +97,7 @@ impl Versions {
         own
     }
 
-    /// The version of an application that the variables of a role stand for.
+    /// Returns the release of `application` that the variables of `role` refer to.
     pub fn of_role(&self, application: &str, role: &Role) -> Option<&Rc<Record>> {
         let mut fitting = self.of(application);
         fitting.retain(|record| role.images.contains(&record.image().name));
@@ -107,23 +107,23 @@ impl Versions {
         named.or(fitting.first()).copied()
     }
 
-    /// Whether a record that another machine has is of use.
+    /// Returns whether a manifest that a peer has announced should be fetched.
     pub fn wants(&self, name: &str, mark: &str) -> bool {
         self.marks.get(name).is_none_or(|ours| **ours > *mark)
             && !self.declined.contains(&(name.into(), mark.into()))
     }
 
-    /// This one is not.
+    /// Marks `release` as unwanted, so that it is not fetched again.
     pub fn decline(&mut self, record: &Record) {
         self.declined.insert((record.name(), record.mark()));
     }
 
-    /// What was declined may be of use now.
+    /// Allows all declined manifests to be fetched again.
     pub fn reconsider(&mut self) {
         self.declined.clear();
     }
 
-    /// Forgets the oldest ones of each application, except those that stay.
+    /// Deletes the oldest releases of each application, except those for which `must_keep` returns true.
     pub fn prune(&mut self, stays: impl Fn(&Record) -> bool) {
         let applications = self.applications().into_iter();
         let old = applications.flat_map(|application| self.of(application).into_iter().skip(MOST_KEPT));
@@ -132,7 +132,7 @@ impl Versions {
             self.decline(&record);
             self.records.remove(&record.name());
             self.marks.remove(&record.name());
-            // What is left of it is forgotten again after the next start.
+            // If the removal fails, the file is pruned again after the next restart.
             let _ = fs::remove_file(self.dir.join(record.name()));
         }
     }

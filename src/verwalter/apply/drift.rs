@@ -1,4 +1,4 @@
-//! Files that renderings have written and others have changed since.
+//! Drift detection: finds rendered files that have been changed outside verwalter.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,30 +8,31 @@ use std::path::Path;
 
 use crate::verwalter::render::report::Written;
 
-/// How often files are looked at, ms.
+/// Interval between two checks of the rendered files.
 const PAUSE: u64 = 60_000;
 
-/// What tells that a file was touched, without reading it.
+/// File metadata that reveals a modification without reading the file: device, inode, size, mode, mtime and
+/// ctime.
 type Trace = (u64, u64, u64, u32, i64, i64, i64, i64);
 
 #[derive(Debug)]
 struct File {
     written: Written,
-    /// When it was read last.
+    /// The file's metadata when its content was last read.
     trace: Option<Trace>,
     is_changed: bool,
 }
 
-/// The files of all roles.
+/// Tracks the rendered files of all roles and detects external changes.
 #[derive(Debug, Default)]
 pub struct Drift {
     roles: BTreeMap<String, Vec<File>>,
-    /// When they are looked at the next time, ms.
+    /// Monotonic time of the next check, in milliseconds.
     at: Option<u64>,
 }
 
 impl Drift {
-    /// A role was rendered, and has left these files.
+    /// Starts tracking the `files` that a render of `role` has written.
     pub fn watch(&mut self, role: &str, files: Vec<Written>, now: u64) {
         self.forget(role);
         if !files.is_empty() {
@@ -46,7 +47,8 @@ impl Drift {
         }
     }
 
-    /// The role is being rendered, failed or is gone: what its files shall be is not known.
+    /// Stops tracking the files of `role`. Their expected content is unknown while the role is being
+    /// rendered, has failed or is removed.
     pub fn forget(&mut self, role: &str) {
         self.roles.remove(role);
         if self.roles.is_empty() {
@@ -54,12 +56,12 @@ impl Drift {
         }
     }
 
-    /// When [`Drift::look`] has something to do, ms.
+    /// Returns the monotonic time of the next check, in milliseconds.
     pub fn deadline(&self) -> Option<u64> {
         self.at
     }
 
-    /// Looks at the files if it is time. Returns roles whose files are to be set right.
+    /// Checks the files if a check is due. Returns the roles that have a changed file with `correct-drift`.
     pub fn look(&mut self, now: u64) -> Vec<String> {
         if self.at.is_none_or(|at| now < at) {
             return Vec::new();
@@ -75,7 +77,8 @@ impl Drift {
         wrong
     }
 
-    /// Looks at all files now. Returns roles of which one was changed since the last look.
+    /// Checks all files immediately. Returns the roles that have more changed files than at the previous
+    /// check.
     pub fn look_now(&mut self) -> Vec<String> {
         let mut changed = Vec::new();
         for (role, files) in &mut self.roles {
@@ -88,7 +91,7 @@ impl Drift {
         changed
     }
 
-    /// The changed files of a role.
+    /// Returns the paths of the files of `role` that were changed externally.
     pub fn changed(&self, role: &str) -> Vec<String> {
         let files = self.roles.get(role).into_iter().flatten();
         let changed = files.filter(|file| file.is_changed);
@@ -102,7 +105,7 @@ impl File {
     fn look(&mut self) {
         let trace = trace(&self.written.path).ok();
         if trace.is_none() || trace != self.trace {
-            // One that we may not read was touched, and more cannot be said.
+            // If the metadata differs and the file is unreadable, assume that the file has changed.
             self.is_changed = self.written.now().map_or(true, |now| now != self.written);
             self.trace = trace;
         }

@@ -1,4 +1,4 @@
-//! Whether there is something new to render: a digest of what a role is rendered from.
+//! Computes a digest of a role's variables and templates, to decide whether the role must be rendered again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,43 +10,44 @@ use super::Variables;
 use crate::config::document::{plain_relative, read_limited};
 use crate::verwalter::template::folder;
 
-/// Variables that are new each time and say nothing new.
+/// Variables that can differ on every render and are therefore excluded from the fingerprint.
 const FLEETING: [&str; 3] = ["timestamp", "deployment_id", "verwalter_version"];
 /// Templates that use this variable depend on the whole schedule.
 const SCHEDULE: &[u8] = b"full_schedule";
 
-/// What is known of a template folder.
+/// The digest of a template directory, and whether its templates use the full schedule.
 #[derive(Clone)]
 struct Tree {
     digest: String,
     uses_schedule: bool,
 }
 
-/// Of a role.
+/// A digest of the inputs from which a role is rendered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// Its variables and templates.
+    /// The digest of the role's variables and templates.
     pub own: String,
-    /// The templates use the whole schedule.
+    /// Whether the templates use `full_schedule`.
     pub uses_schedule: bool,
 }
 
 impl Fingerprint {
-    /// All that the role is rendered from, in the schedule with this hash.
+    /// Returns a string that identifies all inputs of the render. It includes `schedule_hash` if the
+    /// templates use the full schedule.
     pub fn text(&self, schedule: &str) -> String {
         let schedule = if self.uses_schedule { schedule } else { "" };
         format!("{} {schedule}", self.own)
     }
 }
 
-/// Template folders, each read once.
+/// A cache of template directory digests, so that each directory is read only once.
 pub struct Templates {
     root: PathBuf,
     seen: BTreeMap<String, Tree>,
 }
 
 impl Templates {
-    /// The templates below a configuration folder, as they are now.
+    /// Creates an empty cache for the templates in the configuration directory `config`.
     pub fn new(config: &Path) -> Templates {
         Templates {
             root: config.join("templates"),
@@ -54,7 +55,7 @@ impl Templates {
         }
     }
 
-    /// The fingerprint of a role with these variables.
+    /// Returns the fingerprint of a role with `variables`.
     pub fn fingerprint(&mut self, variables: &Variables) -> Fingerprint {
         let template = variables
             .get("template")
@@ -81,7 +82,8 @@ impl Templates {
     }
 }
 
-/// A folder that cannot be read has a digest too: that of its error, which the rendering will report.
+/// Computes the digest of a template directory. If the directory is unreadable, the error message serves as
+/// the digest, and the render reports the error later.
 fn survey(root: &Path, template: &str) -> Tree {
     digest(root, template).unwrap_or_else(|e| Tree {
         digest: e.to_string(),
@@ -106,7 +108,7 @@ fn digest(root: &Path, template: &str) -> io::Result<Tree> {
     })
 }
 
-/// With its length, so that no part can continue in the next one.
+/// Hashes `bytes` with a length prefix, so that the boundaries between fields are unambiguous.
 fn add(sum: &mut Sha1, bytes: &[u8]) {
     sum.update((bytes.len() as u64).to_le_bytes());
     sum.update(bytes);

@@ -1,4 +1,5 @@
-//! A role whose image is still on its way keeps what it has: it is rendered from its former variables until then.
+//! Holds back roles whose image is still being transferred. Such a role is rendered from its previous
+//! variables until the image is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,24 +8,25 @@ use serde_json::Value;
 use super::records::Memory;
 use super::Variables;
 
-/// Images that were deployed and are not complete on this machine.
+/// The deployed images that this node has not fully received, and the roles that wait for them.
 #[derive(Debug, Default)]
 pub struct Images {
-    /// By name how much of them is here, up to 1.
+    /// The received fraction (0 to 1) of each incomplete image, by name.
     incomplete: BTreeMap<String, f64>,
-    /// Roles that wait, with the name of an image.
+    /// The name of the image that each waiting role needs, by role.
     waits: BTreeMap<String, String>,
 }
 
 impl Images {
-    /// Takes over what is known now. True: another image is complete, or missing.
+    /// Replaces the incomplete images. Returns `true` if the set of image names has changed.
     pub fn set(&mut self, incomplete: BTreeMap<String, f64>) -> bool {
         let is_new = !self.incomplete.keys().eq(incomplete.keys());
         self.incomplete = incomplete;
         is_new
     }
 
-    /// The variables that roles can have now. A role that is new on this machine and has to wait is left out.
+    /// Returns the variables with which each role can be rendered now. A role that is new on this node and
+    /// waits for an image is omitted.
     pub fn possible(
         &mut self,
         asked: &BTreeMap<String, Variables>,
@@ -52,7 +54,7 @@ impl Images {
         possible
     }
 
-    /// What a role waits for.
+    /// Describes the image that `role` is waiting for, including the transfer progress.
     pub fn awaited_by(&self, role: &str) -> Option<String> {
         let image = self.waits.get(role)?;
         let part = self.incomplete.get(image).copied().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! What the daemon writes into the deployment logs. A full disk must not keep roles from being applied:
-//! failures to write are only told.
+//! Writes the daemon's entries in the deployment logs. Write errors are only reported, because a full disk
+//! must not prevent roles from being applied.
 
 use std::io;
 use std::path::Path;
@@ -10,21 +10,21 @@ use crate::sys::random;
 use crate::verwalter::logs::marker::Marker;
 use crate::verwalter::logs::{Limits, Logs, Stream};
 
-/// After so long it is tried again whether there is room, ms.
+/// Delay before writing to the logs is retried after an error.
 const AGAIN: u64 = 30_000;
 
-/// The deployment logs, from the daemon's side.
+/// The daemon's writer for the deployment logs.
 #[derive(Debug)]
 pub struct Journal {
     logs: Logs,
-    /// Why something could not be written.
+    /// The latest write error.
     error: Option<String>,
-    /// When it is tried again, ms.
+    /// Monotonic time of the next retry, in milliseconds.
     again: Option<u64>,
 }
 
 impl Journal {
-    /// Errors: the folder is missing or cannot be entered.
+    /// Opens the logs in `dir`. Fails if the directory is missing or inaccessible.
     pub fn open(folder: &Path, dry_run: bool) -> io::Result<Journal> {
         let logs = if dry_run {
             Logs::stdout()
@@ -38,17 +38,17 @@ impl Journal {
         })
     }
 
-    /// Why something is missing in the logs, as long as they cannot be written.
+    /// Returns the latest write error, until the logs can be written again.
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
 
-    /// When [`Journal::try_again`] has something to do, ms.
+    /// Returns the monotonic time of the next retry, in milliseconds.
     pub fn deadline(&self) -> Option<u64> {
         self.again
     }
 
-    /// Finds out from time to time whether there is room again.
+    /// After a write error, periodically tests whether the logs are writable again.
     pub fn try_again(&mut self, now: u64) {
         let Some(error) = &self.error else { return };
         match self.again {
@@ -76,7 +76,7 @@ impl Journal {
         }
     }
 
-    /// A deployment begins.
+    /// Logs the start of a deployment.
     pub fn begin(&mut self, deployment: &str, schedule: &str) {
         let written = self.logs.begin(&Stream::Global).and_then(|mut text| {
             self.logs.mark(&mut text, deployment, &Marker::DeploymentStart)?;
@@ -85,7 +85,7 @@ impl Journal {
         self.warn(written);
     }
 
-    /// What the scheduler says about a new schedule.
+    /// Logs the scheduler's output and its list of changes for a new schedule.
     pub fn news(&mut self, deployment: &str, schedule: &str, printed: Option<&str>, changes: &[&str]) {
         if let Some(printed) = printed {
             let name = "\"scheduler-debug\"";
@@ -103,7 +103,7 @@ impl Journal {
         }
     }
 
-    /// Work on a role begins.
+    /// Logs the start of a role's render, including its variables.
     pub fn role(&mut self, deployment: &str, role: &str, variables: &Variables) {
         let written = self.logs.begin(&Stream::Role(role.into())).and_then(|mut text| {
             self.logs.mark(&mut text, deployment, &Marker::RoleStart)?;
@@ -113,7 +113,7 @@ impl Journal {
         self.warn(written);
     }
 
-    /// Work on a role has ended.
+    /// Logs the result of a role's render.
     pub fn role_ended(&mut self, deployment: &str, role: &str, result: &Result<(), Failure>) {
         let line = match result {
             Ok(()) => format!("Role {role:?} is applied\n"),
@@ -129,7 +129,7 @@ impl Journal {
         self.warn(written);
     }
 
-    /// A deployment is over; old logs go.
+    /// Logs the end of a deployment and deletes expired logs.
     pub fn end(&mut self, deployment: &str, limits: &Limits) {
         let finish = |mut text| self.logs.mark(&mut text, deployment, &Marker::DeploymentFinish);
         let written = self.logs.join(&Stream::Global).and_then(finish);
@@ -139,10 +139,10 @@ impl Journal {
     }
 }
 
-/// A new name for a deployment: 24 letters and digits.
+/// Generates a random deployment ID of 24 letters and digits.
 pub fn deployment_id() -> String {
     const SIGNS: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-    // Without random numbers deployments are told apart by their time.
+    // If no random numbers are available, deployments can still be distinguished by their timestamps.
     let bytes: [u8; 24] = random::bytes().unwrap_or_default();
     let sign = |byte: &u8| {
         SIGNS

@@ -1,49 +1,53 @@
-//! Applying a schedule on this machine: each role is rendered by a `verwalter_render` of its own, a few at a
-//! time, while the daemon's loop goes on.
+//! Applies a schedule on this node. Each role is rendered by its own `verwalter_render` process. A few of
+//! these run at a time while the daemon's event loop continues.
 //!
-//! What is at work adds its descriptors to the loop's [`Poller`], all with one token. The loop wakes up for
-//! that token and at [`Apply::deadline`], and calls [`Apply::advance`] in every turn.
-//! Nothing here blocks longer than writing a log line or a small file. `now` is always
-//! [`monotonic::millis`](crate::sys::monotonic::millis).
+//! Running renders register their file descriptors with the loop's [`Poller`], all under one token. The loop
+//! wakes up for that token and at `ScheduleApplier::deadline`, and calls `ScheduleApplier::advance` in every
+//! iteration. Nothing here blocks for longer than it takes to write a log line or a small file. `now` is
+//! always [`monotonic::millis`](crate::sys::monotonic::millis).
 //!
 //! ```no_run
 //! use std::rc::Rc;
 //! use orchestration::sys::monotonic::millis;
 //! use orchestration::sys::poller::{Events, Poller};
-//! use orchestration::verwalter::apply::{Apply, Settings};
+//! use orchestration::verwalter::apply::{ApplySettings, ScheduleApplier};
 //! use orchestration::verwalter::schedule::Schedule;
 //!
 //! # fn newest_schedule() -> Option<Rc<Schedule>> { None }
 //! # fn main() -> std::io::Result<()> {
-//! let settings = Settings::new("alpha", "/etc/verwalter", "/var/log/verwalter", "/var/lib/verwalter");
+//! let settings = ApplySettings::new("alpha", "/etc/verwalter", "/var/log/verwalter", "/var/lib/verwalter");
 //! let (poller, mut events) = (Poller::new()?, Events::new());
-//! let mut apply = Apply::new(settings, &poller, 5)?;      // knows what the last daemon applied; 5 is the token
+//! // Loads the roles that the previous daemon applied. 5 is the poller token.
+//! let mut applier = ScheduleApplier::new(settings, &poller, 5)?;
 //! loop {
-//!     if let Some(schedule) = newest_schedule() {         // from the scheduler here, or confirmed from the leader
-//!         apply.adopt(schedule, None, millis());
+//!     // The schedule comes from the local scheduler, or is confirmed by the leader.
+//!     if let Some(schedule) = newest_schedule() {
+//!         applier.set_schedule(schedule, None, millis());
 //!     }
-//!     apply.advance(millis());                            // starts, reaps, logs
-//!     let status = apply.status(millis());                // for the HTTP interface: one entry a role
-//!     let errors = apply.failed().count();                // for pongs and `failed_roles`
-//!     poller.wait(&mut events, apply.deadline(millis()))?;    // or an earlier deadline of the loop
+//!     applier.advance(millis());                  // starts and reaps renders, writes logs
+//!     let status = applier.status(millis());      // one entry per role, for the HTTP API
+//!     let errors = applier.failed().count();      // for pongs and `failed_roles`
+//!     poller.wait(&mut events, applier.deadline(millis()))?;
 //! }
 //! # }
 //! ```
 //!
-//! * **What is rendered**: roles whose variables or templates changed since they were last rendered by this
-//!   process, so that each is rendered once after a start. Where a template mentions `full_schedule`, the
-//!   whole schedule counts as its variable. Changed templates are noticed by themselves; [`Apply::force`] is
-//!   for the operator's button.
-//! * **Failures** are repeated after 5 s, 10 s, … 5 min, while other roles go on. Nothing is rolled back.
-//! * **Removal**: a role that is no longer in the schedule of this machine is rendered a last time with
-//!   `--remove`: lists and objects among its last variables are empty, `removed` is true, and where a render
-//!   file has `on-remove` commands they run instead of `commands`. Its variables are in `records`, so that
-//!   this also happens if no daemon ran meanwhile.
-//! * **Drift**: files that a rendering has written are looked at once a minute. What others have changed is
-//!   in the status, and is set right where the render file has `correct-drift`.
-//! * **An earlier state**: what a role was rendered from is kept, and can be [put back](Apply::put_back).
-//! * **End**: dropping an [`Apply`] lets renderings finish by themselves.
-//!   Renderings of one role never overlap, whichever process starts them: they hold a lock.
+//! * **Rendering**: a role is rendered if its variables or templates have changed since this process last
+//!   rendered it, so every role is rendered once after a start. If a template mentions `full_schedule`, the
+//!   whole schedule counts as a variable. Template changes are detected automatically.
+//!   `ScheduleApplier::force_render_all` serves explicit requests from the operator.
+//! * **Failures**: a failed render is retried after 5 s, 10 s and so on, up to 5 min, while other roles
+//!   continue. Nothing is rolled back.
+//! * **Removal**: a role that is no longer scheduled on this node is rendered one last time with `--remove`.
+//!   Lists and objects in its last variables are emptied, and `removed` is true. If a render file has
+//!   `on-remove` commands, they run instead of `commands`. The variables are stored on disk (see `records`),
+//!   so a role is also removed if it left the schedule while no daemon was running.
+//! * **Drift**: rendered files are checked once a minute. External changes appear in the status, and are
+//!   reverted if the render file has `correct-drift`.
+//! * **Restoring**: the input of each role's render is stored, and `ScheduleApplier::restore_previous` can
+//!   return to the previous input.
+//! * **Shutdown**: dropping a `ScheduleApplier` lets running renders finish. Renders of the same role hold a
+//!   lock, so they never overlap, even if different processes start them.
 
 mod drift;
 mod fingerprint;
@@ -89,32 +93,33 @@ pub use settings::Settings;
 pub use status::RoleStatus;
 pub use work::Program;
 
-/// Variables of a role, by name.
+/// The template variables of a role, by name.
 pub type Variables = serde_json::Map<String, Value>;
 
-/// What is to be applied here.
+/// The schedule to apply, with the roles that it assigns to this node.
 #[derive(Debug)]
 struct Order {
     schedule: Rc<Schedule>,
-    /// Roles of this machine with their merged variables.
+    /// The roles that are scheduled on this node, with their merged variables.
     asked: BTreeMap<String, Variables>,
-    /// The same as far as their images are here.
+    /// The roles to render. A role that waits for an image keeps its previous variables, or is omitted if it
+    /// is new.
     roles: BTreeMap<String, Variables>,
-    /// What the scheduler printed, where it ran.
+    /// The scheduler's output, if the scheduler ran on this node.
     printed: Option<String>,
 }
 
-/// A role at work.
+/// A render or removal of a role that is in progress.
 #[derive(Debug)]
 struct Task {
     work: Work,
-    /// What it is rendered from; `None`: it is removed.
+    /// The input of the render, or `None` if the role is being removed.
     source: Option<Source>,
-    /// Nothing of the role was on this machine before.
+    /// Whether the role was absent from this node before this render.
     is_new: bool,
 }
 
-/// Applies schedules; see the [module](self).
+/// Applies schedules on this node by rendering their roles. See the [module documentation](self).
 #[derive(Debug)]
 pub struct Apply {
     settings: Settings,
@@ -129,16 +134,17 @@ pub struct Apply {
     queue: Queue,
     tasks: BTreeMap<String, Task>,
     order: Option<Order>,
-    /// The schedule is not in the logs yet.
+    /// Whether the current schedule still has to be written to the deployment logs.
     is_news: bool,
-    /// Deployments that are not over.
+    /// The IDs of unfinished deployments.
     open: BTreeSet<String>,
 }
 
 impl Apply {
-    /// Reads what is applied already. `poller` tells `token` when something has ended.
+    /// Loads the roles that are already applied. `poller` reports `token` when a render has finished.
     ///
-    /// Errors name the folder for logs or the one for storage: missing, or not ours.
+    /// Fails if the log directory or the storage directory is missing or inaccessible. The error names the
+    /// directory.
     pub fn new(settings: Settings, poller: &Poller, token: u64) -> io::Result<Apply> {
         let about =
             |folder: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", folder.display()));
@@ -165,9 +171,10 @@ impl Apply {
         })
     }
 
-    /// Takes a schedule that is in force, in place of the one before; one with the same hash changes nothing.
-    /// What is at work goes on, and the newest schedule counts for the rest.
-    /// `printed` is for the log: what the scheduler printed, if it ran here.
+    /// Replaces the schedule to apply. A schedule with an unchanged hash is ignored.
+    ///
+    /// Running renders continue, and all later renders use the new schedule. `scheduler_output` is written to
+    /// the log; it is `None` if the scheduler ran on another node.
     pub fn adopt(&mut self, schedule: Rc<Schedule>, printed: Option<String>, now: u64) {
         let roles = of_node(schedule.data(), &self.settings.hostname, &Date::now().to_string());
         let old = self.order.as_ref().map(|order| &order.schedule.stamp().hash);
@@ -176,7 +183,8 @@ impl Apply {
         }
     }
 
-    /// The same with roles that the query module has found in the schedule.
+    /// Replaces the schedule to apply, like `set_schedule`, but with the roles that the query module has
+    /// selected.
     pub fn adopt_roles(
         &mut self,
         schedule: Rc<Schedule>,
@@ -195,14 +203,16 @@ impl Apply {
         self.look_again(now);
     }
 
-    /// Images that are not complete on this machine, with how much of them is here: roles that need one of them wait.
+    /// Sets the images that this node has not fully received, each with the fraction received. Roles that
+    /// need one of these images wait for it.
     pub fn set_incomplete(&mut self, images: BTreeMap<String, f64>, now: u64) {
         if self.images.set(images) {
             self.look_again(now);
         }
     }
 
-    /// Looks for templates that have changed. This also happens by itself, a second after the last change.
+    /// Compares all roles with their current variables and templates, and queues the changed roles. This also
+    /// runs automatically one second after the last template change.
     pub fn look_again(&mut self, now: u64) {
         let Some(order) = &mut self.order else {
             return;
@@ -220,17 +230,18 @@ impl Apply {
         self.queue.want(wanted, now);
     }
 
-    /// The variables that the schedule has for the roles of this machine, and those that are in force.
+    /// Returns two sets of variables for this node's roles: the scheduled variables and the ones actually in
+    /// use.
     pub fn roles(&self) -> Option<[&BTreeMap<String, Variables>; 2]> {
         self.order.as_ref().map(|order| [&order.asked, &order.roles])
     }
 
-    /// Renders all roles once more, in a new deployment.
+    /// Renders all roles again, in a new deployment.
     pub fn force(&mut self, now: u64) {
         self.queue.force(now);
     }
 
-    /// Renders one role once more, as the schedule wants it. Errors: this machine has no such role.
+    /// Renders `role` again from the current schedule. Fails if the role is not scheduled on this node.
     pub fn render(&mut self, role: &str, now: u64) -> Result<(), String> {
         self.variables(role)?;
         self.sources.release(role);
@@ -239,11 +250,11 @@ impl Apply {
         Ok(())
     }
 
-    /// Puts the last state of a role back that is another one than the present; it holds until the schedule
-    /// has new variables for the role, its templates change, or it is [rendered](Apply::render) at the
-    /// operator's wish.
+    /// Restores the most recent state of `role` that differs from the current state. The restored state stays
+    /// until the role's scheduled variables or templates change, or until the operator requests a render of
+    /// the role.
     ///
-    /// Errors: this machine has no such role, or no other state of it.
+    /// Fails if the role is not scheduled on this node or has no previous state.
     pub fn put_back(&mut self, role: &str, now: u64) -> Result<(), String> {
         let variables = self.variables(role)?.clone();
         let order = self.order.as_ref().ok_or("there is no schedule yet")?;
@@ -261,7 +272,7 @@ impl Apply {
         })
     }
 
-    /// Does what is to be done now.
+    /// Reaps finished renders, checks for drift and template changes, and starts the renders that are due.
     pub fn advance(&mut self, now: u64) {
         self.journal.try_again(now);
         self.reap(now);
@@ -284,7 +295,7 @@ impl Apply {
         self.finish();
     }
 
-    /// When [`Apply::advance`] has something to do even if nothing happens, ms; `None`: never.
+    /// Returns the time in milliseconds at which `advance` must be called even if no event occurs.
     pub fn deadline(&self, now: u64) -> Option<u64> {
         let tasks = self.tasks.values().map(|task| task.work.deadline(now));
         tasks
@@ -295,7 +306,7 @@ impl Apply {
             .min()
     }
 
-    /// Roles whose last rendering or removal failed.
+    /// Returns the roles whose last render or removal failed.
     pub fn failed(&self) -> impl Iterator<Item = &str> {
         let roles = self.queue.roles().iter();
         roles
@@ -303,17 +314,17 @@ impl Apply {
             .map(|(name, _)| name.as_str())
     }
 
-    /// Why the logs are not written. That stops nothing.
+    /// Returns the error that prevents writing the deployment logs. Roles are applied regardless.
     pub fn log_error(&self) -> Option<&str> {
         self.journal.error()
     }
 
-    /// Everything is as the schedule wants it.
+    /// Returns whether all roles match the schedule.
     pub fn is_settled(&self) -> bool {
         self.unapplied().next().is_none()
     }
 
-    /// Returns the roles that are not yet as the schedule wants them. A role may appear twice.
+    /// Returns the roles that do not match the schedule yet. A role may appear twice.
     pub fn unapplied(&self) -> impl Iterator<Item = &str> {
         let roles = self.queue.roles().iter();
         let busy = roles.filter(|(_, role)| !matches!(role.state(), State::Applied));
@@ -321,17 +332,17 @@ impl Apply {
             .chain(self.images.waiting_roles())
     }
 
-    /// Whether templates have changed and the roles have not been compared with them yet.
+    /// Returns whether templates have changed and the roles have not been compared with them yet.
     pub fn has_template_changes(&self) -> bool {
         self.watch.deadline().is_some()
     }
 
-    /// All roles of this machine, those included that are being removed, in the order of names.
+    /// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
     pub fn status(&self, now: u64) -> Vec<RoleStatus> {
         status::of(self, now)
     }
 
-    /// Opens a deployment with all that is to be done now.
+    /// Opens a deployment that covers all roles that are due.
     fn begin(&mut self, now: u64) {
         let Some(order) = &self.order else {
             return;
@@ -348,7 +359,7 @@ impl Apply {
         self.open.insert(deployment);
     }
 
-    /// Closes deployments that have nothing left to do.
+    /// Closes the deployments whose renders have all finished.
     fn finish(&mut self) {
         let queue = &self.queue;
         let over: Vec<String> = self.open.iter().filter(|d| !queue.is_open(d)).cloned().collect();
@@ -361,14 +372,14 @@ impl Apply {
     fn start(&mut self, role: &str, goal: &Goal, now: u64) {
         let removes = *goal == Goal::Removed;
         if removes && !self.memory.has(role) {
-            // The operator took care of it.
+            // The operator has deleted the role's record, which skips the cleanup.
             return self.ended(role, Ok(()), now);
         }
         match self.task(role, removes, now) {
             Ok(task) => {
                 self.drift.forget(role);
                 if removes {
-                    // What changes from now on may be its doing.
+                    // Record the current drift, so that later changes can be attributed to this removal.
                     self.drift.look_now();
                 }
                 self.tasks.insert(role.to_string(), task);
@@ -380,7 +391,7 @@ impl Apply {
         }
     }
 
-    /// Errors: nothing was started, for this reason.
+    /// Starts the render or removal of `role`. If this fails, no process has been started.
     fn task(&mut self, role: &str, removes: bool, now: u64) -> Result<Task, String> {
         if !is_role_name(role) {
             return Err(format!("invalid role name {role:?}; rename it in the scheduler"));
@@ -431,8 +442,8 @@ impl Apply {
         })
     }
 
-    /// What the renderer gets: the variables with what the daemon adds, which are logged, and the whole
-    /// schedule.
+    /// Builds the renderer's JSON input: the role's variables, the variables that the daemon adds, and the
+    /// full schedule. Everything except the full schedule is logged.
     fn input(&mut self, role: &str, source: &Source, schedule: &Schedule) -> Result<Vec<u8>, String> {
         let mut variables = source.variables.clone();
         variables.remove("full_schedule");
@@ -448,7 +459,7 @@ impl Apply {
         self.journal.role(&deployment, role, &variables);
         let held = source.full_schedule.as_ref().map(canonical::text);
         let mut input = canonical::text(&variables);
-        // There is a variable at least, the role.
+        // The object always contains `role`, so a comma can replace its closing brace.
         input.pop();
         input.push_str(",\"full_schedule\":");
         input.push_str(held.as_deref().unwrap_or(schedule.text()));
@@ -464,7 +475,7 @@ impl Apply {
         for (role, result) in ended {
             let task = self.tasks.remove(&role);
             if let Some(fd) = task.as_ref().and_then(|task| task.work.fd()) {
-                // It goes by itself when it is closed, unless a child has a copy.
+                // Closing the descriptor would not unregister it if a child process still has a copy.
                 let _ = self.poller.remove(fd);
             }
             let is_removal = task.as_ref().is_some_and(|task| task.source.is_none());
@@ -492,7 +503,9 @@ impl Apply {
         }
     }
 
-    /// A role that was renamed has the files of its old name, which was taken down after it.
+    /// Renders the roles whose files were changed by the removal of the role `removed`. This happens when a
+    /// role is renamed: both names use the same files, and the old name is removed after the new one is
+    /// rendered.
     fn set_right_after(&mut self, removed: &str, now: u64) {
         for role in self.drift.look_now() {
             log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");
@@ -507,7 +520,8 @@ impl Apply {
         self.queue.ended(role, result, now);
     }
 
-    /// Keeps on disk what may be there of a role after it was worked on.
+    /// Updates the on-disk record of `role` after a render or removal, so that the record covers every file
+    /// that may exist.
     fn remember(&mut self, role: &str, task: &Task, result: &Result<(), Failure>) -> io::Result<()> {
         match (&task.source, result) {
             (Some(source), Ok(())) => self.sources.applied(role, source),

@@ -27,8 +27,9 @@ pub fn mark(roles: &mut BTreeMap<String, Variables>, schedule: &Map<String, Valu
     }
 }
 
-/// Removes the `once` daemons that have left this node from a role's previous variables. A role is
-/// rendered from those while it waits for an image, which must not start such a daemon a second time.
+/// Removes the `once` daemons that have left this node from a role's previous variables. A role that waits
+/// for an image is rendered from its previous variables, and that render must not start a second copy of such
+/// a daemon.
 pub fn remove_departed(previous: &mut Variables, wanted: &Variables) {
     let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
     let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {

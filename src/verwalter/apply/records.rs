@@ -1,6 +1,7 @@
-//! What the daemon keeps on disk about each role: the variables it was last applied with, so that a role that
-//! disappears from the schedule can be removed, also if that happens while no daemon runs; and earlier states, so
-//! that one of them can be put back.
+//! The daemon's on-disk records about each role.
+//!
+//! The last applied variables allow a role to be removed after it has left the schedule, even if that
+//! happened while no daemon was running. Earlier states allow the operator to restore a role.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -12,15 +13,15 @@ use serde_derive::{Deserialize, Serialize};
 use super::Variables;
 use crate::sys::fs::replace;
 
-/// The folder `roles` of the storage folder, with a file `ROLE.json` for each role. Only the daemon's user
-/// can read them: variables may be secret.
+/// The last applied variables of each role, stored as `roles/ROLE.json` in the storage directory. Only the
+/// daemon's user can read the files, because variables may contain secrets.
 #[derive(Debug)]
 pub struct Memory {
     folder: PathBuf,
 }
 
 impl Memory {
-    /// Makes the folder if it is missing. Errors: `storage` is not there, or not ours.
+    /// Opens the store and creates its directory if necessary. Fails if `storage` is missing or not writable.
     pub fn open(storage: &Path) -> io::Result<Memory> {
         let folder = storage.join("roles");
         match DirBuilder::new().mode(0o700).create(&folder) {
@@ -30,12 +31,12 @@ impl Memory {
         Ok(Memory { folder })
     }
 
-    /// Where a role is remembered.
+    /// Returns the path of the record for `role`.
     pub fn file(&self, role: &str) -> PathBuf {
         self.folder.join(format!("{role}.json"))
     }
 
-    /// Roles that are remembered.
+    /// Returns the names of all roles that have a record.
     pub fn roles(&self) -> io::Result<Vec<String>> {
         let mut roles = Vec::new();
         for entry in fs::read_dir(&self.folder)? {
@@ -48,7 +49,7 @@ impl Memory {
         Ok(roles)
     }
 
-    /// The variables of a role. Errors: what is wrong with the file, for the operator.
+    /// Loads the variables of `role`. The error is a message for the operator.
     pub fn variables(&self, role: &str) -> Result<Variables, String> {
         let file = self.file(role);
         let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
@@ -61,17 +62,17 @@ impl Memory {
         })
     }
 
-    /// Whether something is known of a role.
+    /// Returns whether `role` has a record.
     pub fn has(&self, role: &str) -> bool {
         self.file(role).exists()
     }
 
-    /// Remembers a role, durably.
+    /// Writes the variables of `role` durably.
     pub fn keep(&self, role: &str, variables: &Variables) -> io::Result<()> {
         replace(&self.file(role), &serde_json::to_vec(variables)?, 0o600)
     }
 
-    /// Nothing of the role is on this machine any more.
+    /// Deletes the record of a role that is no longer present on this node.
     pub fn forget(&self, role: &str) -> io::Result<()> {
         match fs::remove_file(self.file(role)) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
@@ -80,44 +81,45 @@ impl Memory {
     }
 }
 
-/// What a role is rendered from, beside the templates.
+/// The data from which a role is rendered, apart from its templates.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Source {
-    /// Its variables.
+    /// The role's template variables.
     pub variables: Variables,
-    /// The whole schedule, if the templates use it.
+    /// The full schedule, if the templates use it.
     pub full_schedule: Option<Variables>,
 }
 
-/// An earlier state that holds in place of what the schedule says.
+/// An earlier state of a role that the operator has restored. It overrides the schedule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Hold {
-    /// Fingerprint of what it holds against: something newer ends it.
+    /// The fingerprint of the scheduled state that is overridden. The override ends when that fingerprint
+    /// changes.
     pub against: String,
-    /// The earlier state.
+    /// The render input of the restored state.
     pub source: Source,
 }
 
-/// The states of a role.
+/// The last two applied states of a role, and the state that the operator has restored, if any.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct States {
-    /// The one that was applied last.
+    /// The most recently applied state.
     pub last: Option<Source>,
-    /// Another one, applied before that.
+    /// The most recent applied state that differs from `last`.
     pub before: Option<Source>,
-    /// What the operator has put back.
+    /// The state that the operator has restored.
     pub hold: Option<Hold>,
 }
 
 impl States {
-    /// A state was applied.
+    /// Records that `source` has been applied.
     pub fn applied(&mut self, source: Source) {
         if self.last.as_ref() != Some(&source) {
             self.before = self.last.replace(source);
         }
     }
 
-    /// The newest state that is another one than `present`.
+    /// Returns the most recent state that differs from `current`.
     pub fn earlier(&self, present: &Source) -> Option<&Source> {
         [&self.last, &self.before]
             .into_iter()
@@ -126,15 +128,17 @@ impl States {
     }
 }
 
-/// The folder `states` of the storage folder: `ROLE.json` with its [`States`], and `ROLE.unfinished` from the
-/// beginning of a rendering to its success. Only the daemon's user can read them: variables may be secret.
+/// The state history of all roles, in the `states` subdirectory of the storage directory.
+///
+/// `ROLE.json` contains the role's `RoleStateHistory`. `ROLE.unfinished` exists from the start of a render
+/// until a render succeeds. Only the daemon's user can read the files, because variables may contain secrets.
 #[derive(Debug)]
 pub struct History {
     folder: PathBuf,
 }
 
 impl History {
-    /// Makes the folder if it is missing. Errors: `storage` is not there, or not ours.
+    /// Opens the store and creates its directory if necessary. Fails if `storage` is missing or not writable.
     pub fn open(storage: &Path) -> io::Result<History> {
         let folder = storage.join("states");
         match DirBuilder::new().mode(0o700).create(&folder) {
@@ -143,7 +147,8 @@ impl History {
         }
     }
 
-    /// What is known of a role. A file that cannot be read is as good as none: only an earlier state is lost.
+    /// Loads the history of `role`. An unreadable file is treated as empty, because only the earlier states
+    /// are lost.
     pub fn states(&self, role: &str) -> States {
         let file = self.file(role, "json");
         let states = match fs::read(&file) {
@@ -161,26 +166,27 @@ impl History {
         })
     }
 
-    /// Keeps the states of a role, durably.
+    /// Writes the history of `role` durably.
     pub fn keep(&self, role: &str, states: &States) -> io::Result<()> {
         replace(&self.file(role, "json"), &serde_json::to_vec(states)?, 0o600)
     }
 
-    /// A rendering begins. Returns whether the last one did not finish.
+    /// Marks a render of `role` as started. Returns `true` if the previous render did not finish.
     pub fn begin(&self, role: &str) -> bool {
         let file = self.file(role, "unfinished");
         let unfinished = file.exists();
-        // Without room on the disk conditions may be taken as unchanged after a failure, no more.
+        // If the disk is full, the only consequence is that conditions may be treated as unchanged after a
+        // failure.
         let _ = fs::write(file, "");
         unfinished
     }
 
-    /// It has succeeded.
+    /// Marks the render of `role` as successful.
     pub fn finish(&self, role: &str) {
         let _ = fs::remove_file(self.file(role, "unfinished"));
     }
 
-    /// Nothing of the role is on this machine any more.
+    /// Deletes the history of a role that is no longer present on this node.
     pub fn forget(&self, role: &str) {
         self.finish(role);
         let _ = fs::remove_file(self.file(role, "json"));

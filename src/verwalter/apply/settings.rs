@@ -1,4 +1,4 @@
-//! What the daemon tells about itself when it begins to apply schedules.
+//! The daemon's settings for applying schedules.
 
 use std::path::PathBuf;
 
@@ -6,31 +6,31 @@ use super::queue::Pace;
 use super::work::Program;
 use crate::verwalter::logs::Limits;
 
-/// Where things are, whose roles count, and how much is done at a time.
+/// The directories, node name and limits that are used to apply schedules.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// `--hostname`: the key of this machine in schedules.
+    /// The name of this node in schedules (`--hostname`).
     pub hostname: String,
-    /// `--config-dir`
+    /// The configuration directory (`--config-dir`).
     pub config_dir: PathBuf,
-    /// `--log-dir`; must exist.
+    /// The log directory (`--log-dir`), which must exist.
     pub log_dir: PathBuf,
-    /// `--storage-dir`; must exist.
+    /// The storage directory (`--storage-dir`), which must exist.
     pub storage_dir: PathBuf,
-    /// How `verwalter_render` is started.
+    /// The way in which `verwalter_render` is started.
     pub program: Program,
-    /// Commands are printed, not run, and logs go to standard output. Nothing is remembered.
+    /// If set, commands are printed instead of run, logs go to standard output, and no records are written.
     pub dry_run: bool,
-    /// Longest rendering of one role, ms.
+    /// Time limit for rendering one role.
     pub limit: u64,
-    /// Roles at a time, and waits after failures.
+    /// The concurrency limit and the retry backoff.
     pub pace: Pace,
-    /// How much of the deployment logs is kept.
+    /// The retention limits for the deployment logs.
     pub logs: Limits,
 }
 
 impl Settings {
-    /// The usual ones: the own executable, 180 s a role.
+    /// Creates default settings: the renderer is the current executable, with a time limit of 180 s per role.
     pub fn new(
         hostname: &str,
         config_dir: impl Into<PathBuf>,

@@ -1,5 +1,5 @@
-//! What the roles of this machine are rendered from: what the schedule says, or an earlier state that the
-//! operator has put back.
+//! Selects the input from which each role on this node is rendered: either the schedule, or an earlier state
+//! that the operator has restored.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,17 +9,17 @@ use super::fingerprint::{Fingerprint, Templates};
 use super::records::{History, Hold, Source};
 use super::Variables;
 
-/// The sources of all roles, with their history.
+/// Selects the render input of each role and maintains the roles' state history.
 #[derive(Debug)]
 pub struct Sources {
     history: History,
     holds: BTreeMap<String, Hold>,
-    /// Of what the schedule says.
+    /// The fingerprint of each role according to the schedule, ignoring restored states.
     fingerprints: BTreeMap<String, Fingerprint>,
 }
 
 impl Sources {
-    /// Reads what is held of the roles that are here. Errors: `storage` is not there, or not ours.
+    /// Loads the restored states of the `known` roles. Fails if `storage` is missing or not writable.
     pub fn open(storage: &Path, known: &[String]) -> io::Result<Sources> {
         let history = History::open(storage)?;
         let hold = |role: &String| Some((role.clone(), history.states(role).hold?));
@@ -30,8 +30,8 @@ impl Sources {
         })
     }
 
-    /// The fingerprints of what roles are to be rendered from, given what the schedule with this hash says.
-    /// An earlier state is held until variables or templates of the role are new.
+    /// Returns the fingerprint of each role's render input for the schedule with `schedule_hash`. A restored
+    /// state is dropped if the role's scheduled variables or templates have changed.
     pub fn survey(
         &mut self,
         roles: &BTreeMap<String, Variables>,
@@ -58,7 +58,7 @@ impl Sources {
         wanted
     }
 
-    /// What a role is to be rendered from.
+    /// Returns the render input of `role`: its restored state if there is one, otherwise its scheduled state.
     pub fn of(&self, role: &str, variables: &Variables, schedule: &Variables) -> Source {
         let hold = self.holds.get(role).map(|hold| hold.source.clone());
         hold.unwrap_or_else(|| self.scheduled(role, variables, schedule))
@@ -77,8 +77,8 @@ impl Sources {
         }
     }
 
-    /// Puts the last state back that is another one than the present. Errors: there is none, or it cannot be
-    /// kept.
+    /// Restores the most recent state of `role` that differs from the current state. Fails if there is no
+    /// such state or if it cannot be saved.
     pub fn put_back(
         &mut self,
         role: &str,
@@ -96,7 +96,7 @@ impl Sources {
             against: against.unwrap_or_default(),
             source,
         };
-        // Back to what the schedule says is no exception from it.
+        // No override is needed if the restored state equals the scheduled state.
         states.hold = Some(hold).filter(|hold| hold.source != self.scheduled(role, variables, schedule));
         self.history.keep(role, &states).map_err(|e| {
             format!(
@@ -110,7 +110,7 @@ impl Sources {
         Ok(())
     }
 
-    /// What the schedule says holds again.
+    /// Drops the restored state of `role`, so that the role follows the schedule again.
     pub fn release(&mut self, role: &str) {
         if self.holds.remove(role).is_some() {
             let mut states = self.history.states(role);
@@ -119,17 +119,17 @@ impl Sources {
         }
     }
 
-    /// Whether an earlier state was put back.
+    /// Returns whether a restored state overrides the schedule for `role`.
     pub fn is_held(&self, role: &str) -> bool {
         self.holds.contains_key(role)
     }
 
-    /// A rendering begins. Returns whether the last one did not finish.
+    /// Marks a render of `role` as started. Returns `true` if the previous render did not finish.
     pub fn begin(&self, role: &str) -> bool {
         self.history.begin(role)
     }
 
-    /// It has succeeded.
+    /// Records that `role` has been rendered successfully from `source`.
     pub fn applied(&self, role: &str, source: &Source) {
         self.history.finish(role);
         let mut states = self.history.states(role);
@@ -139,7 +139,7 @@ impl Sources {
         }
     }
 
-    /// Nothing of the role is on this machine any more.
+    /// Deletes all state of a role that is no longer present on this node.
     pub fn forget(&mut self, role: &str) {
         self.holds.remove(role);
         self.history.forget(role);

@@ -1,4 +1,4 @@
-//! What the operator sees of the roles of this machine.
+//! The status of this node's roles, as reported to the operator.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,30 +7,31 @@ use serde_derive::Serialize;
 use super::queue::{Role, State};
 use super::Apply;
 
-/// A role of this machine, for the operator. Times are ms since the epoch.
+/// The status of one role on this node. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RoleStatus {
-    /// Its name.
+    /// The name of the role.
     pub role: String,
     /// Progress in rendering the role.
     pub state: State,
-    /// It is no longer in the schedule of this machine and is being removed.
+    /// Whether the role is no longer scheduled on this node and is being removed.
     pub is_leaving: bool,
-    /// What went wrong the last time; also while it is tried again.
+    /// The error of the last attempt. It remains set during a retry.
     pub error: Option<String>,
-    /// Since when it is in this state.
+    /// The time at which the role entered `state`.
     pub since: u64,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// When it is tried again.
+    /// The time of the next retry.
     pub retry_at: Option<u64>,
-    /// The last deployment that it belonged to, as in the logs.
+    /// The ID of the last deployment that included the role, as it appears in the logs.
     pub deployment: Option<String>,
-    /// Files that others have changed since the role was rendered.
+    /// The files that were changed outside verwalter since the role was rendered.
     pub drift: Vec<String>,
-    /// An earlier state holds in place of what the schedule says.
+    /// Whether a restored earlier state overrides the schedule.
     pub is_held: bool,
-    /// It keeps its former variables until an image is here: which, and how much of it is.
+    /// The image that the role is waiting for, with the transfer progress. The role keeps its previous
+    /// variables in the meantime.
     pub awaits_image: Option<String>,
 }
 
@@ -41,7 +42,7 @@ impl State {
     }
 }
 
-/// All roles of this machine, those included that are being removed, in the order of names.
+/// Returns the status of all roles on this node, sorted by name. Includes roles that are being removed.
 pub fn of(apply: &Apply, now: u64) -> Vec<RoleStatus> {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let clock = clock.as_millis() as u64;

@@ -1,4 +1,4 @@
-//! Applying with a stand-in for `verwalter_render` that writes down what it was asked for.
+//! Tests of applying schedules, with a fake `verwalter_render` that records its invocations.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -27,7 +27,7 @@ struct Machine {
     t: Temp,
     poller: Poller,
     apply: Apply,
-    /// So much later than it is, ms: the test need not wait for a second try.
+    /// Offset that is added to the clock, so that tests do not have to wait for retries.
     later: u64,
 }
 
@@ -68,7 +68,7 @@ impl Machine {
             .adopt(Rc::new(Schedule::new(data, 5, origin)), None, self.now());
     }
 
-    /// The loop of a daemon, until nothing is at work and nothing is due.
+    /// Runs the daemon's event loop until no render is running or due.
     fn run(&mut self) {
         let end = millis() + 20_000;
         let mut events = Events::new();
@@ -83,7 +83,7 @@ impl Machine {
         }
     }
 
-    /// Roles that were rendered since the last call; a `-` stands for a removal.
+    /// Returns the roles that were rendered since the last call. A `-` prefix marks a removal.
     fn calls(&self) -> Vec<String> {
         let text = fs::read_to_string(self.t.0.join("calls")).unwrap_or_default();
         let _ = fs::remove_file(self.t.0.join("calls"));
@@ -128,7 +128,7 @@ fn only_what_changed_is_rendered() {
     m.adopt("2", roles(2));
     m.run();
     assert_eq!(m.calls(), ["web"]);
-    // A template that uses the whole schedule changes with it.
+    // A role whose template uses the full schedule is rendered whenever the schedule changes.
     fs::write(m.t.0.join("conf/templates/web/v1/a.trm"), "{{ full_schedule.x }}").unwrap();
     m.apply.look_again(m.now());
     m.run();
@@ -251,7 +251,7 @@ fn one_that_takes_too_long_is_ended() {
     m.apply.advance(millis());
     let later = millis() + m.apply.settings.limit + 5_001;
     m.apply.advance(later);
-    // The shell dies of the first signal; its child would go with the second, to the group.
+    // SIGTERM kills the shell. The second signal goes to the process group and kills the shell's child.
     m.apply.tasks.values_mut().for_each(|task| task.work.end());
     m.run();
     let failed: Vec<_> = m.apply.failed().collect();
@@ -362,7 +362,7 @@ fn an_earlier_state_is_put_back_and_holds_until_there_is_a_newer_one() {
         .put_back("db", m.now())
         .unwrap_err()
         .contains("role \"db\" is not scheduled"));
-    // One that fails is none to go back to.
+    // A failed render is not recorded as a state that can be restored.
     fs::write(m.t.0.join("fail.web"), "20").unwrap();
     m.adopt("2", roles(2));
     assert_eq!(image(&mut m), 2);
@@ -370,7 +370,7 @@ fn an_earlier_state_is_put_back_and_holds_until_there_is_a_newer_one() {
     m.apply.put_back("web", m.now()).unwrap();
     assert_eq!(image(&mut m), 1);
     assert!(m.apply.status(m.now())[0].is_held && m.apply.is_settled());
-    // It holds while others change, and over a restart.
+    // The restored state survives unrelated schedule changes and a restart.
     m.adopt("3", roles(2));
     assert_eq!(image(&mut m), 1);
     m.apply = Apply::new(settings(&m.t.0), &m.poller, 5).unwrap();
@@ -379,7 +379,7 @@ fn an_earlier_state_is_put_back_and_holds_until_there_is_a_newer_one() {
     m.adopt("4", roles(3));
     assert_eq!(image(&mut m), 3);
     assert!(!m.apply.status(m.now())[0].is_held);
-    // Once more, and back to what the schedule says.
+    // Restore again, then return to the scheduled state.
     m.apply.put_back("web", m.now()).unwrap();
     assert_eq!(image(&mut m), 1);
     m.apply.render("web", m.now()).unwrap();

@@ -1,4 +1,4 @@
-//! Noticing that templates have changed.
+//! Detects template changes with inotify.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,23 +10,23 @@ use crate::sys::inotify::Watch;
 use crate::sys::poller::{Interest, Poller};
 use crate::verwalter::template::folder;
 
-/// Files come one after the other: so long nothing may have changed, ms.
+/// Files are written one after another, so a rescan waits until nothing has changed for this long.
 const QUIET: u64 = 1_000;
-/// But so long after the first change templates are looked at anyway, ms.
+/// Maximum delay between the first change and the rescan, even if changes continue.
 const LONGEST: u64 = 10_000;
 
-/// Watches the template folders that are in use.
+/// Watches the template directories that are in use.
 #[derive(Debug)]
 pub struct TemplateWatch {
     poller: Poller,
     token: u64,
     watch: Option<Watch>,
-    /// First and last change that was noticed and not dealt with, ms.
+    /// The times of the first and last unprocessed change, in milliseconds.
     changed: Option<(u64, u64)>,
 }
 
 impl TemplateWatch {
-    /// Of no folder yet. The poller tells `token` when something changes.
+    /// Creates a watcher without any directories. `poller` reports `token` when something changes.
     pub fn new(poller: &Poller, token: u64) -> TemplateWatch {
         TemplateWatch {
             poller: poller.clone(),
@@ -36,12 +36,12 @@ impl TemplateWatch {
         }
     }
 
-    /// Watches these folders below `root`, and no others, from here on: call it before they are read. What is
-    /// not there is noticed when it appears.
+    /// Replaces the watched directories with `templates` below `root`. Call this before reading the
+    /// directories, so that no change is missed. A missing directory is detected when it appears.
     pub fn renew(&mut self, root: &Path, templates: &BTreeSet<&str>) {
         self.changed = None;
         if let Some(old) = self.watch.take() {
-            // It goes by itself when it is closed, unless a child has a copy.
+            // Closing the descriptor would not unregister it if a child process still has a copy.
             let _ = self.poller.remove(&old);
         }
         match self.watch(root, templates) {
@@ -55,7 +55,7 @@ impl TemplateWatch {
     }
 
     fn watch(&self, root: &Path, templates: &BTreeSet<&str>) -> io::Result<Watch> {
-        // One made from a descriptor tells about the content of files too.
+        // A `Watch` that is created from a descriptor also reports changes of file contents.
         let watch = Watch::from(Watch::new()?.as_fd().try_clone_to_owned()?);
         let mut folders = BTreeSet::from([root.to_path_buf()]);
         for template in templates.iter().filter_map(|t| plain_relative(Path::new(t))) {
@@ -78,7 +78,7 @@ impl TemplateWatch {
         Ok(watch)
     }
 
-    /// Whether it is time to look at the templates again.
+    /// Reads pending change events and returns whether the templates should be rescanned now.
     pub fn is_due(&mut self, now: u64) -> bool {
         if self
             .watch
@@ -91,14 +91,15 @@ impl TemplateWatch {
         self.deadline().is_some_and(|at| at <= now)
     }
 
-    /// When it will be, ms.
+    /// Returns the time of the next rescan in milliseconds, if a change is pending.
     pub fn deadline(&self) -> Option<u64> {
         self.changed
             .map(|(first, last)| (last + QUIET).min(first + LONGEST))
     }
 }
 
-/// What is not there has nothing below it. What cannot be read may have.
+/// Returns whether `error` means that the directory does not exist. An unreadable directory, in contrast, may
+/// have subdirectories.
 fn is_absent(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR))
 }

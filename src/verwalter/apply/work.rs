@@ -1,4 +1,4 @@
-//! One run of `verwalter_render`, which does the work on one role.
+//! Runs one `verwalter_render` process, which renders or removes one role.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -16,26 +16,26 @@ use crate::sys::process::{kill, kill_group, name_of_signal};
 use crate::verwalter::render::exit;
 use crate::verwalter::render::report::Written;
 
-/// What `verwalter_render` is called by.
+/// The program name of the renderer.
 const NAME: &str = "verwalter_render";
-/// After its limit a renderer has so long to end its commands and itself, ms; then it is asked to, and then
-/// killed.
+/// Time that a renderer gets after its time limit to stop its commands and exit. It then receives SIGTERM,
+/// and SIGKILL after the same time again.
 const GRACE: u64 = 5_000;
-/// How often one is looked at that cannot be polled (no pidfds here), ms.
+/// Interval for checking whether the renderer has exited, on systems without pidfd support.
 const LOOK: u64 = 100;
-/// Most bytes of what it complains about.
+/// Size limit for the renderer's standard error output.
 const COMPLAINT: u64 = 4096;
-/// Most bytes of what it says about files.
+/// Size limit for the renderer's report of written files.
 const REPORT: u64 = 16 << 20;
 
-/// How the daemon starts `verwalter_render`.
+/// The way in which the daemon starts `verwalter_render`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Program {
-    /// The executable of this process, by that name: the same version for sure.
+    /// Runs the daemon's own executable as `verwalter_render`, which guarantees the same version.
     Own,
-    /// The file of that name beside this executable, through `sudo -n`.
+    /// Runs the `verwalter_render` next to the daemon's executable through `sudo -n`.
     Sudo,
-    /// Another program.
+    /// Runs the given program instead, for tests.
     #[cfg(test)]
     Other(PathBuf),
 }
@@ -61,32 +61,32 @@ impl Program {
     }
 }
 
-/// What a renderer is started for.
+/// The options for one run of the renderer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Purpose {
-    /// The role is gone from this machine.
+    /// Whether the role is being removed from this node.
     pub removes: bool,
-    /// The last rendering did not finish.
+    /// Whether the previous render did not finish.
     pub unfinished: bool,
 }
 
-/// A renderer at work.
+/// A running `verwalter_render` process.
 #[derive(Debug)]
 pub struct Work {
     child: Child,
     pidfd: Option<OwnedFd>,
     complaint: File,
     report: File,
-    /// When it is asked to end, and how often it was, ms.
+    /// The time in milliseconds at which the next termination signal is sent.
     until: u64,
     asked: u32,
 }
 
 impl Work {
-    /// Starts one with these variables (JSON). It gets them as standard input, which no other process can
-    /// read.
+    /// Starts a renderer with the JSON `variables`. They are passed on standard input, which other processes
+    /// cannot read.
     ///
-    /// Errors: no processes, descriptors or memory left, or the program is missing.
+    /// Fails if the program is missing, or if the system is out of processes, file descriptors or memory.
     pub fn start(settings: &Settings, variables: &[u8], purpose: Purpose, now: u64) -> io::Result<Work> {
         let mut input = handover::text(c"variables", variables)?;
         input.rewind()?;
@@ -105,7 +105,7 @@ impl Work {
         command.args(purpose.unfinished.then_some("--unfinished"));
         command.arg("--report");
         command.args(settings.dry_run.then_some("--dry-run"));
-        // What it prints in a dry run is for the operator in front of the daemon.
+        // In a dry run, the renderer's output goes to the operator's terminal.
         let output = if settings.dry_run {
             Stdio::inherit()
         } else {
@@ -123,12 +123,12 @@ impl Work {
         })
     }
 
-    /// Readable when it has ended.
+    /// Returns a pidfd that becomes readable when the process exits.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.pidfd.as_ref().map(AsFd::as_fd)
     }
 
-    /// When it has to be looked at even if nothing happens, ms.
+    /// Returns the time in milliseconds at which `poll` must be called even if no event occurs.
     pub fn deadline(&self, now: u64) -> u64 {
         match self.pidfd {
             Some(_) => self.until,
@@ -136,8 +136,10 @@ impl Work {
         }
     }
 
-    /// How it ended, if it has, and the files it has written. One that takes too long is asked to end, which
-    /// ends its commands too, then killed.
+    /// Returns the written files or the failure if the process has exited.
+    ///
+    /// A renderer that exceeds its time limit receives SIGTERM, which also stops its commands, and later
+    /// SIGKILL.
     pub fn look(&mut self, now: u64) -> Option<Result<Vec<Written>, Failure>> {
         match self.child.try_wait() {
             Ok(None) => {}
@@ -156,8 +158,8 @@ impl Work {
         None
     }
 
-    /// Asks it to end, the second time without mercy. A renderer of another user (sudo) keeps to its own
-    /// limit.
+    /// Sends SIGTERM on the first call, and SIGKILL to the process group on later calls. A renderer that runs
+    /// as another user (through sudo) enforces its own time limit.
     pub fn end(&mut self) {
         let pid = self.child.id() as i32;
         let sent = match self.asked {
@@ -175,7 +177,7 @@ impl Work {
 
     fn result(&mut self, status: ExitStatus) -> Result<Vec<Written>, Failure> {
         if status.success() {
-            // What is no report is that of another program: nothing is known of its files.
+            // Output that is not a valid report comes from a different program, so its files are unknown.
             return Ok(serde_json::from_slice(&read(&mut self.report, REPORT)).unwrap_or_default());
         }
         let how = match (status.code(), status.signal()) {
@@ -200,17 +202,17 @@ impl Work {
     }
 }
 
-/// What a program has written into a file in memory.
+/// Reads up to `max_bytes` of a program's captured output from an in-memory file.
 fn read(file: &mut File, most: u64) -> Vec<u8> {
     let mut text = Vec::new();
-    // What cannot be read is missing in a message, no more.
+    // A read error only makes the resulting message incomplete.
     let _ = file
         .rewind()
         .and_then(|()| file.take(most).read_to_end(&mut text));
     text
 }
 
-/// A failure after which it is unknown what was done.
+/// Creates a failure after which the role may be partly applied.
 pub fn touched(message: String) -> Failure {
     Failure {
         message,

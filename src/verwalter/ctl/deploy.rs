@@ -1,4 +1,5 @@
-//! `deploy` and `images`: what is given to the carriers of a cluster, and which machine has what.
+//! The `deploy` command, which uploads an image or configuration to the cluster, and the `images` command,
+//! which lists the images on each node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::sys::names;
 use crate::verwalter::remote::PORT;
 use crate::verwalter::schedule::difference::plain;
 
-/// How long a version is followed.
+/// Default time to wait for the rollout.
 const WAIT: Duration = Duration::from_secs(15 * 60);
-/// Bytes a second.
+/// Lowest accepted value of `--rate`.
 const SLOWEST: i64 = 10_000;
 
-/// Sends an image, or configuration; returns the exit code.
+/// Uploads an image or configuration, and returns the exit code.
 pub fn deploy(parsed: &Parsed<Opt>, path: &str) -> Result<i32, String> {
     let mut deployment = match deployment(parsed, path) {
         Ok(deployment) => deployment,
@@ -35,7 +36,7 @@ pub fn deploy(parsed: &Parsed<Opt>, path: &str) -> Result<i32, String> {
         .map(|text| addresses(text))
         .collect();
     deployment.to = found.iter().flatten().flatten().copied().collect();
-    // One name that is gone does not keep the others from being tried.
+    // A name that does not resolve is only an error if no other name resolves.
     match found
         .into_iter()
         .find_map(Result::err)
@@ -46,7 +47,7 @@ pub fn deploy(parsed: &Parsed<Opt>, path: &str) -> Result<i32, String> {
     }
 }
 
-/// Errors: the command line is wrong.
+/// Builds the deployment from the command line. Errors are usage errors.
 fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
     let needed = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is required"));
     let of_images = [Opt::Application, Opt::Version, Opt::Set, Opt::SignKey];
@@ -101,7 +102,8 @@ fn deployment(parsed: &Parsed<Opt>, path: &str) -> Result<Deployment, String> {
     })
 }
 
-/// `daemons/web/config=TEXT` is a value in a table in a table.
+/// Sets a variable from `NAME=VALUE`. Slashes in the name create nested objects, as in
+/// `daemons/web/config=TEXT`.
 fn set(mut variables: &mut Map<String, Value>, text: &str) -> Option<()> {
     let (path, value) = text.split_once('=')?;
     let mut names: Vec<&str> = path.split('/').collect();
@@ -116,7 +118,8 @@ fn set(mut variables: &mut Map<String, Value>, text: &str) -> Option<()> {
     Some(())
 }
 
-/// Of a carrier: a name or an address, with or without its port.
+/// Resolves a hostname or IP address, with an optional port, to the addresses of a node's distribution
+/// process.
 pub fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
     if let Ok(address) = text.parse() {
         return Ok(vec![address]);
@@ -128,7 +131,7 @@ pub fn addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
     names::addresses(host, port).map_err(|e| format!("cannot resolve the node address {text}: {e}"))
 }
 
-/// Images that were deployed, of one application or of all, and how much of them machines have.
+/// Fetches the deployed images and each node's transfer progress, optionally for one application only.
 pub fn images(node: &mut Node, application: Option<&str>) -> Result<Value, String> {
     let mut images = node.get("/v1/images")?;
     if let Some((images, application)) = images.as_object_mut().zip(application) {
@@ -137,7 +140,7 @@ pub fn images(node: &mut Node, application: Option<&str>) -> Result<Value, Strin
     Ok(images)
 }
 
-/// A line for each image that some machine has something of.
+/// Formats a table of the images that at least one node has fully or partly received.
 pub fn images_text(images: &Value) -> String {
     let text = |value: &Value| value.as_str().map(plain).unwrap_or_default();
     let part = |(machine, part): (&String, &Value)| match part.as_f64().unwrap_or_default() {

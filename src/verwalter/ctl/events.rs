@@ -1,4 +1,4 @@
-//! `verwalter_ctl events`: the history of the cluster, as one machine has seen it.
+//! The `verwalter_ctl events` command, which prints the cluster's event history as recorded by one node.
 
 use serde_json::Value;
 
@@ -6,10 +6,10 @@ use super::{say, Node};
 use crate::sys::calendar::Date;
 use crate::verwalter::schedule::difference::plain;
 
-/// Events that are shown with a role.
+/// Number of recent events that are shown with a role.
 const LATELY: usize = 5;
 
-/// Prints events, or only those with a word in them.
+/// Prints all events, or only the events that contain `word`.
 pub fn print(node: &mut Node, word: Option<&str>, is_json: bool) -> Result<i32, String> {
     let all = node.get("/v1/events")?;
     let has =
@@ -24,7 +24,8 @@ pub fn print(node: &mut Node, word: Option<&str>, is_json: bool) -> Result<i32, 
     say(is_json, &events, text)
 }
 
-/// The last events of a role, which tell why it runs where it does; nothing for those who may not read them.
+/// Formats the latest events that mention `role`, which explain its current placement. Returns an empty
+/// string if the client is not allowed to read events.
 pub fn lately(node: &mut Node, role: &str) -> String {
     let all = node.get("/v1/events").unwrap_or_default();
     let has = |event: &&Value| has_word(event["text"].as_str().unwrap_or_default(), role);

@@ -1,5 +1,5 @@
-//! How the instances of roles fare, for `verwalter_ctl roles`: how many are ready, what is wrong with the others, and what these have
-//! written last.
+//! Instance health for `verwalter_ctl roles`: the number of ready instances, the problems of unhealthy
+//! instances, and their latest log lines.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,15 @@ use crate::verwalter::instances::log::{last_lines, TAIL};
 use crate::verwalter::instances::{troubles, Instance, Services};
 use crate::verwalter::schedule::difference::plain;
 
-/// The instances of a role on a machine, as the JSON of a role has them.
+/// Parses the instances of `role` from the JSON that describes the role on one node.
 fn services(role: &str, here: &Value) -> Option<Services> {
     let daemons: BTreeMap<String, Vec<Instance>> =
         serde_json::from_value(here.get("instances")?.clone()).ok()?;
     Some(Services::from([(role.to_string(), daemons)]))
 }
 
-/// `2 of 3`: the instances of a role that are ready, on all machines that tell; empty: none does.
+/// Formats the number of ready instances across all nodes, such as `2 of 3`. Returns an empty string if no
+/// node reports instances.
 pub fn ready(role: &Value) -> String {
     let nodes = role["nodes"]
         .as_object()
@@ -38,7 +39,8 @@ pub fn ready(role: &Value) -> String {
     }
 }
 
-/// What is wrong with the instances of a role on a machine, a line each, and the end of their log behind it.
+/// Returns one line for each problem with the instances of `role` on `node`, followed by the end of their
+/// log.
 pub fn lines(role: &str, node: &str, here: &Value) -> Vec<String> {
     let Some(services) = services(role, here) else {
         return Vec::new();
@@ -55,8 +57,8 @@ pub fn lines(role: &str, node: &str, here: &Value) -> Vec<String> {
     lines
 }
 
-/// Adds the last lines that the instances of a role have written where something is wrong with them. Machines that do not tell them
-/// are passed over: a cluster with a key shows logs to those who have it.
+/// Adds the latest log lines to each role that has unhealthy instances. Nodes that do not return the log are
+/// skipped, because a cluster with a key only serves logs to clients that have the key.
 pub fn add_logs(node: &mut Node, roles: &mut Value) {
     let mut calls = Vec::new();
     let mut places = Vec::new();

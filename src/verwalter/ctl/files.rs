@@ -1,4 +1,5 @@
-//! `verwalter_ctl files`: which machine has other files than the leader, and would decide or render otherwise.
+//! The `verwalter_ctl files` command, which lists the nodes whose files differ from the leader's. Such nodes
+//! would schedule or render differently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use super::flags::NOT_ALL_WELL;
 use super::{say, Node};
 use crate::verwalter::schedule::difference::plain;
 
-/// Prints the differences; returns the exit code.
+/// Prints the differences and returns the exit code.
 pub fn compare(node: &mut Node, is_json: bool) -> Result<i32, String> {
     let leader = node.leader()?;
     let wanted = node.remote.get(leader, "/v1/files")?;

@@ -2,10 +2,10 @@
 
 use crate::cli::{Arity, Command, Flag, Manual, Offer, Positional, Tool};
 
-/// Exit code of `status` when something is wrong, and of `diff` and `action --dry-run` when something differs.
+/// Exit code of `status` if there are errors, and of `diff` and `action --dry-run` if there are differences.
 pub const NOT_ALL_WELL: i32 = 10;
 
-/// What an option means.
+/// The command-line options of `verwalter_ctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--node`
@@ -190,7 +190,7 @@ const fn rest(name: &'static str, help: &'static str) -> Positional {
     }
 }
 
-/// The tool.
+/// The commands, options and manual page of `verwalter_ctl`.
 pub const TOOL: Tool<Opt> = Tool {
     commands: &[
         Command {

@@ -1,4 +1,4 @@
-//! `verwalter_ctl logs`: the end of a log, and what is added to it.
+//! The `verwalter_ctl logs` command, which prints the end of a log and optionally follows it.
 
 use std::thread;
 use std::time::Duration;
@@ -7,12 +7,13 @@ use super::Node;
 use crate::cli::output;
 use crate::cluster::remote;
 
-/// Bytes of the end that are printed first.
+/// Amount of existing log output that is printed first.
 const TAIL: u64 = 16 << 10;
-/// Between two questions whether there is more.
+/// Interval between requests for new output with `--follow`.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Prints the log of a role, or that of changes. Errors: there is none.
+/// Prints the deployment log of `role`, or the scheduler's change log if no role is given. Fails if the log
+/// does not exist.
 pub fn print(node: &mut Node, role: Option<&str>, follows: bool) -> Result<i32, String> {
     let path = match role {
         Some(role) => format!("/v1/log/role/{role}/latest"),
@@ -20,7 +21,7 @@ pub fn print(node: &mut Node, role: Option<&str>, follows: bool) -> Result<i32, 
     };
     let (mut text, mut size) = part(node, &path, &format!("bytes=-{TAIL}"))?.unwrap_or_default();
     if size > TAIL {
-        // The first line is cut.
+        // Drop the first line, which is probably incomplete.
         let end = text.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         text.drain(..end);
     }
@@ -31,7 +32,7 @@ pub fn print(node: &mut Node, role: Option<&str>, follows: bool) -> Result<i32, 
         }
         thread::sleep(PAUSE);
         let more = part(node, &path, &format!("bytes={size}-"))?;
-        // Shorter than before: a new file has begun.
+        // A smaller size means that a new log file has started.
         (text, size) = match more {
             Some((_, new)) if new < size => (Vec::new(), 0),
             Some(more) => more,
@@ -40,7 +41,8 @@ pub fn print(node: &mut Node, role: Option<&str>, follows: bool) -> Result<i32, 
     }
 }
 
-/// A part of a file, and the size of the file. `None`: there is no such part.
+/// Fetches a byte range of a log file, together with the file's total size. Returns `None` if the response
+/// has no usable range.
 fn part(node: &mut Node, path: &str, range: &str) -> Result<Option<(Vec<u8>, u64)>, String> {
     let call = node.remote.question(node.address, path).header("Range", range);
     let answer = node
@@ -61,7 +63,7 @@ fn part(node: &mut Node, path: &str, range: &str) -> Result<Option<(Vec<u8>, u64
     }
 }
 
-/// Programs print what they like, and a terminal obeys what is not text.
+/// Replaces control characters with `?`, because logged program output may contain terminal escape sequences.
 fn plain(text: &[u8]) -> String {
     let clean = |c: char| {
         if c.is_control() && !matches!(c, '\n' | '\t') {

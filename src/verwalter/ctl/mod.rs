@@ -1,4 +1,4 @@
-//! `verwalter_ctl`: what the page in the browser shows and does, on the command line.
+//! `verwalter_ctl`, the command-line counterpart of verwalter's web UI.
 
 mod deploy;
 mod events;
@@ -25,16 +25,16 @@ use crate::cli::Parsed;
 use crate::cluster::remote::{value, Remote};
 use crate::cluster::{pass, Key as ClusterKey, KEY_FILE};
 
-/// Said where nothing can be done without one.
+/// Error message for commands that cannot run without the cluster key.
 const NO_KEY: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";
 
-/// A machine to be asked.
+/// An HTTP client for the verwalter daemon that the command line selects.
 struct Node {
     remote: Remote,
     address: SocketAddr,
 }
 
-/// Entry point; returns the exit code.
+/// Runs `verwalter_ctl` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| run(&parsed).map_err(remote::explained))
 }
@@ -107,7 +107,8 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
 }
 
 impl Node {
-    /// The one that the command line names. Errors: it is unknown.
+    /// Creates a client for the node that `--node` names, or for the local node. Fails if the node is
+    /// unknown.
     fn of(parsed: &Parsed<Opt>) -> Result<Node, String> {
         let mut remote = Remote::new(key(parsed)?, remote::PATIENCE)?;
         let local = SocketAddr::from(([127, 0, 0, 1], remote::PORT));
@@ -125,7 +126,7 @@ impl Node {
         self.remote.get(self.address, path)
     }
 
-    /// The leader's verwalter. Errors: there is none now.
+    /// Returns the address of the leader's daemon. Fails if the cluster has no leader.
     fn leader(&mut self) -> Result<SocketAddr, String> {
         let status = self.get("/v1/status")?;
         match status.get("leader") {
@@ -145,12 +146,12 @@ impl Node {
         }
     }
 
-    /// The data of the schedule.
+    /// Fetches the `data` of the current schedule.
     fn schedule(&mut self) -> Result<Map<String, Value>, String> {
         data(&self.get("/v1/schedule")?)
     }
 
-    /// All machines as their leader knows them, itself among them.
+    /// Fetches the leader's list of all nodes, including the leader itself.
     fn machines(&mut self) -> Result<Vec<Value>, String> {
         let leader = self.leader()?;
         let status = self.remote.get(leader, "/v1/status")?;
@@ -162,12 +163,12 @@ impl Node {
         Ok([vec![itself], peers.as_array().cloned().unwrap_or_default()].concat())
     }
 
-    /// What each machine that answers says of itself, by its name. Errors are among the values.
+    /// Fetches `/v1/status` from every node. Returns each node's status or error by hostname.
     fn statuses(&mut self) -> Result<Statuses, String> {
         self.ask_all("/v1/status")
     }
 
-    /// The same for any path.
+    /// Fetches `path` from every node. Returns each node's response or error by hostname.
     fn ask_all(&mut self, path: &str) -> Result<Statuses, String> {
         let machines = self.machines()?;
         let known = |machine: &Value| {
@@ -184,7 +185,7 @@ impl Node {
     }
 }
 
-/// Where it is, or should be.
+/// Returns the path of the cluster key file, which may not exist.
 fn key_file(parsed: &Parsed<Opt>) -> &str {
     parsed.last(Opt::Secret).unwrap_or(KEY_FILE)
 }
@@ -217,7 +218,7 @@ fn by_name(remote: &mut Remote, local: SocketAddr, name: &str) -> Result<SocketA
     }
 }
 
-/// Prints a value, or its text for people.
+/// Prints `value` as JSON, or as the human-readable text that `text` produces.
 fn say(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> Result<i32, String> {
     let shown = match is_json {
         true => format!("{value:#}\n"),
@@ -267,7 +268,8 @@ fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> 
     if !answer.is_null() {
         return say(true, &answer, |_| String::new());
     }
-    // A custom scheduler may ignore an action or have nothing to do for it; both look the same from here.
+    // A custom scheduler may ignore an action or have nothing to do for it. The client cannot distinguish the
+    // two cases.
     if before.is_some() && schedule_hash(node) == before {
         complain(
             "note: the scheduler received the action, but the schedule did not change; either nothing \
@@ -277,7 +279,8 @@ fn action(node: &mut Node, words: &[&str], is_dry: bool) -> Result<i32, String> 
     Ok(0)
 }
 
-/// Gives the leader's scheduler an action and prints its answer, or what it would change.
+/// Sends `action` to the leader's scheduler and prints the response. With `dry_run`, prints what would change
+/// instead.
 fn press(node: &mut Node, action: &Value, is_dry: bool) -> Result<i32, String> {
     let leader = node.leader()?;
     if is_dry {
@@ -325,8 +328,8 @@ fn diff(node: &mut Node, names: &[&str], is_json: bool) -> Result<i32, String> {
     Ok(if found.is_empty() { 0 } else { NOT_ALL_WELL })
 }
 
-/// The newest backup that says something else than the present schedule; without any, what there was before:
-/// nothing.
+/// Returns the data of the newest backup that differs from the current schedule, or an empty schedule if
+/// there is no such backup.
 fn last_other(node: &mut Node) -> Result<Map<String, Value>, String> {
     let present = node.get("/v1/schedule")?;
     let names = node.get("/v1/backups")?;
@@ -341,7 +344,7 @@ fn last_other(node: &mut Node) -> Result<Map<String, Value>, String> {
     newest.map_or(Ok(Map::new()), data)
 }
 
-/// `render` and `restore`.
+/// Runs the `render` or `restore` command for `role`, on one node or on all nodes that have the role.
 fn tell(node: &mut Node, what: &str, role: &str, on_all: bool) -> Result<i32, String> {
     let path = format!("/v1/{what}/{role}");
     if !on_all {

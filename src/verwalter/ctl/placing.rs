@@ -1,4 +1,4 @@
-//! `drain`, `balance` and `retry`: what operators want of the toolbox of schedulers.
+//! The `drain`, `balance` and `retry` commands, which send actions that the scheduler toolbox handles.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -12,26 +12,27 @@ use crate::verwalter::apply::RenderState;
 use crate::verwalter::schedule::difference::plain;
 use crate::verwalter::schedule::rollout::RolloutState;
 
-/// Between two looks at what is left on a machine.
+/// Interval between two checks of a drain's progress.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Looks in vain before it is given up: a new leader is elected in less.
+/// Number of consecutive failed polls that are tolerated. A leader election takes less time than this.
 const PATIENCE: u32 = 30;
 /// A node with errors may never apply its whole schedule. The drain stops waiting for it after this many polls.
 const MAX_POLLS_WITH_ERRORS: u32 = 30;
 
-/// What the command line says about `drain`.
+/// The arguments of the `drain` command.
 pub struct Drain<'a> {
     pub host: &'a str,
-    /// It gets work again.
+    /// Whether to make the node available for scheduling again (`--undo`).
     pub is_undone: bool,
-    /// Only print what would change.
+    /// Whether to only print what would change (`--dry-run`).
     pub is_dry: bool,
-    /// Do not wait until it is empty.
+    /// Whether to return without waiting until the node is empty (`--no-wait`).
     pub at_once: bool,
 }
 
 impl Drain<'_> {
-    /// Tells the scheduler, and waits until the machine has nothing left that can move. Returns the exit code.
+    /// Sends the drain action and waits until all movable instances have left the node. Returns the exit
+    /// code.
     pub fn run(&self, node: &mut Node) -> Result<i32, String> {
         let host = self.host;
         if !node.machines()?.iter().any(|machine| machine["hostname"] == host) {
@@ -63,7 +64,7 @@ impl Drain<'_> {
         }
     }
 
-    /// Says what is left, until that is nothing, or nothing that can move.
+    /// Prints the drain's progress until the node is empty or the remaining instances cannot be moved.
     fn follow(&self, node: &mut Node) -> Result<i32, String> {
         let (mut said, mut failures) = (String::new(), 0);
         let mut polls_with_errors = 0;
@@ -107,22 +108,22 @@ impl Drain<'_> {
     }
 }
 
-/// What a drained machine still has.
+/// The daemons and roles that remain on a node during a drain.
 #[derive(Debug, PartialEq)]
 struct Left {
-    /// Daemons that go, by `ROLE/DAEMON`, and what they wait for.
+    /// The daemons that still have to move, as `ROLE/DAEMON`, each with the reason why it is waiting.
     going: Map<String, Value>,
-    /// Some of them have no other place.
+    /// Whether daemons remain and none of them can be placed on another node.
     is_stuck: bool,
-    /// Roles that the scheduler gives to the machine all the same.
+    /// The roles that the scheduler assigns to the node despite the drain.
     roles: Vec<String>,
-    /// What was to end there has ended.
+    /// Whether the node has applied the schedule, so that the removed instances have exited.
     is_settled: bool,
     has_errors: bool,
 }
 
 impl Left {
-    /// `None`: the machine is not drained.
+    /// Fetches the progress of draining `host`. Returns `None` if the node is not marked as drained.
     fn of(node: &mut Node, host: &str) -> Result<Option<Left>, String> {
         let leader = node.leader()?;
         let schedule = node.remote.get(leader, "/v1/schedule")?;
@@ -141,7 +142,7 @@ impl Left {
             }
             false => machine["applied"] == true && machine["schedule"]["hash"] == schedule["hash"],
         };
-        // A machine that is off has nothing that could end.
+        // There are no instances to wait for on a node that is down.
         let left = Left::read(&schedule["data"], host, is_settled || machine["alive"] == false);
         Ok(left.map(|left| Left { has_errors, ..left }))
     }
@@ -170,7 +171,7 @@ impl Left {
         })
     }
 
-    /// The exit code, if nothing more will happen.
+    /// Returns the exit code once the drain has finished or is stuck.
     fn end(&self) -> Option<i32> {
         match self.going.is_empty() {
             true => self.is_settled.then_some(0),
@@ -201,7 +202,7 @@ impl Left {
     }
 }
 
-/// Has the instances of a role, or of all, moved so that each machine has its share.
+/// Asks the scheduler to spread the instances of `role`, or of all roles, evenly across the nodes.
 pub fn balance(node: &mut Node, role: Option<&str>, is_dry: bool) -> Result<i32, String> {
     let mut button = json!({ "action": "balance" });
     if let Some(role) = role {
@@ -216,7 +217,7 @@ pub fn balance(node: &mut Node, role: Option<&str>, is_dry: bool) -> Result<i32,
     press(node, &json!({ "button": button }), is_dry)
 }
 
-/// Has a version tried again that was given up.
+/// Asks the scheduler to retry the version of `role` that was rolled back.
 pub fn retry(node: &mut Node, role: &str) -> Result<i32, String> {
     let leader = node.leader()?;
     let schedule = node.remote.get(leader, "/v1/schedule")?;

@@ -1,6 +1,8 @@
-//! `verwalter_ctl rotate-key`: the next key of the cluster, and how it gets to the machines that remain.
+//! The `verwalter_ctl rotate-key` command, which generates a new cluster key and prints the commands that
+//! distribute it.
 //!
-//! It goes over ssh: a thief of the present key may be listening at the ports of the cluster.
+//! The key is distributed over SSH, because someone who has stolen the current key may be listening on the
+//! cluster's ports.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -13,14 +15,14 @@ use crate::cli::output::print;
 use crate::cli::Parsed;
 use crate::cluster::{next_key, KEY_FILE};
 
-/// A machine by the names that a shell may see.
+/// A node's hostname and machine ID, validated for use in shell commands.
 #[derive(Debug, Clone, PartialEq)]
 struct Machine {
     host: String,
     id: String,
 }
 
-/// Makes `FILE.new` and prints the commands. `lost`: machines that do not get it.
+/// Writes the new key to `FILE.new` and prints the commands. The nodes in `lost` do not receive the new key.
 pub fn run(node: &mut Node, parsed: &Parsed<Opt>, lost: &[&str]) -> Result<i32, String> {
     let own = machine(&node.get("/v1/status")?)?;
     let peers = node.get("/v1/peers")?;
@@ -39,7 +41,8 @@ pub fn run(node: &mut Node, parsed: &Parsed<Opt>, lost: &[&str]) -> Result<i32, 
     Ok(0)
 }
 
-/// The machines that are lost, and those that remain. Errors: one of the names belongs to no other machine.
+/// Splits `peers` into the lost nodes, which `names` lists, and the remaining nodes. Fails if a name matches
+/// no peer.
 fn divide(peers: &[Value], names: &[&str]) -> Result<(Vec<Machine>, Vec<Machine>), String> {
     let is_called =
         |peer: &Value, name: &str| peer["hostname"] == name || peer["name"] == name || peer["id"] == name;
@@ -53,7 +56,7 @@ fn divide(peers: &[Value], names: &[&str]) -> Result<(Vec<Machine>, Vec<Machine>
     }
     let is_lost = |peer: &&Value| names.iter().any(|name| is_called(peer, name));
     let (lost, others): (Vec<&Value>, Vec<&Value>) = peers.iter().partition(is_lost);
-    // The name of a lost one is only a remark, and must not keep its cluster from changing the key.
+    // A lost node's name only appears in a shell comment, so an unsafe name must not block the key rotation.
     let by_id =
         |of: &Value| machine(of).or_else(|_| machine(&json!({ "hostname": of["id"], "id": of["id"] })));
     let lost = lost.into_iter().map(by_id).collect::<Result<_, _>>()?;
@@ -61,7 +64,8 @@ fn divide(peers: &[Value], names: &[&str]) -> Result<(Vec<Machine>, Vec<Machine>
     Ok((lost, others))
 }
 
-/// Errors: it has a name that could be more than a name to a shell, and it may have chosen that itself.
+/// Extracts a node's hostname and ID. Fails if either contains shell metacharacters, because a compromised
+/// node can choose its own name.
 fn machine(of: &Value) -> Result<Machine, String> {
     let text = |key: &str| of[key].as_str().unwrap_or_default().to_string();
     let (host, id) = (text("hostname"), text("id"));
@@ -80,7 +84,8 @@ fn is_plain(text: &str, more: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || more.contains(c))
 }
 
-/// The pauses are those in which all daemons look at the files of the key.
+/// Returns the shell script that rotates the key. Its `sleep` commands give all daemons time to reload the
+/// key files.
 fn commands(file: &Path, own: &str, others: &[Machine], lost: &[Machine]) -> String {
     let file = file.display();
     let hosts = || std::iter::once(own).chain(others.iter().map(|machine| &*machine.host));

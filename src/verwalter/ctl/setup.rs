@@ -1,4 +1,5 @@
-//! `init` and `join`: the files that make a machine one of a cluster. Nothing is overwritten, so both can be typed twice.
+//! The `init` and `join` commands, which write the configuration that makes this host a cluster node.
+//! Existing files are never overwritten, so both commands can safely be repeated.
 
 mod network;
 mod services;
@@ -27,14 +28,14 @@ use crate::verwalter::facts::LONGEST_ZONE;
 use crate::verwalter::remote::{PATIENCE, PORT};
 
 const ACCEPT: &str = "/etc/verwalter/accept.yaml";
-/// Where cantal answers.
 const CANTAL: u16 = 22682;
-/// The key tells clusters apart; cantal wants a name, too.
+/// The cluster name that `init` uses. Clusters are distinguished by their key, but cantal also requires a
+/// name.
 const CLUSTER: &str = "cluster";
-/// The daemons have found one another within so long.
+/// Time allowed for the daemons to start and discover each other.
 const START: Duration = Duration::from_secs(60);
 
-/// What a first machine takes.
+/// The default rules in the `accept.yaml` of a cluster's first node.
 const TAKES: &str = "applications: {\"*\": {keep: 3}}
 configuration:
   keys: /etc/verwalter/keys
@@ -43,10 +44,10 @@ configuration:
   scheduler: /etc/verwalter/scheduler
 ";
 
-/// Path, text and mode.
+/// A configuration file to create: its path, content and permission bits.
 type File = (&'static str, String, u32);
 
-/// The first machine.
+/// Sets up this host as the first node of a new cluster.
 pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
     if !parsed.has(Opt::Owner) {
         return Ok(TOOL.wrong(
@@ -94,7 +95,7 @@ pub fn init(parsed: &Parsed<Opt>) -> Result<i32, String> {
     Ok(0)
 }
 
-/// Every other one.
+/// Sets up this host as a node of the cluster that contains the node `other`.
 pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     if !Path::new(KEY_FILE).exists() {
         return Err(format!(
@@ -118,7 +119,7 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
         cluster_name,
         networks: inherited,
     } = found?;
-    // The cluster ignores a node outside its networks, whatever that node's own options are.
+    // The cluster ignores a node outside its networks, regardless of that node's own options.
     network::own_address(&inherited)?;
     network::own_address(&requested)?;
     let networks = if requested.is_empty() {
@@ -183,16 +184,17 @@ pub fn join(parsed: &Parsed<Opt>, other: &str) -> Result<i32, String> {
     Ok(0)
 }
 
-/// The node that `join` has contacted, and the settings that it passes on.
+/// The existing node that `join` has contacted, and the cluster settings that it reported.
 struct Member {
-    /// The address of its image distribution service.
+    /// The address of the node's distribution process.
     carrier: SocketAddr,
     welcome: Welcome,
     cluster_name: String,
     networks: Vec<Subnet>,
 }
 
-/// Fetches the cluster's settings from the node at `carrier`, which must be in both the `requested` networks and its own.
+/// Fetches the cluster's settings from the node at `distribution_address`. The address must be within the
+/// `requested` networks and within the networks that the node reports.
 fn contact(
     remote: &mut Remote,
     key: &Key,
@@ -239,7 +241,8 @@ fn contact(
     })
 }
 
-/// What the other machine says, with the proof that it has the key: it names who may deploy to this one.
+/// Fetches the other node's welcome message and verifies its MAC. The message must be authentic, because it
+/// determines who may deploy to this node.
 fn welcome(remote: &mut Remote, key: &Key, carrier: SocketAddr) -> Result<Welcome, String> {
     let path = "/v1/welcome";
     let answer = remote
@@ -260,7 +263,7 @@ fn welcome(remote: &mut Remote, key: &Key, carrier: SocketAddr) -> Result<Welcom
     serde_json::from_slice(body).map_err(|e| format!("{carrier}: {e}"))
 }
 
-/// Init scripts read these files with a shell.
+/// Checks that `text` has no shell metacharacters, because init scripts read the option files with a shell.
 fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
     match !text.is_empty()
         && text
@@ -274,7 +277,8 @@ fn word<'a>(what: &str, text: &'a str) -> Result<&'a str, String> {
     }
 }
 
-/// The options of both daemons, with those that are given for each.
+/// Returns the option files for cantal and verwalter. The strings `cantal` and `verwalter` are extra options
+/// for each daemon.
 fn options(
     parsed: &Parsed<Opt>,
     networks: &[Subnet],
@@ -312,7 +316,8 @@ fn options(
     ])
 }
 
-/// Writes those that are missing, if no other differs. True: there were some.
+/// Writes the missing files and returns whether there were any. Fails without writing anything if an existing
+/// file has different content.
 fn write(files: &[File]) -> Result<bool, String> {
     let mut missing = Vec::new();
     for file @ (path, text, _) in files {

@@ -1,4 +1,4 @@
-//! What people read of a cluster: from the answers of daemons to tables.
+//! Formats the responses of verwalter daemons as human-readable tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -12,10 +12,10 @@ use crate::verwalter::roles;
 use crate::verwalter::schedule::difference::plain;
 use crate::verwalter::schedule::rollout::RolloutState;
 
-/// The answer of each machine to `/v1/status`, by its name.
+/// Each node's hostname, with its `/v1/status` response or the request error.
 pub type Statuses = Vec<(String, Result<Value, String>)>;
 
-/// `status`
+/// Formats the output of the `status` command.
 pub fn status_text(status: &Value) -> String {
     let text = |value: &Value| value.as_str().map_or("none".into(), plain);
     let mut lines = vec![["Leader".to_string(), text(&status["leader"]["hostname"])]];
@@ -41,7 +41,7 @@ pub fn status_text(status: &Value) -> String {
     table(&lines)
 }
 
-/// A text of several lines, such as an error with its traceback, in one.
+/// Joins a multi-line text, such as an error with a traceback, into one line.
 fn in_line(text: &str) -> String {
     let lines: Vec<&str> = text
         .lines()
@@ -51,7 +51,7 @@ fn in_line(text: &str) -> String {
     plain(&lines.join("; "))
 }
 
-/// Whether a role is applied on its node and [`state`] has nothing to add.
+/// Returns whether a role is applied on its node, with no error, drift, pending image or restored state.
 fn is_cleanly_applied(role: &Value) -> bool {
     RenderState::of_status(role) == Some(RenderState::Applied)
         && role["error"].is_null()
@@ -60,7 +60,7 @@ fn is_cleanly_applied(role: &Value) -> bool {
         && role["is_held"] != true
 }
 
-/// What a role is on its machine, in words.
+/// Describes the state of a role on one node.
 fn state(role: &Value) -> String {
     let mut text = role["state"].as_str().map_or("unknown".into(), plain);
     if let Some(error) = role["error"].as_str() {
@@ -82,7 +82,7 @@ fn state(role: &Value) -> String {
     text
 }
 
-/// `roles`: for each its version, its machines, and what it is there.
+/// Builds the JSON of the `roles` command: each role's version, its nodes, and its state on each node.
 pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&str>) -> Value {
     let names = roles::names(schedule).into_iter();
     let role = |name: String| {
@@ -101,7 +101,7 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&s
         let version = schedule
             .get("roles")
             .and_then(|roles| roles.get(&name)?.get("version"));
-        // During an upgrade machines have different ones.
+        // During a rolling update, the nodes run different versions.
         let own = placed.iter().filter_map(|(_, role)| role["version"].as_str());
         let own = own
             .collect::<BTreeSet<_>>()
@@ -130,7 +130,8 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &Statuses, only: Option<&s
         .collect()
 }
 
-/// What the scheduler finds wrong with a role as a whole, such as instances without a place: every machine tells it.
+/// Returns the scheduler's problems for `role` as a whole, such as instances that cannot be placed. Every
+/// node reports the same problems, so the first successful status is used.
 fn problems(statuses: &Statuses, role: &str) -> Vec<String> {
     let status = statuses.iter().find_map(|(_, status)| status.as_ref().ok());
     let problems = status
@@ -150,7 +151,7 @@ fn problems(statuses: &Statuses, role: &str) -> Vec<String> {
     own.collect()
 }
 
-/// A version that the toolbox has taken back, why, and how it is tried again.
+/// Describes a version that was rolled back, with the reason and the command to retry it.
 fn given_up(rollout: &RolloutState, role: &str) -> Option<String> {
     let version = rollout.failed.as_ref()?;
     let why = rollout.failure_reason.as_ref().map(|why| format!(": {why}"));
@@ -160,7 +161,7 @@ fn given_up(rollout: &RolloutState, role: &str) -> Option<String> {
     ))
 }
 
-/// An upgrade that waits, and for what.
+/// Describes what a paused rolling update is waiting for.
 fn on_its_way(rollout: &RolloutState) -> Option<String> {
     let (version, waits) = (&rollout.to, rollout.wait_reason.as_ref()?);
     Some(format!("the rolling update to {version} is waiting: {waits}"))
@@ -182,7 +183,7 @@ fn there(statuses: &Statuses, node: &str, role: &str) -> Value {
     }
 }
 
-/// A line for each role, and below it one for each thing that is not as it should be.
+/// Formats one row per role, followed by one row for each of the role's problems.
 pub fn roles_text(roles: &Value) -> String {
     let counts: Vec<[String; 2]> = list(roles)
         .map(|role| [applied(role), fares::ready(role)])
@@ -193,7 +194,8 @@ pub fn roles_text(roles: &Value) -> String {
         .max()
         .unwrap_or_default()
         .max(7);
-    // What is wrong may be longer than all columns, and stands in the last one.
+    // APPLIED and READY share the last column with the problem texts, which can be wider than all other
+    // columns.
     let both = |[applied, ready]: [&str; 2]| format!("{applied:width$}  {ready}").trim_end().to_string();
     let is_told = counts.iter().any(|[_, ready]| !ready.is_empty());
     let mut lines = vec![[
@@ -224,14 +226,15 @@ pub fn roles_text(roles: &Value) -> String {
     table(&lines)
 }
 
-/// `2 of 3`: machines of a role on which it is applied.
+/// Formats the number of nodes on which the role is cleanly applied, such as `2 of 3`.
 fn applied(role: &Value) -> String {
     let nodes = role["nodes"].as_object().into_iter().flat_map(Map::values);
     let well = nodes.clone().filter(|here| is_cleanly_applied(here)).count();
     format!("{well} of {}", nodes.count())
 }
 
-/// `nodes`: machines as the leader knows them, with the roles that the schedule gives them.
+/// Builds the JSON of the `nodes` command: the leader's list of nodes, with the roles that the schedule
+/// assigns to each.
 pub fn nodes(schedule: &Map<String, Value>, machines: &[Value]) -> Value {
     let node = |machine: &Value| {
         let name = machine["hostname"].as_str().unwrap_or_default();
@@ -248,7 +251,7 @@ pub fn nodes(schedule: &Map<String, Value>, machines: &[Value]) -> Value {
     nodes.into()
 }
 
-/// A line for each machine.
+/// Formats one row per node.
 pub fn nodes_text(nodes: &Value) -> String {
     let mut lines = vec![["NODE", "STATE", "ERRORS", "ROLES"].map(String::from)];
     for node in list(nodes) {

@@ -1,12 +1,14 @@
-//! Which clients may read data that can contain passwords: variables, logs, what operators have asked for.
+//! Access control for data that can contain passwords: variables, logs and operator actions.
 //!
-//! A cluster without a key has no secrets from clients that reach its port. One with a key tells them to
+//! A cluster without a key serves this data to every client that can reach its port. A cluster with a key
+//! serves it only to:
 //!
-//! * requests with a pass ([`pass`]),
-//! * programs of root on this machine, and of the user whom the daemon belongs to: they can read the files, too,
-//! * other machines, as to schedules, while one of them has an older release, which fetches without a pass.
+//! * requests that are authenticated with the cluster key,
+//! * local processes of root or of the daemon's user, which can read the files anyway,
+//! * other nodes that fetch a schedule, while some node runs an older release that does not authenticate.
 //!
-//! All others see what runs where ([`shown`]).
+//! All other clients get a redacted schedule that only shows the placement of services (see
+//! `redacted_schedule`).
 
 use serde_json::{json, Map, Value};
 
@@ -17,7 +19,7 @@ use crate::http::{is_forwarded, Id, Request, Response};
 use crate::verwalter::error_subject::ErrorSubject;
 use crate::verwalter::schedule::Schedule;
 
-/// What all clients may read of a schedule; `*` is any name.
+/// Paths in a schedule that unauthenticated clients may read. `*` matches any key.
 const SHOWN: [&[&str]; 18] = [
     &["drained"],
     &["nodes", "*", "roles", "*", "version"],
@@ -39,17 +41,17 @@ const SHOWN: [&[&str]; 18] = [
     &["upgrades", "*", "why"],
 ];
 
-/// Errors in the status that quote the operators' files, or what their code has said.
+/// Status errors that can quote the operator's files or the output of the operator's code.
 const QUOTING: [ErrorSubject; 4] = [
     ErrorSubject::Query,
     ErrorSubject::Runtime,
     ErrorSubject::Scheduler,
     ErrorSubject::SchedulerLoad,
 ];
-/// What stands in their place.
+/// The text that replaces a sensitive error message for unauthenticated clients.
 const CLOSED: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
 
-/// Whether the answer to a call can have secrets in it as a whole; a schedule can be shown without them.
+/// Returns whether the route's response can contain secrets and has no redacted form.
 fn has_secrets(call: Call) -> bool {
     // There is no wildcard arm, so that every new route has to be classified.
     match call {
@@ -89,7 +91,9 @@ fn has_secrets(call: Call) -> bool {
     }
 }
 
-/// To be asked before every request. Errors: the answer, 401 with what to do.
+/// Checks that the client may use `route`. Must be called for every request.
+///
+/// The error is a 401 response that explains how to authenticate.
 pub fn check(
     daemon: &mut Daemon,
     client: Id,
@@ -104,7 +108,7 @@ pub fn check(
     }
 }
 
-/// Whether who asks may read secrets. Errors: the answer.
+/// Checks that the client may read secrets. The error is the response to send.
 pub fn reads(daemon: &Daemon, client: Id, request: &Request, now: Now) -> Result<(), Response> {
     let passed = pass::authenticate(daemon.options.keys.all(), request, now);
     let own = |user| user == 0 || user == nix::unistd::geteuid().as_raw();
@@ -115,7 +119,9 @@ pub fn reads(daemon: &Daemon, client: Id, request: &Request, now: Now) -> Result
     })
 }
 
-/// Whether who asks gets all of a schedule. Errors: a machine of the cluster was told of another one.
+/// Returns whether the client may receive the unredacted `schedule`.
+///
+/// Fails with a 409 response if a peer's token is for a different schedule or was made with a different key.
 pub fn fetches(
     daemon: &Daemon,
     client: Id,
@@ -141,7 +147,7 @@ pub fn fetches(
     }
 }
 
-/// The status as all clients may read it: that something has failed, and not the values and the output that come with it.
+/// Redacts the status for unauthenticated clients. Failures stay visible, but their messages are replaced.
 pub fn status(mut status: Value) -> Value {
     let close = |text: Option<&mut Value>| {
         if let Some(text) = text.filter(|text| text.is_string()) {
@@ -157,7 +163,7 @@ pub fn status(mut status: Value) -> Value {
     status
 }
 
-/// A schedule as all clients may read it, in its envelope.
+/// Returns the public part of `schedule` with its timestamp, hash and origin.
 pub fn shown(schedule: &Schedule) -> Value {
     let stamp = schedule.stamp();
     json!({
@@ -169,7 +175,7 @@ pub fn shown(schedule: &Schedule) -> Value {
     })
 }
 
-/// The same without the envelope.
+/// Returns the public part of the schedule's data, without metadata.
 pub fn data(schedule: &Schedule) -> Value {
     part(schedule.data(), &SHOWN)
 }
@@ -186,7 +192,7 @@ fn part(all: &Map<String, Value>, paths: &[&[&str]]) -> Value {
             _ if below.is_empty() => return None,
             value if below.iter().any(|path| path.is_empty()) => value.clone(),
             Value::Object(inner) => part(inner, &below),
-            // Lua writes an empty table as a list.
+            // Lua serializes an empty table as a list.
             _ => json!({}),
         };
         Some((name.clone(), shown))
@@ -194,7 +200,9 @@ fn part(all: &Map<String, Value>, paths: &[&[&str]]) -> Value {
     Value::Object(some.collect())
 }
 
-/// What is wrong when only one of the two daemons of this machine has the key: strangers get in by way of the other.
+/// Returns a warning if only one of verwalter and cantal has the cluster key on this node.
+///
+/// An attacker could then control the cluster through the daemon without a key.
 pub fn forgotten(daemon: &Daemon) -> Option<String> {
     let own = !daemon.options.keys.all().is_empty();
     match (own, daemon.network.agent_has_key()?) {

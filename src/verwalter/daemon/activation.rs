@@ -8,18 +8,20 @@ use super::scheduling::Scheduling;
 use crate::carrier::lines::Activation;
 use crate::verwalter::apply::{RenderState, RoleStatus};
 
-/// The first report waits for a later turn of the loop, when the inotify events of the installation have been read.
+/// Delay before the first report, so that the event loop has read the inotify events caused by the
+/// installation.
 const FIRST_REPORT_DELAY_MS: u64 = 100;
-/// Reports end after this time, because every change in a report is sent to all nodes.
+/// Time after an installation at which reporting stops, because every changed report is sent to all nodes.
 const REPORT_PERIOD_MS: u64 = 300_000;
-/// A role can fail once because the new schedule reached its node before the new files did.
+/// Number of failures after which a role is reported. A role can fail once if the new schedule reaches its
+/// node before the new files.
 const FAILURES_TO_REPORT: u32 = 2;
 
-/// The configuration that this node installed last.
+/// Tracks the effects of the configuration that this node installed most recently.
 pub struct InstalledConfiguration {
     pub version: String,
     installed_at: u64,
-    /// Roles that were failing for other reasons when it was installed.
+    /// Roles that were already failing for other reasons when the configuration was installed.
     already_failing: BTreeSet<String>,
     /// Roles that a configuration has broken. Deploying again must not turn their failures into warnings.
     broken_roles: BTreeSet<String>,
@@ -50,12 +52,12 @@ impl InstalledConfiguration {
         }
     }
 
-    /// Whether the first report is still to come.
+    /// Returns whether the first report is still pending.
     pub fn is_new(&self, now: u64) -> bool {
         now < self.installed_at + FIRST_REPORT_DELAY_MS
     }
 
-    /// The current effects of the configuration; `None` outside of the reporting period.
+    /// Reports the current effects of the configuration. Returns `None` outside of the reporting period.
     pub fn report(
         &mut self,
         network: &Network,

@@ -1,5 +1,7 @@
-//! What the daemon answers to. Reading is open to all but pages of other sites; what changes something or has
-//! secrets in it needs the key of the cluster, if it has one ([`access`]).
+//! Handlers of the daemon's HTTP API.
+//!
+//! Any client may read, except web pages from other origins. If the cluster has a key, requests that modify
+//! state or return secrets require it (see [`access`]).
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -17,7 +19,7 @@ use crate::verwalter::logs::external::Folders;
 use crate::verwalter::logs::reader::{self, Source};
 use crate::verwalter::schedule::{backup, Schedule, Stamp};
 
-/// The schedule as followers fetch it: all at the same time, so it is written once.
+/// Caches the serialized schedule, because all followers fetch it at the same time.
 #[derive(Default)]
 pub struct Served(Option<(Stamp, Ready)>);
 
@@ -33,14 +35,14 @@ impl Served {
     }
 }
 
-/// Answers a request, or keeps the client waiting for the scheduler.
+/// Handles an HTTP request. The response is deferred if it depends on the scheduler or on another node.
 pub fn answer(daemon: &mut Daemon, client: Id, request: &Request, now: Now) {
     if let Some(answer) = respond(daemon, client, request, now).unwrap_or_else(Some) {
         daemon.server.answer(client, answer);
     }
 }
 
-/// `None`: the answer comes later. Errors are answers, too.
+/// Computes the response to `request`, or `None` if it will be sent later. An error is also a response.
 fn respond(
     daemon: &mut Daemon,
     client: Id,
@@ -60,7 +62,7 @@ fn respond(
         return Ok(Some(page));
     }
     let found = found?;
-    // A query is sent by POST, but changes nothing.
+    // GraphQL queries use POST but do not modify anything.
     if *found.call == Call::Graphql {
         let reads = access::reads(daemon, client, request, now).is_ok();
         let answers = graphql::Answers::new(daemon, reads, now);
@@ -78,7 +80,7 @@ fn respond(
     }
 }
 
-/// Answers what is more than a value.
+/// Handles the routes that `route_value` does not cover.
 fn call(
     daemon: &mut Daemon,
     client: Id,
@@ -143,13 +145,13 @@ fn call(
             restored.map_err(|why| missing(&why))
         })?,
         Call::Rollback => act(daemon, |daemon| roll_back(daemon, found.part("name"), now))?,
-        // All others are values, or pages.
+        // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
         _ => page::at(&request.path),
     };
     Ok(Some(answer))
 }
 
-/// The answer to what has no other result.
+/// Runs `action` and responds with `"ok"` if it succeeds.
 fn act(
     daemon: &mut Daemon,
     act: impl FnOnce(&mut Daemon) -> Result<(), Response>,
@@ -177,7 +179,8 @@ fn source(stream: &str) -> Result<Source<'static>, Response> {
     }
 }
 
-/// A page of the operators. With `--default-frontend` all paths lead to it that mean nothing else.
+/// Serves the operator's custom web UI. With `--default-frontend`, it also handles `/` and unknown paths
+/// outside `/v1/`.
 fn own_page(daemon: &Daemon, request: &Request, is_known: bool) -> Option<Response> {
     let config = &daemon.options.config;
     let is_free = request.path == "/" || !is_known && !request.path.starts_with("/v1/");
@@ -186,7 +189,7 @@ fn own_page(daemon: &Daemon, request: &Request, is_known: bool) -> Option<Respon
     frontend::answer(config, request).or_else(|| Some(frontend::index(config, first?)))
 }
 
-/// What is answered in any format; `None`: the call is for something else.
+/// Returns the result of a route that can be rendered in any output format, or `None` for other routes.
 fn value(daemon: &Daemon, call: Call, now: Now) -> Result<Option<Value>, Response> {
     let scheduler = daemon.scheduling.scheduler();
     Ok(Some(match call {
@@ -234,7 +237,7 @@ fn old_schedule(daemon: &Daemon, name: &str, request: &Request) -> Result<Respon
     let path = backup::path(&daemon.options.storage, name);
     let file = path.and_then(|path| std::fs::File::open(path).ok());
     let file = file.ok_or_else(|| missing("no such schedule backup; `verwalter diff list` lists them"))?;
-    // Clients that say nothing take every coding (RFC 9110, 12.5.3).
+    // A client without an `Accept-Encoding` header accepts every encoding (RFC 9110, 12.5.3).
     if request.headers.get("accept-encoding") == Some("identity") {
         let text = std::io::read_to_string(flate2::read::GzDecoder::new(file));
         let text = text.map_err(|e| Response::error(500, &e.to_string()))?;
@@ -308,14 +311,14 @@ fn relay(daemon: &mut Daemon, call: http::Call, client: Id) -> Result<(), Respon
     }
 }
 
-/// The question for the status of another machine. `reads`: for a client that may read secrets.
+/// Builds the request for another node's status. It is authenticated only if the client may read secrets.
 fn status_of(daemon: &Daemon, hostname: &str, reads: bool) -> Result<http::Call, Response> {
     let call = http::Call::new(Method::Get, peer(daemon, hostname)?, "/v1/status");
     let key = daemon.options.keys.all().first().filter(|_| reads);
     Ok(remote::with_pass(call, key, "/v1/status"))
 }
 
-/// Where the verwalter of another machine listens.
+/// Returns the address of the verwalter daemon on the node `hostname`.
 fn peer(daemon: &Daemon, hostname: &str) -> Result<SocketAddr, Response> {
     let mut peers = daemon.network.peers().iter();
     let known = peers.find(|(_, peer)| peer.hostname == hostname);
@@ -346,7 +349,7 @@ fn log(daemon: &Daemon, source: Source<'_>, name: &str) -> Result<Response, Resp
     })
 }
 
-/// From where lithos keeps such logs if its configuration says nothing else.
+/// Serves the stderr log of a role's containers from lithos's default log directory.
 fn containers(role: &str) -> Result<Response, Response> {
     let file = Root::open(instances::log::DIR).and_then(|root| root.open_read(format!("{role}.log")));
     let answer = file.and_then(|file| Response::file("text/plain; charset=utf-8", file));

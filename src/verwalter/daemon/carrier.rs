@@ -1,5 +1,7 @@
-//! The process that moves images ([`crate::carrier`]): started while there is an `accept.yaml`, ended with it or with this
-//! daemon, and told who the other machines are and how the roles of this one fare.
+//! Supervises the image distribution process and exchanges state with it.
+//!
+//! The process runs while `accept.yaml` exists, and exits with the daemon. The daemon sends it the list of
+//! peers and the state of this node's roles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,40 +31,42 @@ use crate::verwalter::instances::{self, troubles, Instance, Services};
 use crate::verwalter::schedule::disk;
 use crate::verwalter::schedule::rollout::RolloutState;
 
-/// A process that has ended is started again after so long, and twice as long each time, milliseconds.
+/// Initial and maximum exponential backoff before the distribution process is restarted.
 const AGAIN: (u64, u64) = (1000, 60_000);
 
-/// A carrier tells what it has within so long, milliseconds.
+/// Maximum time to wait for the first report of a newly started distribution process.
 const EARLY: u64 = 10_000;
-/// It is told what is new this often at most: a leader of many machines has thousands of turns a second.
+/// Minimum interval between updates to the distribution process. The leader of a large cluster runs its event
+/// loop thousands of times per second.
 const TELL: u64 = 100;
 /// A deployment succeeds only after each new instance has run this long. Applications often crash
 /// at the end of their startup, long after a process without a readiness check counts as ready.
 const OBSERVATION_MILLIS: u64 = 20_000;
-/// Lines of the error of a role that are told.
+/// Maximum number of lines of a role's error message that are reported.
 const LINES: usize = 4;
 
-/// See the module.
+/// The daemon's handle to the image distribution process. It starts the process, sends it updates and keeps
+/// its latest report.
 pub struct Carrier {
     poller: Poller,
     token: u64,
     running: Option<Running>,
-    /// When the files were written that it goes by.
+    /// A fingerprint of the change times of `accept.yaml`, the deploy keys and the sandboxes.
     files: u64,
     orders: Orders,
     tell_at: u64,
-    /// There may be more to tell than it has got.
+    /// Whether the distribution process may not have received the latest state yet.
     is_owed: bool,
     known: Known,
     configuration: Option<InstalledConfiguration>,
-    /// Why nothing is taken although there is an `accept.yaml`.
+    /// The reason why the distribution process is not running although `accept.yaml` exists.
     error: Option<String>,
     start_at: u64,
     failures: u32,
 }
 
 struct Running {
-    /// It has told what it knows.
+    /// Whether the process has sent its first report.
     is_heard: bool,
     begun: u64,
     child: Child,
@@ -71,14 +75,14 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Nothing is lost: what it has written counts only after it was read again.
+        // SIGKILL is safe, because the next process verifies all partially written data before using it.
         let _ = self.child.signal(libc::SIGKILL);
         let _ = wait(Some(self.child.pid), WaitOptions::default());
     }
 }
 
 impl Carrier {
-    /// Not running yet.
+    /// Creates the supervisor without starting the process.
     pub fn new(poller: &Poller, token: u64) -> Carrier {
         Carrier {
             poller: poller.clone(),
@@ -96,7 +100,8 @@ impl Carrier {
         }
     }
 
-    /// Looks whether there are rules, and whether they have changed; to be called now and then.
+    /// Starts or stops the process depending on `accept.yaml`, and detects changes to its rules. Must be
+    /// called periodically.
     pub fn look(&mut self, options: &Options, now: u64) {
         if options.dry_run || !options.config.join(FILE).exists() {
             (self.running, self.error, self.files) = (None, None, 0);
@@ -153,7 +158,9 @@ impl Carrier {
         Ok(())
     }
 
-    /// Hears what it knows, and tells it what is new. True: some machine has a whole image that it had not, or a version is new.
+    /// Reads the process's latest report and sends it the current state.
+    ///
+    /// Returns `true` if the releases or the set of complete images on any node have changed.
     pub fn turn(
         &mut self,
         (network, in_force, instances, scheduling): (&Network, &InForce, &Instances, &Scheduling),
@@ -225,17 +232,18 @@ impl Carrier {
         is_news
     }
 
-    /// When to call [`Carrier::turn`] though nothing happened.
+    /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         (self.is_owed && self.running.is_some()).then_some(self.tell_at)
     }
 
-    /// How much machines have of images, by names of both.
+    /// Returns the fraction of each image that each node has, indexed by image name and node name.
     pub fn images(&self) -> &BTreeMap<String, BTreeMap<String, f64>> {
         &self.known.images
     }
 
-    /// For people: by name the machines that have an image, where it comes from, and why it stays here.
+    /// Returns the response for `/v1/images`: the nodes that have each image, its origin and the reason why
+    /// this node retains it.
     pub fn shown(&self) -> Value {
         let shown = self.known.notes.iter().map(|(name, note)| {
             let machines = self.known.images.get(name);
@@ -247,28 +255,28 @@ impl Carrier {
         shown.collect()
     }
 
-    /// [`Carrier::images`] for those who must not act before it is known: none for a moment after the start.
+    /// Like `images`, but returns `None` while a newly started process has yet to send its first report.
     pub fn known_images(&self, now: u64) -> Option<&BTreeMap<String, BTreeMap<String, f64>>> {
         let is_early = |running: &Running| !running.is_heard && now < running.begun + EARLY;
         (!self.running.as_ref().is_some_and(is_early)).then_some(&self.known.images)
     }
 
-    /// Variables of versions that some machine can run, by application and version.
+    /// Returns the variables of the releases that some node can run, indexed by application and version.
     pub fn versions(&self) -> &BTreeMap<String, Map<String, Value>> {
         &self.known.versions
     }
 
-    /// The order, authority and volumes of deployed releases.
+    /// Returns the deployment order, signer type and persistent volumes of the deployed releases.
     pub fn deployments(&self) -> &Deployments {
         &self.known.deployments
     }
 
-    /// Where another machine stands, if its carrier has told it.
+    /// Returns the zone of `node`, if that node has announced one.
     pub fn zone(&self, machine: &str) -> Option<String> {
         self.known.zones.get(machine).cloned()
     }
 
-    /// A warning about image directories that other users can enter.
+    /// Returns a warning if other users can enter an image directory.
     pub fn image_dir_warning(&self) -> Option<String> {
         let open = self.known.image_dirs.iter().filter(|dir| image_dir::is_open(dir));
         let open: Vec<String> = open.map(|dir| dir.display().to_string()).collect();
@@ -281,13 +289,13 @@ impl Carrier {
         })
     }
 
-    /// A warning about release variables that are withheld from the scheduler.
+    /// Returns a warning if release variables are withheld from the scheduler.
     pub fn release_warning(&self) -> Option<String> {
         let releases = &self.known.restricted_releases;
         (!releases.is_empty()).then(|| releases.join("; "))
     }
 
-    /// What is wrong.
+    /// Returns all image distribution errors, joined into one message.
     pub fn error(&self) -> Option<String> {
         let known = self.known.errors.iter().cloned();
         let all: Vec<String> = self.error.clone().into_iter().chain(known).collect();
@@ -363,7 +371,7 @@ fn orders(network: &Network, in_force: &InForce, instances: &Instances, now: u64
     }
 }
 
-/// How a role fares, by the state of its rendering and by its instances.
+/// Derives the health of a role from its render state and its instances.
 fn state(role: &str, rendering: RenderState, error: Option<String>, instances: &Services) -> State {
     let trouble = troubles("", instances).find(|trouble| trouble.role == role);
     let mut own = instances
@@ -409,7 +417,7 @@ fn complete(known: &Known) -> BTreeSet<(&String, &String)> {
     whole.map(|(image, (machine, _))| (image, machine)).collect()
 }
 
-/// Changes when somebody has written a file that decides about images.
+/// Returns a value that changes whenever `accept.yaml`, a deploy key or a sandbox file is modified.
 fn stamp(config: &Path) -> u64 {
     let paths = [config.join(FILE), config.join("keys"), sandbox::DIR.into()];
     let files = paths

@@ -1,7 +1,8 @@
-//! What cantal knows about a role, for its page: browsers may only ask the daemon that the page is from.
+//! Queries cantal for the charts of a role. The daemon proxies the query, because browsers may only contact
+//! the origin of the web UI.
 //!
-//! The question is made here and not taken from the browser, so that it stays a small one: what the schedule
-//! asks for in `query_metrics` under names `ROLE.…`, and what the containers of lithos use, whose sandbox is
+//! The daemon builds the query itself, so that a browser cannot request an expensive one. It covers the
+//! schedule's `query_metrics` rules named `ROLE.…`, and the resource usage of the lithos sandbox that is
 //! named after the role.
 
 use std::net::SocketAddr;
@@ -10,14 +11,13 @@ use serde_json::{json, Map, Value};
 
 use crate::http::{Call, Method};
 
-/// Bytes that the answer may have.
 const LARGEST: usize = 8 << 20;
-/// The agent waits three seconds for the other machines, ms.
+/// Timeout of a chart query. The cantal agent itself waits up to three seconds for the other nodes.
 const TIME: u64 = 5000;
-/// What is shown, ms.
+/// Length of the time range that the charts show.
 const SPAN: u64 = 600_000;
 
-/// A question to the agent of this machine, which asks all others. `data`: the schedule.
+/// Builds a cluster-wide query for the local cantal agent. `data` is the content of the schedule.
 pub fn call(agent: SocketAddr, role: &str, data: Option<&Map<String, Value>>) -> Call {
     let body = json!({ "rules": rules(role, data) }).to_string();
     let call = Call::new(Method::Post, agent, "/v2/cluster/query");

@@ -1,5 +1,6 @@
-//! The answer to `/v1/files`: what this machine would decide and render with. All machines are to have the same, and nothing in
-//! verwalter makes them.
+//! Implements `/v1/files`, which lists digests of this node's scheduler, template and runtime files.
+//!
+//! All nodes should have the same files, but verwalter does not enforce this.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -11,13 +12,15 @@ use sha1::{Digest, Sha1};
 use crate::config::document::read_limited;
 use crate::verwalter::template::folder;
 
-/// Below the configuration directory.
+/// The subdirectories of the configuration directory that are listed.
 const FOLDERS: [&str; 3] = ["runtime", "scheduler", "templates"];
-/// The daemon does nothing else meanwhile, and a leader has to be heard: files, and bytes of all.
+/// Maximum number of files to hash. Hashing blocks the event loop, and a leader must keep sending heartbeats.
 const MOST: usize = 5000;
 const LARGEST: usize = 32 << 20;
 
-/// The digest of each file by its path, or why it cannot be read. Errors: there are too many, or a folder cannot be read.
+/// Maps the path of each file to its SHA-1 digest, or to an error message if the file is unreadable.
+///
+/// Fails if the limits are exceeded or a directory cannot be read.
 pub fn digests(config: &Path) -> Result<BTreeMap<String, String>, String> {
     let (mut all, mut bytes) = (BTreeMap::new(), 0);
     for name in FOLDERS {

@@ -1,4 +1,4 @@
-//! The command line of `verwalter`.
+//! Parses the command line of the `verwalter` daemon.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use crate::sys::names;
 use crate::verwalter::election::LONGEST_NAME;
 use crate::verwalter::facts::LONGEST_ZONE;
 
-/// What an option means.
+/// Identifies a command-line flag of the `verwalter` daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--config-dir`
@@ -57,7 +57,7 @@ pub enum Opt {
     Minority,
 }
 
-/// The tool.
+/// The flags and the manual page of the `verwalter` daemon.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(Opt::Config, &["--config-dir"], "Directory with the scheduler, templates and runtime metadata (default /etc/verwalter)").takes("dir"),
@@ -134,55 +134,55 @@ pub const TOOL: Tool<Opt> = Tool {
     ..Tool::new("verwalter", "schedules services across the nodes of a cluster")
 };
 
-/// What the command line asks for.
+/// The parsed command-line options of the `verwalter` daemon.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Configuration.
+    /// The configuration directory.
     pub config: PathBuf,
-    /// State.
+    /// The directory for persistent state.
     pub storage: PathBuf,
-    /// Deployment logs.
+    /// The directory for deployment logs.
     pub logs: PathBuf,
-    /// Where to listen, with both protocols.
+    /// The listen address for both HTTP (TCP) and elections (UDP).
     pub address: SocketAddr,
-    /// Key of this machine in schedules.
+    /// The name of this node in schedules.
     pub hostname: String,
-    /// For browsers.
+    /// The DNS name of this node that is used in links for browsers.
     pub name: String,
-    /// Where this machine stands; empty: in the one place that all have.
+    /// The availability zone of this node. Empty means the default zone.
     pub zone: String,
-    /// All by which browsers may ask for it.
+    /// All host names that browsers may use to reach this node.
     pub all_names: Vec<String>,
-    /// A proxy leaves it before the paths of its requests; may be empty.
+    /// The URL path prefix that a reverse proxy leaves on requests. May be empty.
     pub proxy_path: String,
-    /// The agent that knows the others.
+    /// The address of the local cantal agent, which provides the node list.
     pub cantal: SocketAddr,
-    /// Metric files of lithos, without their ending.
+    /// The path of lithos's metric files, without the extension.
     pub lithos: PathBuf,
-    /// For all commands of a role, ms; `None`: as usual.
+    /// Timeout in milliseconds for all commands of a role together. `None` selects the default.
     pub limit: Option<u64>,
-    /// May be empty.
+    /// The cluster name. May be empty.
     pub cluster: String,
-    /// Its secrets; empty: every program is trusted.
+    /// The cluster keys. If there are none, every client is trusted.
     pub keys: Keys,
-    /// The file that they are in, if the command line says it.
+    /// The cluster key file, if it was given on the command line.
     pub key_file: Option<String>,
-    /// Of this machine.
+    /// The machine ID of this node.
     pub id: MachineId,
-    /// What `/` shows; `None`: our own page.
+    /// The custom web UI that is served at `/`. `None` selects the built-in one.
     pub frontend: Option<String>,
-    /// Change nothing.
+    /// Whether to print actions instead of performing them.
     pub dry_run: bool,
-    /// Render through sudo.
+    /// Whether to start `verwalter_render` through sudo.
     pub sudo: bool,
-    /// Lead without an election.
+    /// Whether to act as the leader without an election.
     pub force_leader: bool,
-    /// Lead a minority.
+    /// Whether a leader may be elected without a quorum.
     pub minority: bool,
 }
 
 impl Options {
-    /// Errors are for the user, with the exit code.
+    /// Validates the parsed flags. An error consists of the exit code and a message for the user.
     pub fn new(parsed: &Parsed<Opt>) -> Result<Options, (i32, String)> {
         let last = |key| parsed.values(key).last().map(|value| value.to_string());
         let path = |key, default| path(parsed, key, default);
@@ -268,7 +268,7 @@ fn limit(text: String) -> Result<u64, String> {
     }
 }
 
-/// The configuration directory.
+/// Returns the absolute path of the configuration directory.
 pub fn config(parsed: &Parsed<Opt>) -> PathBuf {
     path(parsed, Opt::Config, "/etc/verwalter")
 }
@@ -297,7 +297,7 @@ pub(super) mod tests {
 
     const ID: &str = "--override-machine-id 0f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
-    /// The options of a command line.
+    /// Parses `line` as the daemon's command line, with a fixed machine ID.
     pub fn read(line: &str) -> Result<Options, (i32, String)> {
         let words = format!("{ID} {line}");
         Options::new(

@@ -1,4 +1,5 @@
-//! Pages of the operators, below `frontend/NAME` of the configuration: `/~NAME/` shows them.
+//! Serves the operator's custom web UIs. The directory `frontend/NAME` of the configuration is available at
+//! `/~NAME/`.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,12 +12,13 @@ use sha2::{Digest, Sha256};
 use crate::http::{Request, Response};
 use crate::sys::path::Root;
 
-/// Folders of a page whose files are served; all other paths lead to its `index.html`, which knows them.
+/// Subdirectories of a frontend whose files are served directly. All other paths return `index.html`, for
+/// client-side routing.
 const FOLDERS: [&str; 5] = ["js", "css", "fonts", "img", "files"];
-/// Bytes of a page in which scripts are looked for.
+/// Maximum length of the part of an HTML page that is scanned for inline scripts.
 const LONGEST: u64 = 4 << 20;
 
-/// The answer to `/~NAME/…` and `/common/…`. `None`: the path is another one.
+/// Serves `/~NAME/…` and `/common/…`. Returns `None` for any other path.
 pub fn answer(config: &Path, request: &Request) -> Option<Response> {
     if !request.method.is_safe() {
         return None;
@@ -39,7 +41,7 @@ pub fn answer(config: &Path, request: &Request) -> Option<Response> {
     })
 }
 
-/// The first page of a frontend.
+/// Serves the `index.html` of the frontend `name`.
 pub fn index(config: &Path, name: &str) -> Response {
     file(config, name, "index.html")
 }
@@ -63,10 +65,12 @@ fn served(kind: &str, file: File) -> io::Result<Response> {
     Ok(Response::file(kind, file)?.header("Content-Security-Policy", policy))
 }
 
-/// A page may have WebAssembly, fonts and styles, and the scripts that stand in its file. Those that get into it later, with a name or a
-/// line of a log, do not run: they could read the login.
+/// Builds a Content Security Policy that allows WebAssembly, fonts, styles and the inline scripts of `page`.
+///
+/// Scripts that are injected later, for example through a name or a log line, are blocked because they could
+/// steal the login token.
 fn policy(page: &str) -> String {
-    // As browsers read it.
+    // Normalize line endings as browsers do before they hash a script.
     let page = page.replace("\r\n", "\n").replace('\r', "\n");
     let scripts = Regex::new(r"(?i-u:<script)[^>]*>((?s:.*?))(?i-u:</script)");
     let scripts = scripts.iter().flat_map(|script| script.captures_iter(&page));

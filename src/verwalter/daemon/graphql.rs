@@ -1,4 +1,4 @@
-//! What the daemon can be asked in GraphQL: `schema.graphql` has the names of verwalter 0.13.
+//! The daemon's GraphQL API. `schema.graphql` uses the same names as verwalter 0.13.
 
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -13,27 +13,27 @@ use crate::http::{Id, Message};
 use crate::verwalter::exchange::State;
 use crate::verwalter::schedule::Schedule;
 
-/// What there is to ask.
+/// The daemon's GraphQL schema.
 pub static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(include_str!("schema.graphql")));
 
-/// Between two looks for news, while a client waits for them, ms.
+/// Interval between checks for changes while a client has a subscription.
 const PAUSE: u64 = 250;
 
-/// The page that older versions show first.
+/// The name of the default frontend in older verwalter versions.
 const FRONTEND: &str = "common";
 
-/// The state of the daemon at a moment.
+/// A snapshot of the daemon's state from which GraphQL queries are resolved.
 pub struct Answers {
     status: Value,
     schedule: Option<Rc<Schedule>>,
-    /// With the variables.
+    /// Whether the client may see the schedule's variables.
     reads: bool,
     usage: Rc<Usage>,
     time: u64,
 }
 
 impl Answers {
-    /// Now. `reads`: for a client that may read secrets.
+    /// Captures the daemon's current state.
     pub fn new(daemon: &Daemon, reads: bool, now: Now) -> Answers {
         Answers {
             status: status(daemon, now),
@@ -70,7 +70,7 @@ impl Source for Answers {
     }
 }
 
-/// All but what is large, or has to be measured.
+/// Returns the GraphQL `status` object, without the fields that are large or expensive to measure.
 fn status(daemon: &Daemon, now: Now) -> Value {
     let all = status::of(daemon, now);
     let election = &all["election_state"];
@@ -113,7 +113,7 @@ fn status(daemon: &Daemon, now: Now) -> Value {
     })
 }
 
-/// Machines that say of themselves that something is wrong.
+/// Returns the peers that report errors, sorted by name.
 fn errorneous(peers: Value) -> Vec<Value> {
     let all = peers.as_array().cloned().unwrap_or_default().into_iter();
     let mut wrong: Vec<Value> = all.filter(|peer| peer["errors"].as_u64() > Some(0)).collect();
@@ -121,12 +121,14 @@ fn errorneous(peers: Value) -> Vec<Value> {
     wrong
 }
 
-/// All subscribers are told the same, and browsers send no pass with a WebSocket: with a key there are no secrets.
+/// Returns the snapshot that all subscribers share.
+///
+/// Browsers cannot authenticate a WebSocket, so the snapshot excludes secrets if the cluster has a key.
 fn for_all(daemon: &Daemon, now: Now) -> Answers {
     Answers::new(daemon, daemon.options.keys.all().is_empty(), now)
 }
 
-/// Answers a message of a WebSocket.
+/// Handles a GraphQL message from a WebSocket client.
 pub fn hear(daemon: &mut Daemon, client: Id, message: &Message, now: Now) {
     let answers = for_all(daemon, now);
     daemon
@@ -134,7 +136,7 @@ pub fn hear(daemon: &mut Daemon, client: Id, message: &Message, now: Now) {
         .hear(&mut daemon.server, client, message, &answers);
 }
 
-/// Tells subscribers what has changed, some times a second.
+/// Sends changes to subscribers, at most once per `SUBSCRIPTION_POLL_INTERVAL_MS`.
 pub fn tell(daemon: &mut Daemon, now: Now) {
     if deadline(daemon).is_some_and(|at| now.steady >= at) {
         let answers = for_all(daemon, now);
@@ -145,7 +147,7 @@ pub fn tell(daemon: &mut Daemon, now: Now) {
     }
 }
 
-/// When [`tell`] is to be called though nothing happened.
+/// Returns the time at which `notify_subscribers` must be called even if no event occurs.
 pub fn deadline(daemon: &Daemon) -> Option<u64> {
     (!daemon.subscriptions.is_empty()).then_some(daemon.told + PAUSE)
 }

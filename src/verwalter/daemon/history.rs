@@ -1,5 +1,6 @@
-//! What is worth to be remembered of the cluster: who leads, what goes wrong and is well again, what the scheduler has changed, what
-//! operators have asked for. Each machine writes down what it hears of, so that any of them can be asked.
+//! Records cluster events: leader changes, failures and recoveries, schedule changes and operator actions.
+//!
+//! Every node records the events that it observes, so any node can serve the history.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,20 +13,21 @@ use crate::cluster::Now;
 use crate::verwalter::events::{Event, Events};
 use crate::verwalter::instances::{Trouble, UNREACHABLE};
 
-/// The events, and what was true when it was looked last.
+/// The cluster event log, and the last observed state against which changes are detected.
 pub struct History {
     events: Events,
     leader: Option<String>,
-    /// Since when there is none, ms.
+    /// Time since which the cluster has had no leader, in monotonic milliseconds.
     lost: Option<u64>,
-    /// Machine and text by subject, without the numbers that go on.
+    /// The node and description of each current problem, indexed by subject. Descriptions exclude counters
+    /// that keep changing.
     troubles: BTreeMap<String, (String, String)>,
     schedule: String,
     error: Option<String>,
 }
 
 impl History {
-    /// In the directory for what survives a restart.
+    /// Opens the event log in the persistent `storage` directory.
     pub fn new(storage: &Path) -> History {
         History {
             events: Events::new(storage),
@@ -37,12 +39,12 @@ impl History {
         }
     }
 
-    /// All that is known, the oldest first.
+    /// Returns all recorded events, oldest first.
     pub fn all(&self) -> Vec<Event> {
         self.events.all()
     }
 
-    /// Writes something down.
+    /// Records an event. A write error is logged only when it differs from the previous one.
     pub fn add(&mut self, time: u64, text: &str) {
         let error = self.events.add(time, text).err();
         if let Some(why) = error.as_ref().filter(|_| error != self.error) {
@@ -51,7 +53,7 @@ impl History {
         self.error = error;
     }
 
-    /// Looks for what is new. `hostname`: of this machine.
+    /// Records the changes since the last call. `hostname` is the name of this node.
     pub fn turn(&mut self, hostname: &str, network: &Network, instances: &Instances, now: Now) {
         self.look_for_leader(hostname, network, now);
         if instances.is_complete(now.steady) {
@@ -64,7 +66,7 @@ impl History {
             self.schedule.clone_from(&schedule.stamp().hash);
             let changes = schedule.data().get("changes").and_then(Value::as_array);
             for change in changes.into_iter().flatten().filter_map(Value::as_str) {
-                // All machines write the same, once.
+                // Use the schedule's timestamp, so that all nodes record an identical event, and only once.
                 self.add(schedule.stamp().timestamp, change);
             }
         }
@@ -116,7 +118,8 @@ impl History {
             .iter()
             .filter(|(subject, _)| !present.contains_key(*subject))
         {
-            // Nothing is known of what runs on a machine that is silent or was removed.
+            // Do not record a recovery if the node is unreachable or was removed, because the state of its
+            // services is unknown.
             let is_silent = present.get(node).is_some_and(|(_, text)| text == UNREACHABLE);
             match is_known(node) && !is_silent {
                 true if text == UNREACHABLE => self.add(now.wall, &format!("{subject} is up again")),
@@ -127,7 +130,7 @@ impl History {
     }
 }
 
-/// An action of an operator in one line: `shop retry version=v2`.
+/// Describes an operator action in one line, such as `an operator requested shop retry version=v2`.
 pub fn asked(action: &Value) -> String {
     let Some(button) = action.get("button").and_then(Value::as_object) else {
         return format!("an operator requested {action}");

@@ -1,5 +1,4 @@
-//! What is in force on this machine: the schedule that was confirmed last, its copy on the disk, and its
-//! roles.
+//! Applies the most recently confirmed schedule on this node: saves it to disk and renders its roles.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,42 +16,43 @@ use crate::verwalter::instances::roles::{PartialSchedule, RoleProgress};
 use crate::verwalter::roles;
 use crate::verwalter::schedule::{backup, disk, Schedule};
 
-/// After so long a schedule that could not be saved is tried again, ms.
+/// Delay before retrying to save a schedule.
 const SAVE_AGAIN: u64 = 5000;
-/// The same for one in which `query.wasm` has found no roles: it may be another module then.
+/// Delay before retrying a schedule for which `query.wasm` returned no roles. The module may have been
+/// replaced by then.
 const ASK_AGAIN: u64 = 30_000;
 
-/// Applies schedules on one machine.
+/// Applies schedules on this node.
 pub struct InForce {
     apply: Apply,
     hostname: String,
     storage: PathBuf,
     dry_run: bool,
-    /// Hash of the schedule that is applied.
+    /// Hash of the active schedule.
     hash: Option<String>,
-    /// It came in this turn of the loop, with what the scheduler printed. Reading and storing megabytes in one
-    /// turn would make a heartbeat late.
+    /// A schedule, with its scheduler log, that waits for the next iteration of the event loop. Parsing and
+    /// saving several megabytes in one iteration would delay a heartbeat.
     adopted: Option<(Rc<Schedule>, Option<String>)>,
-    /// It is known which images are complete here; before that nothing new is begun.
+    /// Whether the set of locally complete images is known. No new schedule is applied before that.
     knows_images: bool,
     unsaved: Option<Unsaved>,
     query_module: QueryModule,
-    /// What `query.wasm` has said of the schedule that is applied, if there is one.
+    /// The result of `query.wasm` for the active schedule. `None` if there is no query module.
     found: Option<Result<Roles, String>>,
-    /// When it is asked again after it had none, ms.
+    /// Time at which a failed `query.wasm` is retried, in monotonic milliseconds.
     ask_again: Option<u64>,
 }
 
-/// A schedule whose copy is not on the disk.
+/// A schedule that could not be saved to disk.
 struct Unsaved {
     schedule: Rc<Schedule>,
     why: String,
-    /// When it is tried again.
+    /// Time of the next attempt to save the schedule.
     again: u64,
 }
 
 impl InForce {
-    /// Errors name the missing directory.
+    /// Creates the manager. If a required directory is missing, the error names it.
     pub fn new(options: &Options, poller: &Poller, token: u64) -> Result<InForce, String> {
         let usual = Settings::new(
             &options.hostname,
@@ -81,8 +81,9 @@ impl InForce {
         })
     }
 
-    /// Brings a schedule into force with the next [`InForce::turn`], unless it is. `printed`: what the scheduler
-    /// said, if it ran here.
+    /// Queues `schedule` to be applied by the next call to `turn`, unless it is already active.
+    ///
+    /// `scheduler_log` is the scheduler's output if the scheduler ran on this node.
     pub fn adopt(&mut self, schedule: &Rc<Schedule>, printed: Option<String>) {
         let hash = &schedule.stamp().hash;
         if self.hash.as_ref() != Some(hash) {
@@ -108,7 +109,9 @@ impl InForce {
         }
     }
 
-    /// Hands a request to `query.wasm`, whose answer [`InForce::turn`] returns. Errors: the answer.
+    /// Forwards an HTTP request to `query.wasm`. A later call to `turn` returns the response.
+    ///
+    /// An error is a response that must be sent immediately.
     pub fn ask(
         &mut self,
         client: Id,
@@ -120,7 +123,7 @@ impl InForce {
         self.query_module.ask(client, schedule, path, body, now)
     }
 
-    /// Takes over what `query.wasm` has found. Without roles nothing is rendered for the schedule.
+    /// Applies the roles that `query.wasm` returned. After an error, nothing is rendered for the schedule.
     fn found(
         &mut self,
         schedule: Rc<Schedule>,
@@ -161,7 +164,7 @@ impl InForce {
         }
     }
 
-    /// The roles of this machine in a schedule, with their variables, and the names of all.
+    /// Returns this node's roles in `schedule` with their variables, and the names of all roles.
     pub fn roles(&self, schedule: &Schedule) -> Roles {
         match &self.found {
             Some(Ok(roles)) => roles.clone(),
@@ -172,7 +175,8 @@ impl InForce {
         }
     }
 
-    /// What is known of images that were deployed: by name and machine how much there is. None: not yet.
+    /// Updates the fraction of each deployed image that each node has, indexed by image and node. `None`
+    /// means that it is not known yet.
     pub fn set_images(&mut self, images: Option<&BTreeMap<String, BTreeMap<String, f64>>>, now: u64) {
         self.knows_images = images.is_some();
         let parts = images.into_iter().flatten();
@@ -182,29 +186,31 @@ impl InForce {
             .set_incomplete(incomplete.map(|(name, part)| (name.clone(), part)).collect(), now);
     }
 
-    /// The roles of this machine with the variables that the schedule has for them, and with those that they have while images are missing.
+    /// Returns the variables of this node's roles twice: as scheduled, and as currently applied while images
+    /// are still missing.
     pub fn variables(&self) -> Option<[&BTreeMap<String, Variables>; 2]> {
         self.apply.roles()
     }
 
-    /// Renders everything once more, with templates as they are now.
+    /// Renders all roles again with the current templates.
     pub fn force(&mut self, now: u64) {
         self.ask_again = self.ask_again.map(|_| now);
         self.apply.look_again(now);
         self.apply.force(now);
     }
 
-    /// Renders one role as the schedule wants it. Errors: there is no such role here.
+    /// Renders one role according to the schedule. Fails if this node has no such role.
     pub fn render(&mut self, role: &str, now: u64) -> Result<(), String> {
         self.apply.render(role, now)
     }
 
-    /// Puts the last other state of a role back. Errors: there is no such role here, or no other state.
+    /// Restores the previous state of a role. Fails if this node has no such role or the role has no previous
+    /// state.
     pub fn put_back(&mut self, role: &str, now: u64) -> Result<(), String> {
         self.apply.put_back(role, now)
     }
 
-    /// Lets what is at work get on, and returns answers for those who have [asked](InForce::ask).
+    /// Advances saving, role queries and rendering. Returns the responses to requests from `submit_query`.
     pub fn turn(&mut self, now: u64) -> Vec<(Id, Response)> {
         if let Some((schedule, printed)) = self.adopted.take_if(|_| self.knows_images) {
             self.begin(&schedule, printed, now);
@@ -229,7 +235,7 @@ impl InForce {
         answers
     }
 
-    /// When to call [`InForce::turn`] though nothing happened.
+    /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self, now: u64) -> Option<u64> {
         let adopted = self.adopted.as_ref().filter(|_| self.knows_images).map(|_| now);
         let save = self.unsaved.as_ref().map(|unsaved| unsaved.again);
@@ -243,27 +249,27 @@ impl InForce {
         all.into_iter().flatten().min()
     }
 
-    /// Why the schedule is not on the disk.
+    /// Returns the error that prevents saving the schedule to disk.
     pub fn error(&self) -> Option<&str> {
         self.unsaved.as_ref().map(|unsaved| &*unsaved.why)
     }
 
-    /// Why the deployment logs are not written.
+    /// Returns the error that prevents writing the deployment logs.
     pub fn log_error(&self) -> Option<&str> {
         self.apply.log_error()
     }
 
-    /// Why `query.wasm` has found no roles.
+    /// Returns the error that prevented `query.wasm` from returning roles.
     pub fn query_error(&self) -> Option<&str> {
         self.found.as_ref()?.as_ref().err().map(String::as_str)
     }
 
-    /// Names of roles that failed.
+    /// Returns the names of the failed roles.
     pub fn failed(&self) -> Vec<&str> {
         self.apply.failed().collect()
     }
 
-    /// A schedule is in force: all its roles are rendered.
+    /// Returns whether there is an active schedule and all of its roles have been rendered.
     pub fn is_settled(&self) -> bool {
         self.has_queued_all_roles() && self.apply.is_settled()
     }
@@ -288,14 +294,15 @@ impl InForce {
             && self.ask_again.is_none()
     }
 
-    /// The hash of the schedule that [`InForce::status`] describes. `None` while a new schedule or new templates are being read.
+    /// Returns the hash of the schedule that `status` describes, or `None` while a new schedule or new
+    /// templates are being read.
     pub fn current_schedule(&self) -> Option<&str> {
         let is_reading =
             self.adopted.is_some() || self.query_module.finds_roles() || self.apply.has_template_changes();
         self.hash.as_deref().filter(|_| !is_reading)
     }
 
-    /// The roles of this machine.
+    /// Returns the status of each role on this node.
     pub fn status(&self, now: u64) -> Vec<RoleStatus> {
         self.apply.status(now)
     }

@@ -1,5 +1,8 @@
-//! How services fare in the cluster. Packets say with a number whether a machine has something new to tell; the leader fetches that
-//! from the others, and they fetch from the leader what is wrong anywhere. While nothing changes, nothing is fetched.
+//! Tracks the health of service instances across the cluster.
+//!
+//! Election packets carry a digest of the sender's health report. When a digest changes, the leader fetches
+//! the follower's report, and followers fetch the leader's list of cluster-wide problems. Nothing is fetched
+//! while nothing changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,35 +19,38 @@ use crate::verwalter::instances::roles::{RoleHealth, RoleProgress};
 use crate::verwalter::instances::{self, Kind, Said, Services, Trouble};
 use crate::verwalter::schedule::canonical;
 
-/// Between two looks at the files of lithos at most, ms; with heartbeats it is 2 s.
+/// Maximum interval between scans of lithos's metric files. Scans normally coincide with a heartbeat and run
+/// every 2 seconds.
 const LOOK: u64 = 2300;
-/// A machine that does not answer, or has something else again, is asked again after this time, ms.
+/// Delay before fetching a peer's report again after a failure or a digest mismatch.
 const AGAIN: u64 = 500;
-/// Machines that are asked at a time.
+/// Maximum number of report requests that are started at once.
 const MOST_ASKED: usize = 20;
-/// For each machine that fetches it, a leader waits so long before it says something else, ms: a thousand would ask all at once.
+/// Delay per cluster member between two reports that the leader publishes. It limits the load in a large
+/// cluster, where all followers fetch each report at once.
 const PAUSE: u64 = 5;
-/// A new leader has heard of all others after this time, ms.
+/// Time that a new leader allows for collecting the reports of all followers.
 const ACQUAINTED: u64 = 5000;
-/// Bytes that one machine may answer.
+/// Maximum size of one node's health report.
 const LARGEST: usize = 1 << 20;
-/// More that is wrong is not told one by one.
+/// Maximum number of problems in a report. Further problems are omitted.
 const MOST_TROUBLES: usize = 100;
-/// An answer takes no longer, ms.
+/// Timeout for fetching a peer's health report.
 const TIME: u64 = 3000;
 
-/// lithos has ended what it was told to end after this time, or says that it is at it, ms.
+/// Time that lithos gets to stop an unscheduled instance, or to report it as stopping, before the instance
+/// counts as an error.
 const LEFT_OVER: u64 = 10_000;
 
 /// Per-role progress is published only when a schedule takes longer than this to apply. Otherwise
 /// the leader would fetch two more reports from every node for every schedule.
 const SLOW_APPLY_MILLIS: u64 = 1000;
 
-/// What this machine knows.
+/// Tracks the health of service instances on this node and across the cluster.
 pub struct Instances {
     hostname: String,
     lithos: Lithos,
-    /// Of this machine.
+    /// The service instances on this node.
     own: Services,
     look_at: u64,
     was_in_force: bool,
@@ -52,38 +58,40 @@ pub struct Instances {
     role_progress: RoleProgress,
     /// The monotonic time at which this node last had its whole schedule applied.
     last_settled_at: u64,
-    /// The progress at the last scan of the instances. Both are published together, because a role
-    /// must not appear applied beside the instances of its previous version.
+    /// The role progress at the last scan of the instances. Progress and instances are published together, so
+    /// that a role never appears as applied next to the instances of its previous version.
     published_progress: RoleProgress,
     /// Whether any node's published progress has changed since the scheduler was last notified.
     has_role_changes: bool,
-    /// What others have said, with its number.
+    /// The latest report from each peer, with its digest.
     heard: BTreeMap<MachineId, (u64, Said)>,
-    /// Machines that have something new, and when they are asked (again).
+    /// Peers that have a new report, with the time of the next fetch attempt.
     wanted: BTreeMap<MachineId, u64>,
-    /// Whose words count: of all others if this machine leads, else of the leader.
+    /// Whether this node is the leader, and the leader's ID. The leader uses the reports of all nodes, and a
+    /// follower uses only the leader's report.
     part: (bool, Option<MachineId>),
-    /// Since when, ms.
+    /// Time at which `election_role` last changed, in monotonic milliseconds.
     since: u64,
     silent: BTreeSet<MachineId>,
-    /// Whether this machine has errors.
+    /// Whether this node has errors other than instance failures.
     ails: bool,
-    /// Machines with errors other than those of instances, such as a role that fails; only a leader knows them.
+    /// Nodes with errors other than instance failures, such as a failed role. Only the leader fills this set.
     ailing: BTreeSet<String>,
-    /// Machines with a copy, as far as their packets come here.
+    /// Problems about nodes that share a machine ID, as detected from the packets that reach this node.
     twins: Vec<Trouble>,
-    /// What runs here against the schedule, and since when, ms.
+    /// A description of the instances that run on this node although they are not scheduled here, and the
+    /// time at which they were first seen.
     unwanted: Option<(String, u64)>,
     troubles: Vec<Trouble>,
-    /// What others fetch, and its number.
+    /// The digest and the serialized form of the report that peers fetch.
     told: (u64, Ready),
     told_at: u64,
-    /// Something is to be told anew.
+    /// Whether the report must be rebuilt and published.
     is_news: bool,
 }
 
 impl Instances {
-    /// `lithos`: its metric files, without their endings.
+    /// Creates a tracker that reads the local instances from `lithos`.
     pub fn new(hostname: &str, lithos: Lithos) -> Instances {
         Instances {
             hostname: hostname.into(),
@@ -111,14 +119,15 @@ impl Instances {
         }
     }
 
-    /// When to call [`Instances::turn`] though nothing happened.
+    /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self) -> u64 {
         let tell = self.is_news.then_some(self.told_at);
         let all = self.wanted.values().copied().chain(tell);
         all.fold(self.look_at, u64::min)
     }
 
-    /// Whether the schedule is in force, and its instances have been looked at since: others hear of both at the same time.
+    /// Returns whether the schedule is applied and the instances have been scanned since then, so that peers
+    /// receive both facts together.
     pub fn are_settled(&mut self, is_in_force: bool, now: Now) -> bool {
         if is_in_force && !self.was_in_force {
             self.look_at = now.steady;
@@ -164,12 +173,13 @@ impl Instances {
         }
     }
 
-    /// Whether this machine has errors other than those of instances. If it leads, all hear of that.
+    /// Records whether this node has errors other than instance failures. A leader includes this in its
+    /// report.
     pub fn set_ails(&mut self, ails: bool) {
         self.ails = ails;
     }
 
-    /// Whether this machine knows all that another one has to tell.
+    /// Returns whether this node has the latest report of the peer `id`.
     pub fn is_up_to_date(&self, id: MachineId, network: &Network) -> bool {
         let heard = self.heard.get(&id).map(|(number, _)| number);
         network
@@ -178,7 +188,8 @@ impl Instances {
             .is_none_or(|number| heard == Some(number))
     }
 
-    /// Looks at what there is, and returns whom to ask at `/v1/instances`.
+    /// Scans the local instances and publishes the report when due. Returns the `/v1/instances` requests to
+    /// send.
     pub fn turn(&mut self, network: &mut Network, now: Now) -> Vec<(MachineId, Call)> {
         let status = network.status();
         let part = (status.is_leader, status.leader);
@@ -244,7 +255,7 @@ impl Instances {
         others.filter_map(ails).chain(own).collect()
     }
 
-    /// Finds out what is wrong, and writes what others fetch.
+    /// Collects the current problems and rebuilds the report that peers fetch.
     fn tell(&mut self, network: &Network, now: Now) {
         let members = network.election().members();
         self.is_news = false;
@@ -254,7 +265,8 @@ impl Instances {
             troubles: self.troubles.iter().filter(|_| self.part.0).cloned().collect(),
             roles: Some(self.published_progress.clone()),
         };
-        // This machine knows which errors it has.
+        // Drop the generic error entry for this node, because the local status already lists the specific
+        // errors.
         let own = ailing(&self.hostname);
         self.troubles.retain(|trouble| *trouble != own);
         let text = canonical::text(&said);
@@ -291,7 +303,8 @@ impl Instances {
             }
             (false, Some(leader)) => {
                 let told = self.heard.get(&leader).map(|(_, said)| said.troubles.iter());
-                // How instances fare here is known best here, but not whether packets from here arrive.
+                // Prefer local data about this node's instances. Keep the leader's entries about a duplicate
+                // ID or an unreachable node, which cannot be detected locally.
                 let others = told.into_iter().flatten().filter(|trouble| {
                     trouble.node != self.hostname || matches!(trouble.kind, Kind::Copy | Kind::Silent)
                 });
@@ -301,7 +314,7 @@ impl Instances {
         }
         all.sort();
         all.dedup();
-        // If there are too many, those of machines are told.
+        // Sort node-level problems first, so that they survive the truncation.
         all.sort_by_key(|trouble| !trouble.role.is_empty());
         all.truncate(MOST_TROUBLES);
         all
@@ -326,9 +339,10 @@ impl Instances {
         due.filter_map(ask).take(MOST_ASKED).collect()
     }
 
-    /// A machine has answered, or not.
+    /// Handles the result of fetching the report of the peer `id`.
     pub fn answered(&mut self, id: MachineId, answer: Result<Vec<u8>, String>, network: &Network, now: Now) {
-        // The number came in a packet that is sealed with the key of the cluster, the answer did not.
+        // The HTTP response is not authenticated, so verify it against the digest from the election packet,
+        // which has a MAC.
         let expected = network.services().get(&id).copied();
         let right = answer.ok().filter(|body| Some(number(body)) == expected);
         match right.and_then(|body| serde_json::from_slice::<Said>(&body).ok()) {
@@ -343,7 +357,8 @@ impl Instances {
         }
     }
 
-    /// What has been running here for a while although the schedule has it elsewhere.
+    /// Returns an error message if instances that are not scheduled on this node are still running after the
+    /// grace period.
     pub fn unwanted(&self, now: u64) -> Option<String> {
         let (text, _) = self
             .unwanted
@@ -352,7 +367,7 @@ impl Instances {
         Some(text.clone())
     }
 
-    /// Why nothing is known of the containers that run here.
+    /// Returns a warning if the running lithos is too old to report the health of instances.
     pub fn unseen(&self) -> Option<String> {
         let why =
             "the running lithos is older than 0.10 and does not report instance health, so crashes on this \
@@ -360,22 +375,24 @@ impl Instances {
         self.lithos.is_old().then(|| why.into())
     }
 
-    /// For packets: another number than before says that there is something new.
+    /// Returns the digest of the current report. Election packets carry it, so that peers can detect a new
+    /// report.
     pub fn number(&self) -> u64 {
         self.told.0
     }
 
-    /// What others fetch.
+    /// Returns the serialized report that peers fetch.
     pub fn told(&self) -> &Ready {
         &self.told.1
     }
 
-    /// What is wrong in the cluster, as far as this machine knows.
+    /// Returns the problems in the cluster that are known to this node.
     pub fn troubles(&self) -> &[Trouble] {
         &self.troubles
     }
 
-    /// Machines that do not answer the leader, or this machine while none leads.
+    /// Returns the nodes that the leader cannot reach. Without a leader, returns the nodes that this node
+    /// cannot reach.
     pub fn silent<'a>(&'a self, network: &'a Network, now: u64) -> BTreeSet<&'a str> {
         let told = self
             .troubles
@@ -389,12 +406,12 @@ impl Instances {
             .collect()
     }
 
-    /// The instances of this machine.
+    /// Returns the service instances on this node.
     pub fn own(&self) -> &Services {
         &self.own
     }
 
-    /// Whether [`Instances::troubles`] are those of the whole cluster: not so shortly after an election.
+    /// Returns whether `problems` covers the whole cluster, which is not the case shortly after an election.
     pub fn is_complete(&self, now: u64) -> bool {
         match self.part {
             (true, _) => now >= self.since + ACQUAINTED,
@@ -403,12 +420,13 @@ impl Instances {
         }
     }
 
-    /// How many daemons here do not fare well.
+    /// Returns the number of unhealthy daemons on this node.
     pub fn own_troubles(&self) -> usize {
         instances::troubles(&self.hostname, &self.own).count()
     }
 
-    /// For the scheduler: the roles of a machine, of this one without an id. `None`: nothing is known.
+    /// Returns the scheduler's instance counts for the peer `id`, or for this node if `id` is `None`. Returns
+    /// `None` if no instances are known.
     pub fn counts(&self, id: Option<MachineId>) -> Option<Value> {
         let services = match id {
             None => &self.own,
@@ -418,7 +436,8 @@ impl Instances {
     }
 }
 
-/// What there is to say of a machine that the leader does not hear. If one of that name is `living`, it was installed anew.
+/// Describes a node that the leader cannot reach. If a reachable node has the same name, the node was
+/// reinstalled with a new machine ID.
 fn silent(node: &str, living: &BTreeSet<&str>) -> Trouble {
     let (kind, text) = match living.contains(node) {
         true => (Kind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
@@ -448,7 +467,7 @@ fn call(address: SocketAddr) -> Call {
         .time(TIME)
 }
 
-/// The first bytes of the hash of a text; never 0, which says that there is none.
+/// Returns the first 64 bits of the hash of `text`. Never returns 0, which means that there is no report.
 fn number(text: &[u8]) -> u64 {
     let hash = canonical::hash(&String::from_utf8_lossy(text));
     let digits = hash.get(..16).unwrap_or_default();

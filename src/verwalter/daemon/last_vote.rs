@@ -1,4 +1,4 @@
-//! The last vote of this machine on its disk, `election.json`.
+//! Persists this node's most recent election vote in `election.json`.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use crate::sys::fs::replace;
 use crate::verwalter::election::Durable;
 
-/// The file, and what it lacks.
+/// The file that stores this node's last election vote, and any vote that could not be written to it.
 #[derive(Debug)]
 pub struct LastVote {
     file: PathBuf,
-    /// What could not be stored, and why.
+    /// The vote that could not be saved, with the error message.
     unsaved: Option<(Durable, String)>,
 }
 
 impl LastVote {
-    /// In the storage folder.
+    /// Creates a handle for `election.json` in the `storage` directory.
     pub fn new(storage: &Path) -> LastVote {
         LastVote {
             file: storage.join("election.json"),
@@ -24,12 +24,13 @@ impl LastVote {
         }
     }
 
-    /// Where it is.
+    /// Returns the path of the vote file.
     pub fn file(&self) -> &Path {
         &self.file
     }
 
-    /// That of a machine that never voted if there is no file. Errors name the file.
+    /// Loads the last vote. A missing file means that the node has never voted. Error messages include the
+    /// path.
     pub fn load(&self) -> Result<Durable, String> {
         let wrong = |e: &dyn std::fmt::Display| format!("{}: {e}", self.file.display());
         match fs::read(&self.file) {
@@ -39,7 +40,7 @@ impl LastVote {
         }
     }
 
-    /// Durably, unless there is an [`error`](LastVote::error) afterwards.
+    /// Writes `vote` durably. On failure, `error` returns the reason afterwards.
     pub fn store(&mut self, durable: Durable) {
         let why = |e| {
             format!(
@@ -50,14 +51,14 @@ impl LastVote {
         self.unsaved = self.write(durable).err().map(|e| (durable, why(e)));
     }
 
-    /// Tries again what has failed: the next vote may be months away.
+    /// Retries a failed write, because the next vote that would rewrite the file may be months away.
     pub fn retry(&mut self) {
         if let Some((durable, _)) = self.unsaved {
             self.store(durable);
         }
     }
 
-    /// Why the last vote is not on the disk.
+    /// Returns the error that prevented saving the last vote.
     pub fn error(&self) -> Option<&str> {
         self.unsaved.as_ref().map(|(_, why)| why.as_str())
     }
@@ -70,8 +71,9 @@ impl LastVote {
         })
     }
 
-    /// A full disk has no room for a new file, but the old one has its block. The text is less than a sector, which is written whole or
-    /// not at all.
+    /// Overwrites the file in place, which works on a full disk because its block is already allocated.
+    ///
+    /// The text is smaller than a sector, so the write is atomic.
     fn overwrite(&self, text: &str) -> io::Result<()> {
         let mut file = OpenOptions::new().write(true).open(&self.file)?;
         let rest = (file.metadata()?.len() as usize).saturating_sub(text.len());

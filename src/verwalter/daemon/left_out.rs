@@ -1,5 +1,7 @@
-//! Why this machine has no leader while others have one. No packet tells it that, so it reads the status of those that it does not hear.
-//! What they answer is not sealed, and only changes a sentence.
+//! Diagnoses why this node has no leader while other nodes have one.
+//!
+//! Election packets cannot reveal the reason, so this node fetches the HTTP status of the peers whose packets
+//! do not arrive. The responses are not authenticated, and they only affect a status message.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -10,18 +12,19 @@ use super::network::Network;
 use crate::http::{Call, Method};
 use crate::verwalter::instances::Trouble;
 
-/// Between two questions, ms.
+/// Interval between two status requests.
 const PAUSE: u64 = 3000;
-/// An answer counts for so long, ms: other machines may be asked meanwhile that are gone.
+/// Lifetime of a diagnosis. It spans several probes, because some of them may go to nodes that no longer
+/// exist.
 const VALID: u64 = 30_000;
 
-/// What others have said.
+/// Probes the status of peers to find out why this node is isolated from the cluster.
 #[derive(Debug, Default)]
 pub struct LeftOut {
     ask_at: u64,
-    /// Questions so far: the machines take turns.
+    /// Number of probes so far, used to select peers round-robin.
     asked: usize,
-    /// The reason, and when it was learnt.
+    /// The diagnosed reason for the isolation, and the time of the diagnosis.
     why: Option<(String, u64)>,
 }
 
@@ -33,7 +36,7 @@ struct Status {
 }
 
 impl LeftOut {
-    /// Whom to ask now, and how.
+    /// Returns the next status request and its destination, if a probe is due.
     pub fn call(&mut self, network: &Network, now: u64) -> Option<(SocketAddr, Call)> {
         let Some(silent) = network.unheard(now) else {
             self.why = None;
@@ -51,7 +54,7 @@ impl LeftOut {
         Some((address, Call::new(Method::Get, address, "/v1/status")))
     }
 
-    /// The machine at `other` has told its status. `own`: where this one listens.
+    /// Evaluates the status response from the node at `peer`. `local_ip` is this node's listen address.
     pub fn answered(&mut self, status: &[u8], other: SocketAddr, own: IpAddr, now: u64) {
         let own = Some(own)
             .filter(|own| !own.is_unspecified())
@@ -60,14 +63,14 @@ impl LeftOut {
         self.why = status.and_then(|status| Some((reason(&status, other, own)?, now)));
     }
 
-    /// For the status, in place of the sentence that no machine leads.
+    /// Returns the diagnosis, which replaces the generic "no leader" message in the status.
     pub fn why(&self, now: u64) -> Option<String> {
         let (why, _) = self.why.as_ref().filter(|(_, at)| now < at + VALID)?;
         Some(why.clone())
     }
 }
 
-/// The address from which packets go to another one. None is sent for this.
+/// Returns the local source address for packets to `to`, without sending a packet.
 fn source(to: SocketAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
     socket.connect(to).ok()?;

@@ -1,7 +1,7 @@
-//! What the scheduler wants to know of all machines: their agents are asked while this machine leads.
+//! Collects the metrics that the scheduler needs. The leader polls the cantal agent of every node.
 //!
-//! The schedule says what, in `query_metrics`: `{"rules": {"shop.rps": RULE}}`, with the rules of cantal's
-//! `/query`.
+//! The schedule lists the queries in `query_metrics`, such as `{"rules": {"shop.rps": RULE}}`. Each rule has
+//! the format of cantal's `/query` route.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,27 +11,28 @@ use serde_json::{json, Map, Value};
 use crate::cluster::{MachineId, Now};
 use crate::http::{Call, Method};
 
-/// Between two questions, ms.
+/// Interval between two polls of the agents.
 const PAUSE: u64 = 10_000;
-/// What is older says nothing about now, ms.
+/// Age at which a node's metrics are considered stale.
 const FRESH: u64 = 30_000;
-/// Bytes that one machine may answer.
+/// Size limit for the response of one agent.
 const LARGEST: usize = 1 << 20;
 
-/// Rules and answers.
+/// The scheduler's metric queries and the latest results from each node.
 #[derive(Debug, Default)]
 pub struct Metrics {
     rules: Map<String, Value>,
-    /// With the moment when they came, ms.
+    /// The latest results of each node, with the monotonic time of their arrival in milliseconds.
     answers: BTreeMap<MachineId, (u64, Value)>,
-    /// When all are asked the next time, ms.
+    /// Monotonic time of the next poll, in milliseconds.
     at: u64,
-    /// Why there is no answer.
+    /// The error of the latest request, if that request failed.
     error: Option<String>,
 }
 
 impl Metrics {
-    /// The schedule in force wants this; nothing if this machine does not lead.
+    /// Takes the query rules from the active schedule. `None` stops polling; pass it when this node is not
+    /// the leader.
     pub fn want(&mut self, schedule: Option<&Map<String, Value>>) {
         let rules = schedule.and_then(|data| data.get("query_metrics")?.get("rules")?.as_object());
         if rules.is_none_or(Map::is_empty) {
@@ -44,12 +45,12 @@ impl Metrics {
         }
     }
 
-    /// When [`Metrics::calls`] has something to ask, ms.
+    /// Returns the monotonic time of the next poll in milliseconds, or `None` if there are no rules.
     pub fn deadline(&self) -> Option<u64> {
         (!self.rules.is_empty()).then_some(self.at)
     }
 
-    /// The questions to these agents, if it is time.
+    /// Returns one query request for each of `agents` if a poll is due.
     pub fn calls(
         &mut self,
         agents: impl Iterator<Item = (MachineId, SocketAddr)>,
@@ -67,7 +68,7 @@ impl Metrics {
         agents.map(|(id, address)| (id, call(address))).collect()
     }
 
-    /// An agent has answered, or not.
+    /// Records the response of the agent on node `id`, or the failure of the request.
     pub fn answered(&mut self, id: MachineId, answer: Result<Vec<u8>, String>, now: Now) {
         let values = answer.and_then(|body| {
             let answer: Value = serde_json::from_slice(&body).map_err(|e| e.to_string())?;
@@ -86,12 +87,12 @@ impl Metrics {
                 self.answers.insert(id, (now.steady, known.collect()));
                 self.error = None;
             }
-            // Machines that are off are no news; a wrong rule is.
+            // An unreachable node is normal, but an invalid rule is not. See `SchedulerMetrics::error`.
             Err(why) => self.error = Some(why),
         }
     }
 
-    /// `state.metrics`: for each machine its values by the names of the rules.
+    /// Returns the scheduler's `state.metrics`: the recent results of each node, keyed by rule name.
     pub fn state(&self, now: Now) -> Value {
         let fresh = self.answers.iter().filter(|(_, (at, _))| now.steady < at + FRESH);
         fresh
@@ -99,14 +100,14 @@ impl Metrics {
             .collect()
     }
 
-    /// Why no machine answers.
+    /// Returns the latest error, but only if no node has recent results.
     pub fn error(&self, now: Now) -> Option<&str> {
         let nobody = self.answers.values().all(|(at, _)| now.steady >= at + FRESH);
         self.error.as_deref().filter(|_| nobody)
     }
 }
 
-/// All series of the answer are one.
+/// Returns whether `rule` sums all matching series into a single series.
 fn is_sum(rule: &Value) -> bool {
     let functions = rule.get("functions").and_then(Value::as_array);
     functions
@@ -115,7 +116,7 @@ fn is_sum(rule: &Value) -> bool {
         .any(|function| function.get(0) == Some(&"Sum".into()))
 }
 
-/// An answer of cantal as schedulers know it.
+/// Converts a cantal query result to the dataset format that schedulers expect.
 fn dataset(answer: &Value, is_sum: bool) -> Value {
     let list = |name: &str| answer.get(name).and_then(Value::as_array).cloned();
     let (kind, mut items): (&str, Vec<Value>) = if let Some(series) = list("series") {

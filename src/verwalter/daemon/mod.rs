@@ -1,24 +1,24 @@
-//! The daemon: one loop that waits for packets, answers, requests and the time, and lets the machines decide.
+//! The verwalter daemon: a single event loop that handles election packets, HTTP traffic and timers.
 //!
-//! | file | what |
+//! | module | purpose |
 //! |---|---|
-//! | `network` | election and exchange of schedules with the other machines |
-//! | `peers` | the list of machines that cantal gives |
-//! | `scheduling` | the scheduler, while this machine leads |
-//! | `previews` | what an action would change, before it is asked for |
-//! | `metrics` | what the scheduler wants to know of all machines |
-//! | `charts` | what cantal knows about a role, for its page |
-//! | `in_force` | what is in force here |
-//! | `carrier` | the process that moves images |
-//! | `activation` | whether a newly installed configuration works |
-//! | `history` | what has happened in the cluster |
-//! | `instances` | how services fare, here and in the cluster |
-//! | `query_module` | the operators' own way from a schedule to roles |
-//! | `questions` | what is asked of others, and what becomes of the answers |
-//! | `access` | who may read secrets |
-//! | `routes`, `api`, `status`, `files`, `page`, `frontend` | what is answered over HTTP |
-//! | `graphql` | the same for clients that choose what they get |
-//! | `flags`, `stderr_log`, `own_metrics` | the command line, the log, metrics about this daemon |
+//! | `network` | leader election and schedule replication |
+//! | `peers` | the node list from cantal |
+//! | `scheduling` | runs the scheduler while this node is the leader |
+//! | `previews` | previews the changes that an action would cause |
+//! | `metrics` | collects the cluster metrics that the scheduler requests |
+//! | `charts` | queries cantal for the charts of a role in the web UI |
+//! | `active_schedule` | applies the confirmed schedule on this node |
+//! | `distribution_supervisor` | supervises the image distribution process |
+//! | `activation` | checks that a newly installed configuration works |
+//! | `history` | the cluster event log |
+//! | `instances` | the health of service instances on this node and in the cluster |
+//! | `query_module` | runs the operator's `query.wasm`, which derives roles from a schedule |
+//! | `questions` | outgoing HTTP requests and their responses |
+//! | `access` | access control for data that can contain secrets |
+//! | `routes`, `api`, `status`, `files`, `page`, `frontend` | the HTTP API and the web UI |
+//! | `graphql` | the GraphQL API |
+//! | `flags`, `stderr_log`, `own_metrics` | the command line, logging, and the daemon's own metrics |
 
 mod access;
 mod activation;
@@ -76,25 +76,22 @@ use crate::http::{self, CallId, Client, Limits, Server};
 use crate::sys::monotonic;
 use crate::sys::poller::{Events, Interest, Poller};
 
-/// Tokens of the poller.
 const PACKETS: u64 = 1;
 const SIGNALS: u64 = 2;
 const SCHEDULER: u64 = 3;
 const APPLY: u64 = 4;
 const CARRIER: u64 = 5;
-/// Parts of the poller.
 const SERVER: u8 = 1;
 const CLIENT: u8 = 2;
-/// How often cantal is asked for machines, ms: until there are some, and then.
+/// Interval for polling cantal's node list while cantal fails to respond or the election is unstable.
 const ASK_SOON: u64 = 1000;
 const ASK: u64 = 5000;
-/// What is done now and then may be done so much earlier, ms: a heartbeat comes within that time, and two wake-ups cost twice as much as one.
+/// Periodic tasks may run this much before their deadline, so that they can share a wake-up with a heartbeat.
 const EARLY: u64 = 420;
-/// Exit codes.
 const NO_START: i32 = 3;
 const NO_HTTP: i32 = 81;
 
-/// Everything with a descriptor.
+/// The state of the verwalter daemon, including all of its file descriptors.
 struct Daemon {
     options: Options,
     clock: Clock,
@@ -111,28 +108,29 @@ struct Daemon {
     carrier: Carrier,
     instances: Instances,
     history: History,
-    /// When cantal is asked the next time, and why it did not answer the last time.
+    /// Time of the next request for cantal's node list.
     ask_at: u64,
+    /// The outcome of the last request for cantal's node list.
     cantal: Result<u64, String>,
-    /// Why the keys of the cluster cannot be read again.
+    /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
     challenges: Challenges,
     own_metrics: OwnMetrics,
     started: Now,
     served: api::Served,
     subscriptions: Subscriptions,
-    /// When subscribers were told what is new, ms.
+    /// Time of the last update to GraphQL subscribers, in monotonic milliseconds.
     told: u64,
     usage: Rc<Usage>,
 }
 
-/// Entry point of the process that moves images; returns the exit code.
+/// Entry point of the image distribution process. Returns the exit code.
 pub fn carry() -> i32 {
     stderr_log::begin();
     crate::carrier::process::main()
 }
 
-/// Entry point of `verwalter`; returns the exit code.
+/// Entry point of the `verwalter` daemon. Returns the exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
         stderr_log::begin();
@@ -151,16 +149,17 @@ pub fn main() -> i32 {
     })
 }
 
-/// Whether nothing has come but packets, if anything.
+/// Returns whether `events` contains nothing but election packets. Also true if it is empty.
 fn are_packets(events: &Events) -> bool {
     events.iter().all(|event| event.token == PACKETS)
 }
 
 impl Daemon {
-    /// Listens and is ready. Errors: exit code and what is wrong.
+    /// Binds the sockets and initializes the daemon. An error consists of the exit code and a message.
     fn start(options: Options) -> Result<Daemon, (i32, String)> {
         let fail = |e: String| (NO_START, e);
-        // The others have gone on while this machine slept.
+        // Make the monotonic clock include suspended time, because the other nodes keep running while this
+        // node is suspended.
         monotonic::count_sleep();
         let mut clock = Clock::default();
         let now = clock.read();
@@ -235,11 +234,12 @@ impl Daemon {
         })
     }
 
-    /// Goes on until it is told to end, or the system does not let it. Errors are for the user.
+    /// Runs the event loop until SIGTERM, SIGINT or a system error. The error message is meant for the user.
     fn run(&mut self) -> Result<(), String> {
         let mut events = Events::new();
         loop {
-            // What one turn has begun, the next may have to finish.
+            // After any other event, run a full iteration, because the previous one may have left work to
+            // finish.
             let may_rest = are_packets(&events);
             let now = self
                 .wait(&mut events, may_rest)
@@ -251,15 +251,17 @@ impl Daemon {
         }
     }
 
-    /// Waits until there is something for a turn. Heartbeats that say nothing new are most of what an idle machine does: with `may_rest`
-    /// the network deals with them alone.
+    /// Waits until a full iteration of the event loop is needed.
+    ///
+    /// An idle node mostly handles heartbeats that change nothing. If `may_stay_idle` is set, the network
+    /// layer processes them without returning.
     fn wait(&mut self, events: &mut Events, may_rest: bool) -> std::io::Result<Now> {
         let due = self.deadline();
         loop {
             self.poller.wait(events, Some(due.min(self.network.deadline())))?;
             let now = self.clock.read();
-            // Packets before timers: after a sleep, the new leader's packet must be seen before the old one's
-            // silence.
+            // Handle packets before timers. After a suspend, the new leader's packet must be processed before
+            // the old leader's timeout.
             if events.iter().any(|event| event.token == PACKETS) {
                 self.network.receive(now.steady);
             }
@@ -270,7 +272,7 @@ impl Daemon {
         }
     }
 
-    /// When all but the network want a turn.
+    /// Returns the earliest deadline of all components except the network layer.
     fn deadline(&self) -> u64 {
         let now = monotonic::millis();
         let all = [
@@ -299,7 +301,8 @@ impl Daemon {
         }
         let actions = self.network.turn(now.steady);
         self.settle_epoch();
-        // Before the next schedule can come: that has its own turn.
+        // Process the previously adopted schedule first. A schedule that arrives below is processed in the
+        // next iteration.
         for (id, answer) in self.in_force.turn(now.steady) {
             self.server.answer(id, answer);
         }
@@ -345,10 +348,10 @@ impl Daemon {
             .set_role_progress(self.in_force.role_progress(), now);
     }
 
-    /// Everything that is wrong with this daemon, by subject; failed roles are not among it.
+    /// Returns the daemon's current errors, indexed by subject. Failed roles are not included.
     fn errors(&self, now: Now) -> BTreeMap<ErrorSubject, String> {
         let mut errors = self.scheduling.errors();
-        // At first neither may be ready.
+        // Ignore cantal errors right after startup, when cantal or this daemon may not be ready yet.
         let begins = now.steady <= self.started.steady + ASK;
         if let (false, Err(why)) = (begins, &self.cantal) {
             errors.insert(
@@ -422,13 +425,13 @@ impl Daemon {
         let problem = schedule
             .filter(|_| self.network.status().is_leader)
             .and_then(|schedule| crate::verwalter::roles::problems(schedule).next())
-            // A state holds about 50 bytes, which is enough for the first clause.
+            // A state metric holds about 50 bytes, which is enough for the first clause of the message.
             .and_then(|(subject, problem)| Some(format!("{subject}: {}", problem.split([':', ',']).next()?)));
         self.own_metrics
             .set_state(PROBLEM, problem.unwrap_or_default(), now.wall);
     }
 
-    /// Lets the process that moves images know what is needed here. `said`: it has news.
+    /// Exchanges state with the image distribution process. `is_readable` means that its socket has data.
     fn carry(&mut self, said: bool, now: Now) {
         let known = (&self.network, &self.in_force, &self.instances, &self.scheduling);
         if self.carrier.turn(known, said, now.steady) {
@@ -438,7 +441,7 @@ impl Daemon {
             .set_images(self.carrier.known_images(now.steady), now.steady);
     }
 
-    /// Takes over keys that have changed on the disk.
+    /// Reloads the cluster keys if they have changed on disk.
     fn renew_keys(&mut self) {
         let renewed = self.options.keys.renew();
         if renewed == Ok(true) {
@@ -459,7 +462,8 @@ impl Daemon {
         }
     }
 
-    /// Tells the scheduler's side which epoch this machine leads, if any.
+    /// Passes the epoch in which this node is the leader, if any, to the scheduler. Fails pending requests if
+    /// leadership was lost.
     fn settle_epoch(&mut self) {
         let status = self.network.status();
         for id in self
@@ -474,8 +478,8 @@ impl Daemon {
         }
     }
 
-    /// Lets the scheduler get on, if it may, and takes over what it has decided. `said`: its process has
-    /// something to say.
+    /// Advances the scheduler and publishes the schedule that it produces. `is_readable` means that the
+    /// scheduler process has output.
     fn decide(&mut self, said: bool, now: Now) {
         self.scheduling.look_at(self.network.election().members(), now);
         if self.network.has_progressed() | self.instances.take_role_changes() {
@@ -500,15 +504,17 @@ impl Daemon {
         }
     }
 
-    /// Brings a schedule of this leader into force, here and on all other machines.
+    /// Applies a schedule from this leader locally and replicates it to all other nodes.
     fn enforce(&mut self, schedule: &Rc<Schedule>, now: Now) {
         self.network.computed(Rc::clone(schedule), now.steady);
         let printed = self.scheduling.log().to_string();
         self.in_force.adopt(schedule, Some(printed));
     }
 
-    /// Brings an earlier schedule into force again; the scheduler goes on from it and does not try again what it is brought back from
-    /// ([`rollback`]). Errors: why it cannot be done now.
+    /// Restores an earlier schedule. The scheduler continues from it and does not retry the versions that
+    /// were rolled back (see [`rollback`]).
+    ///
+    /// Fails if this node is not the leader, has no schedule yet, or is running the scheduler.
     fn roll_back(&mut self, earlier: &Schedule, now: Now) -> Result<(), &'static str> {
         let present = self
             .network

@@ -1,5 +1,4 @@
-//! What this machine says to the others and hears from them: election and exchange of schedules over one UDP
-//! socket.
+//! The UDP socket on which this node runs the leader election and announces schedules to its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -22,37 +21,38 @@ use crate::verwalter::facts::Facts;
 use crate::verwalter::instances::{Kind, Trouble};
 use crate::verwalter::schedule::Schedule;
 
-/// Packets read in one turn; others want theirs.
+/// Maximum number of packets to read per event loop iteration, so that other work is not starved.
 const PACKETS: usize = 1000;
-/// Memory for packets that wait to be read. All machines answer a ping of the leader at once, and the shortest
-/// answer takes some 800 bytes: what the system gives unasked ends with 250 machines.
+/// Size of the socket's receive buffer. All nodes reply to the leader's ping at once, and even the shortest
+/// reply occupies about 800 bytes, so the kernel's default buffer overflows at about 250 nodes.
 const WAITING: usize = 4 << 20;
 
-/// A cluster without a leader for less than this is electing one, ms.
+/// Time for which a cluster may be without a leader before that is reported as an error.
 pub const ELECTION: u64 = 10_000;
 
-/// What packets of this machine say about it.
+/// The status that a node includes in each of its election packets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Own {
-    /// Its schedule is in force.
+    /// Whether the node has applied its schedule.
     pub applied: bool,
-    /// Errors, failed roles, and daemons whose instances do not fare well.
+    /// Total number of errors, failed roles and daemons with unhealthy instances.
     pub errors: u32,
-    /// Changes with what there is to tell about its services.
+    /// Revision number that changes whenever the node's service report changes.
     pub services: u64,
 }
 
 impl Own {
-    /// Whether schedulers may go on: that a new schedule is not in force yet is no news.
+    /// Returns whether the scheduler should run again: the error count has changed, or the schedule has just
+    /// been applied. A new schedule that is not yet applied does not count.
     fn tells_more_than(self, before: Own) -> bool {
         self.errors != before.errors || (self.applied && !before.applied)
     }
 }
 
-/// Election and exchange, with their socket and their file.
+/// Runs the leader election and the schedule exchange. Owns their UDP socket and the saved election vote.
 pub struct Network {
     id: MachineId,
-    /// In schedules.
+    /// The name of this node in schedules.
     hostname: String,
     socket: UdpSocket,
     codec: Codec,
@@ -60,34 +60,39 @@ pub struct Network {
     election: Election,
     exchange: Exchange,
     peers: Peers,
-    /// Of this machine and, as far as they have said it, of the others.
+    /// The facts of this node, and of each peer that has reported its facts.
     facts: BTreeMap<MachineId, Facts>,
-    /// Where the last packet of a machine came from, for those without an address in `peers`.
+    /// The source address of each peer's latest packet. Used for peers that have no address in `peers`.
     sources: BTreeMap<MachineId, SocketAddr>,
-    /// Machines with a release that fetches schedules without a pass.
+    /// Peers that run an older release, which fetches schedules without authentication.
     older: BTreeSet<MachineId>,
     last_vote: LastVote,
     own: Own,
-    /// When each machine was heard last, and since when there is no leader, ms.
+    /// Monotonic time of each peer's latest packet, in milliseconds.
     heard_at: BTreeMap<MachineId, u64>,
+    /// Monotonic time since which the cluster has had no leader, in milliseconds.
     lost: Option<u64>,
-    /// What packets of others have said last with `services`, and those that have said something else since this was asked.
+    /// The latest service report revision that each peer has announced.
     services: BTreeMap<MachineId, u64>,
+    /// Peers whose service report revision has changed since the last call of `take_changed_peers`.
     news: BTreeSet<MachineId>,
-    /// A machine has put its schedule in force, or its errors have changed.
+    /// Whether a node has applied its schedule or changed its error count since the last call of
+    /// `take_progress`.
     progressed: bool,
     actions: Vec<exchange::Action>,
-    /// As it was at the last turn.
+    /// The election state at the last call of `poll`.
     standing: Option<Standing>,
 }
 
-/// The epoch, who else leads, whether without a majority, and what this machine reaches if it leads.
+/// The epoch, the leader if that is another node, whether the leader lacks a quorum, and the partition that
+/// this node can reach if it is the leader.
 type Standing = (u64, Option<MachineId>, bool, Option<Partition>);
 
 impl Network {
-    /// Binds the socket and adds it to the poller. `last`: the schedule on the disk.
+    /// Binds the UDP socket and registers it with `poller`. `saved_schedule` is the schedule that was loaded
+    /// from disk.
     ///
-    /// Errors name the address or the file.
+    /// The error message names the address or file that caused the failure.
     pub fn new(
         options: &Options,
         last: Option<Rc<Schedule>>,
@@ -146,52 +151,52 @@ impl Network {
         })
     }
 
-    /// The election, for display and for the scheduler.
+    /// Returns the election state machine, for status output and for the scheduler.
     pub fn election(&self) -> &Election {
         &self.election
     }
 
-    /// The exchange, likewise.
+    /// Returns the schedule exchange state machine, for status output and for the scheduler.
     pub fn exchange(&self) -> &Exchange {
         &self.exchange
     }
 
-    /// All other machines.
+    /// Returns all nodes other than this one.
     pub fn peers(&self) -> &BTreeMap<MachineId, Peer> {
         self.peers.all()
     }
 
-    /// Where a machine stands, and what it has.
+    /// Returns the zone and resources that node `id` has reported.
     pub fn facts(&self, id: MachineId) -> Facts {
         self.facts.get(&id).cloned().unwrap_or_default()
     }
 
-    /// Whether another machine has a release that fetches schedules without a pass.
+    /// Returns whether any peer runs an older release that fetches schedules without authentication.
     pub fn has_older_release(&self) -> bool {
         !self.older.is_empty()
     }
 
-    /// How many addresses of others it was told of, if it has never heard one.
+    /// Returns the number of join addresses that have not responded, or 0 if any peer is known.
     pub fn unanswered(&self) -> usize {
         self.peers.unanswered()
     }
 
-    /// Why this machine may be alone by mistake.
+    /// Returns a message if this node has join addresses but has never reached a peer.
     pub fn alone(&self) -> Option<String> {
         self.peers.alone(|| self.status().is_leader)
     }
 
-    /// Whether the agent has a key; `None`: it does not say.
+    /// Returns whether the local cantal agent has a cluster key, or `None` if the agent does not report that.
     pub fn agent_has_key(&self) -> Option<bool> {
         self.peers.agent_has_key
     }
 
-    /// Why this machine cannot vote.
+    /// Returns the error that prevents this node from saving its vote, and therefore from voting.
     pub fn error(&self) -> Option<&str> {
         self.last_vote.error()
     }
 
-    /// The machines that have a copy, with what to say about that.
+    /// Returns a problem report for each peer that has a clone with the same machine ID.
     pub fn twins(&self, now: u64) -> Vec<Trouble> {
         let twins = self.gate.twins(now).filter_map(|twins| {
             let (copy, resident) = (twins.copy, twins.resident);
@@ -210,24 +215,25 @@ impl Network {
         twins.collect()
     }
 
-    /// From now on the cluster has these keys.
+    /// Replaces the cluster keys that authenticate packets.
     pub fn set_keys(&mut self, keys: &Keys) {
         self.codec.keys = keys.clone();
         self.gate.set_keys(keys.clone());
     }
 
-    /// What to say of this machine from now on.
+    /// Sets the status that this node reports in its packets.
     pub fn set_own(&mut self, own: Own) {
         self.progressed |= own.tells_more_than(self.own);
         self.own = own;
     }
 
-    /// Whether a machine has put its schedule in force, or has other errors, since this was asked last.
+    /// Returns whether any node has applied its schedule or changed its error count since the last call.
     pub fn has_progressed(&mut self) -> bool {
         std::mem::take(&mut self.progressed)
     }
 
-    /// The machines that are not heard, while none leads and that has lasted for longer than an election.
+    /// Returns the hostnames of unreachable peers, but only if the cluster has had no leader for longer than
+    /// `ELECTION_GRACE_PERIOD_MS`.
     pub fn unheard(&self, now: u64) -> Option<Vec<&str>> {
         self.lost.filter(|since| now >= since + ELECTION)?;
         let is_silent = |id: &MachineId| self.heard_at.get(id).is_none_or(|at| now >= at + ELECTION);
@@ -235,7 +241,7 @@ impl Network {
         Some(silent.map(|(_, peer)| &*peer.hostname).collect())
     }
 
-    /// Describes the election while it is too recent for [`Network::lacks_leader`] to report an error.
+    /// Describes the election while it is too recent for `no_leader_error` to report an error.
     pub fn election_progress(&self, now: u64) -> Option<String> {
         let since = self.lost.filter(|since| now < since + ELECTION)?;
         let known = self.election.known();
@@ -250,7 +256,8 @@ impl Network {
         Some(text)
     }
 
-    /// Why no machine leads, if that has lasted for longer than an election.
+    /// Explains why there is no leader, if the cluster has had none for longer than
+    /// `ELECTION_GRACE_PERIOD_MS`.
     pub fn lacks_leader(&self, now: u64) -> Option<String> {
         let silent = self.unheard(now)?;
         let known = self.peers().len() + 1;
@@ -277,41 +284,41 @@ impl Network {
         })
     }
 
-    /// What machines have said last with `services`.
+    /// Returns the latest service report revision that each peer has announced.
     pub fn services(&self) -> &BTreeMap<MachineId, u64> {
         &self.services
     }
 
-    /// Those that have said something else since this was asked last.
+    /// Returns the peers whose service report revision has changed since the last call.
     pub fn take_news(&mut self) -> BTreeSet<MachineId> {
         std::mem::take(&mut self.news)
     }
 
-    /// What packets of this machine say about it.
+    /// Returns the status that this node reports in its packets.
     pub fn own(&self) -> Own {
         self.own
     }
 
-    /// Where the verwalter of a machine listens.
+    /// Returns the address of the verwalter daemon on node `id`.
     pub fn address(&self, id: MachineId) -> Option<SocketAddr> {
         let known = self.peers().get(&id).and_then(|peer| peer.address);
         known.or_else(|| self.sources.get(&id).copied())
     }
 
-    /// When [`Network::turn`] is to be called though nothing happened.
+    /// Returns the time at which `poll` must be called even if no packet arrives.
     pub fn deadline(&self) -> u64 {
         self.election.deadline().min(self.exchange.deadline())
     }
 
-    /// Reads what has come.
+    /// Reads and handles the packets that are waiting on the socket.
     pub fn receive(&mut self, now: u64) {
-        // A byte more than there may be, so that a longer packet is not mistaken for a whole one.
+        // One extra byte, so that an oversized packet is not truncated to a valid length.
         let mut buffer = [0; LONGEST + 1];
         for _ in 0..PACKETS {
             let (size, from) = match self.socket.recv_from(&mut buffer) {
                 Ok(received) => received,
                 Err(e) if e.kind() == ErrorKind::WouldBlock => return,
-                // An answer to one of our packets: no program listens there.
+                // An ICMP error for one of our packets: nothing is listening at its destination.
                 Err(_) => continue,
             };
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
@@ -333,7 +340,7 @@ impl Network {
             if self.facts.get(&packet.id) != Some(&packet.facts) {
                 self.facts.insert(packet.id, packet.facts.clone());
             }
-            // The releases that do not say their name are those that fetch without a pass.
+            // Releases that do not send a hostname are the ones that fetch schedules without authentication.
             match packet.hostname.is_empty() {
                 true => self.older.insert(packet.id),
                 false => self.older.remove(&packet.id),
@@ -358,7 +365,7 @@ impl Network {
         }
     }
 
-    /// Takes a list of peers from cantal over.
+    /// Updates the cluster membership from cantal's peer list.
     pub fn meet(&mut self, list: List, now: u64) {
         self.last_vote.retry();
         self.peers.renew(list, now);
@@ -378,17 +385,17 @@ impl Network {
         self.trade(exchange::Event::Peers(&ids), now);
     }
 
-    /// A download has ended.
+    /// Handles a finished schedule download. `schedule` is `None` if the download failed.
     pub fn fetched(&mut self, from: MachineId, schedule: Option<Rc<Schedule>>, now: u64) {
         self.trade(exchange::Event::Fetched(from, schedule), now);
     }
 
-    /// The schedules that the next run of the scheduler goes on from.
+    /// Returns the parent schedules for the next run of the scheduler.
     pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
         self.exchange.parents()
     }
 
-    /// The scheduler here has made a schedule: the others hear of it at once, if it is another one.
+    /// Publishes a schedule from the local scheduler. If its hash is new, the peers are notified immediately.
     pub fn computed(&mut self, schedule: Rc<Schedule>, now: u64) {
         let hash = |stamp: &super::super::schedule::Stamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
@@ -398,23 +405,25 @@ impl Network {
         }
     }
 
-    /// This machine's scheduler fails: another one shall lead, if there is one.
+    /// Steps down so that another node can become the leader, if there is one. Called when the local
+    /// scheduler keeps failing.
     pub fn resign(&mut self, now: u64) {
         self.vote(Event::Resign, now);
     }
 
-    /// Whether this machine's scheduler could run if it led.
+    /// Sets whether this node could run the scheduler if it became the leader.
     pub fn set_able(&mut self, able: bool) {
         self.election.set_able(able);
     }
 
-    /// Lets time pass, and returns what is to be done about schedules.
+    /// Runs the timers and returns the pending actions of the schedule exchange.
     pub fn turn(&mut self, now: u64) -> Vec<exchange::Action> {
         self.standing = self.tick(now);
         std::mem::take(&mut self.actions)
     }
 
-    /// Lets time pass between two turns. True: there is a leader, and nothing that others would want to know has changed since the last.
+    /// Runs the timers between two calls of `poll`. Returns `true` if there is a leader and nothing that
+    /// concerns the rest of the daemon has changed since the last `poll`.
     pub fn beat(&mut self, now: u64) -> bool {
         let is_same = self
             .tick(now)
@@ -422,7 +431,7 @@ impl Network {
         is_same && self.actions.is_empty() && self.news.is_empty() && !self.progressed
     }
 
-    /// `None`: no machine leads.
+    /// Runs the election and exchange timers. Returns `None` if there is no leader.
     fn tick(&mut self, now: u64) -> Option<Standing> {
         self.vote(Event::Timer, now);
         let status = self.status();
@@ -433,7 +442,7 @@ impl Network {
         status.is_stable.then_some(standing)
     }
 
-    /// The present state of the election.
+    /// Returns the current state of the election.
     pub fn status(&self) -> Status {
         self.election.status()
     }
@@ -449,7 +458,7 @@ impl Network {
             match action {
                 Action::Persist(durable) => {
                     self.last_vote.store(durable);
-                    // What follows may only be said when it cannot be forgotten.
+                    // The remaining messages may only be sent once the vote is safely on disk.
                     if let Some(e) = self.last_vote.error() {
                         return log::error!("{e}");
                     }
@@ -475,7 +484,7 @@ impl Network {
             facts: self.facts(self.id),
         });
         for address in to.iter().filter_map(|id| self.address(*id)) {
-            // A lost packet is nothing new to the election.
+            // The election protocol tolerates packet loss.
             if let Err(e) = self.socket.send_to(&bytes, address) {
                 log::debug!("{address}: {e}");
             }
@@ -483,11 +492,11 @@ impl Network {
     }
 }
 
-/// A socket that does not wait, with room for the answers of a large cluster.
+/// Binds a non-blocking socket whose receive buffer can hold the replies of a large cluster.
 fn listen(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind(address)?;
     socket.set_nonblocking(true)?;
-    // Without the right to exceed it, up to `net.core.rmem_max`.
+    // Without `CAP_NET_ADMIN`, the size is capped at `net.core.rmem_max`.
     if setsockopt(&socket, sockopt::RcvBufForce, &WAITING).is_err() {
         setsockopt(&socket, sockopt::RcvBuf, &WAITING)?;
     }

@@ -1,22 +1,22 @@
-//! What cantal shows of this daemon: metric files at the path in `CANTAL_PATH`, if it is set.
+//! Publishes this daemon's metrics for cantal, in metric files at `CANTAL_PATH` if that variable is set.
 
 use std::path::Path;
 
 use crate::daemon::metric_files::CANTAL_PATH;
 use crate::metrics::{schedule, Metric, Writer};
 
-/// Places in the files.
+/// Index in the metric files. The following constants are indexes too.
 const ACTIONS: usize = 0;
 const ERRORS: usize = 1;
 const FAILURES: usize = 2;
 const NOW_ERRORS: usize = 3;
 const NOW_FAILING: usize = 4;
 const PEERS: usize = 5;
-/// The states follow the numbers.
+/// Number of numeric metrics. The state metrics are stored after them.
 const NUMBERS: usize = 6;
 const STATES: [&str; 3] = [schedule::NAME, schedule::MISSING_INSTANCES, schedule::PROBLEM];
 
-/// Metrics about this daemon. Without files they are nowhere.
+/// The metrics of the verwalter daemon itself. Updates are discarded if there are no metric files.
 #[derive(Debug)]
 pub struct OwnMetrics {
     writer: Option<Writer>,
@@ -25,11 +25,11 @@ pub struct OwnMetrics {
 }
 
 impl OwnMetrics {
-    /// That there are none is no reason not to decide.
+    /// Opens the metric files. A failure is only logged, because scheduling works without metrics.
     pub fn open() -> OwnMetrics {
         let mut metrics = vec![
             Metric::counter("global", "actions_executed"),
-            // The name is that of older versions.
+            // The misspelled name is kept for compatibility with older releases.
             Metric::counter("global", "errors_occured"),
             Metric::counter("global", "roles_failed"),
             Metric::level("global", "current_errors"),
@@ -54,7 +54,8 @@ impl OwnMetrics {
         }
     }
 
-    /// Why the schedule is not applied, if it is not: roles that fail, or a scheduler that does. `now`: ms since the epoch.
+    /// Publishes why the schedule is not applied: roles have failed, the scheduler is failing, or rendering
+    /// is still in progress. `now` is in milliseconds since the Unix epoch.
     pub fn set_schedule(&mut self, failed: &[&str], has_no_new_one: bool, is_settled: bool, now: u64) {
         let text = match (failed, has_no_new_one, is_settled) {
             ([_, ..], ..) => format!("failed: {}", failed.join(" ")),
@@ -77,12 +78,13 @@ impl OwnMetrics {
         }
     }
 
-    /// An operator wants something.
+    /// Counts an operator action.
     pub fn action(&self) {
         self.add(ACTIONS, 1);
     }
 
-    /// What is wrong now: errors of the daemon, roles that fail; and the other machines.
+    /// Publishes the current numbers of daemon errors, failed roles and peers. Increases are also added to
+    /// the totals.
     pub fn set(&self, errors: usize, failing: usize, peers: usize) {
         for (now, total, count) in [(NOW_ERRORS, ERRORS, errors), (NOW_FAILING, FAILURES, failing)] {
             let before = self.writer.as_ref().map_or(0, |writer| writer.get(now) as usize);

@@ -1,4 +1,4 @@
-//! The other machines as cantal knows them.
+//! Tracks the other nodes of the cluster, based on the peer list of the local cantal agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,65 +10,69 @@ use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 use crate::verwalter::election::timing::REMEMBERED;
 
-/// Two starts of an agent are further apart, ms. The time of one moves when the clock is set.
+/// A larger change of the agent's start time means that the agent has restarted. The reported time also
+/// shifts slightly when the system clock is adjusted.
 const STARTS: u64 = 100;
 
-/// A machine that cantal has heard within this time lives, ms.
+/// A peer counts as up if cantal has received a report from it within this time.
 const HEARD: u64 = 30_000;
 
-/// Another machine. Times are ms since the epoch.
+/// Another node of the cluster. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Where its verwalter listens; `None`: cantal has no address of it.
+    /// The address of the peer's verwalter daemon, or `None` if cantal has no address for the peer.
     pub address: Option<SocketAddr>,
-    /// Where its agent listens.
+    /// The address of the peer's cantal agent.
     pub agent: Option<SocketAddr>,
-    /// For browsers.
+    /// The name under which browsers reach the peer.
     pub name: String,
-    /// Its key in schedules.
+    /// The key that identifies the peer in schedules.
     pub hostname: String,
-    /// Since when cantal knows it.
+    /// The time at which cantal discovered the peer.
     pub known_since: u64,
-    /// When cantal last heard it directly.
+    /// The time of the last report that cantal received directly from the peer.
     pub last_report_direct: Option<u64>,
 }
 
-/// An answer of cantal.
+/// A parsed peer list from the local cantal agent.
 #[derive(Debug)]
 pub struct List {
     peers: BTreeMap<MachineId, Peer>,
-    /// When the agent was started; 0: it is of a version that does not say so.
+    /// The agent's start time, or 0 if the agent is too old to report it.
     agent_started: u64,
     has_key: Option<bool>,
-    /// Addresses that the agent was told of, and where no other has answered.
+    /// Addresses that the agent was asked to join and that have not responded.
     unanswered: Vec<String>,
 }
 
-/// All other machines. An agent that was started anew knows no other machine at first, and never hears of those
-/// that were silent before. The machines that the former one knew are there still: a cluster does not become
-/// smaller by that.
+/// The other nodes of the cluster.
+///
+/// A restarted cantal agent knows no peers at first, and it never rediscovers peers that were already
+/// unreachable. The peers from before the restart are therefore retained, so that a restart does not shrink
+/// the cluster.
 #[derive(Debug, Default)]
 pub struct Peers {
     all: BTreeMap<MachineId, Peer>,
-    /// What they call themselves in schedules. Cantal only knows the names that their systems have.
+    /// The names that peers have announced for use in schedules. Cantal only knows their system hostnames.
     hostnames: BTreeMap<MachineId, String>,
     agent_started: u64,
-    /// Whether the agent has the key of a cluster; `None`: it is of a version that does not say so.
+    /// Whether the agent has a cluster key, or `None` if the agent is too old to report that.
     pub agent_has_key: Option<bool>,
     unanswered: Vec<String>,
-    /// Those that the agent has not listed yet.
+    /// Peers from before the agent's restart that the new agent has not listed yet.
     unlisted: BTreeSet<MachineId>,
-    /// When they are forgotten, by the steady clock.
+    /// Monotonic time at which the `unlisted` peers are dropped.
     until: u64,
 }
 
 impl Peers {
-    /// Each by its identity.
+    /// Returns all peers by machine ID.
     pub fn all(&self) -> &BTreeMap<MachineId, Peer> {
         &self.all
     }
 
-    /// A machine says what its name in schedules is; an older release says nothing.
+    /// Records the name that peer `id` uses in schedules. Older releases send an empty name, which is
+    /// ignored.
     pub fn call(&mut self, id: MachineId, hostname: &str) {
         let Some(peer) = self
             .all
@@ -81,7 +85,8 @@ impl Peers {
         self.hostnames.insert(id, hostname.into());
     }
 
-    /// How many addresses of others this machine was told of, if it has never heard one. What it starts may run there already.
+    /// Returns the number of join addresses that have not responded, or 0 if any peer is known. Instances
+    /// that this node would start may already be running on those nodes.
     pub fn unanswered(&self) -> usize {
         match self.all.is_empty() {
             true => self.unanswered.len(),
@@ -89,7 +94,8 @@ impl Peers {
         }
     }
 
-    /// Why this machine may be alone by mistake. One that has known others does not lead.
+    /// Returns a message if this node has join addresses but has reached no peer. A node that has had peers
+    /// before does not become the leader in this situation.
     pub fn alone(&self, leads: impl FnOnce() -> bool) -> Option<String> {
         (self.unanswered() > 0).then(|| {
             let addresses = self.unanswered.join(", ");
@@ -106,7 +112,7 @@ impl Peers {
         })
     }
 
-    /// Takes an answer over.
+    /// Replaces the peers with a new list from the agent.
     pub fn renew(&mut self, list: List, now: u64) {
         let before = std::mem::replace(&mut self.all, list.peers);
         self.agent_has_key = list.has_key;
@@ -131,8 +137,8 @@ impl Peers {
     }
 }
 
-/// What is wrong when two machines that live have one name in schedules, as copies of a disk do: each does the part of both.
-/// `own`: name and address of this machine.
+/// Returns an error message if two live nodes use the same name in schedules, as happens with cloned disks.
+/// Both nodes would run the same instances. `local_node` is the name and address of this node.
 pub fn one_name(peers: &BTreeMap<MachineId, Peer>, own: (&str, SocketAddr), now: u64) -> Option<String> {
     let heard = |peer: &&Peer| peer.last_report_direct.is_some_and(|at| now < at + HEARD);
     let others = peers.values().filter(heard);
@@ -189,10 +195,10 @@ struct Entry {
     last_report_direct: Option<u64>,
 }
 
-/// Reads the answer to `GET /all_peers.json`. An entry that makes no sense is left out; the others count.
-/// `me` is none of them; `port`: that of verwalter, on all machines.
+/// Parses the response to `GET /all_peers.json`, skipping invalid entries and the node `local_id`. `port` is
+/// verwalter's port, which is the same on all nodes.
 ///
-/// Errors: it is no such list at all.
+/// Fails if the response is not a peer list.
 pub fn read(answer: &[u8], me: MachineId, port: u16) -> Result<List, String> {
     let reply: Reply = serde_json::from_slice(answer).map_err(|e| {
         format!("invalid peer list: {e}; check that --cantal is the address of a cantal agent")
@@ -319,7 +325,7 @@ mod tests {
             why.starts_with("two nodes are named a (10.1.0.1:8379 and 10.1.0.2:8379)"),
             "{why}"
         );
-        // One that is silent was replaced, likely.
+        // An unreachable peer with the same name has probably been replaced.
         for (name, now) in [("a", 90_000), ("b", 51_000), ("c", 51_000)] {
             assert_eq!(found(name, now), None);
         }
@@ -343,13 +349,13 @@ mod tests {
             assert_eq!(known.collect::<String>(), expected, "{started} {ids}");
         };
         lists(5000, "123", "123");
-        // One that was removed is gone; the clock is set a little meanwhile.
+        // A removed peer disappears, even though the clock has shifted slightly.
         lists(5009, "12", "12");
-        // Another agent: it finds one, a new one, and no other.
+        // The agent restarts. It finds one old peer and one new peer, but never the other old peer.
         lists(90_000, "", "12");
         lists(90_000, "1", "12");
         lists(90_000, "14", "124");
-        // What it has listed may be removed, too.
+        // A peer that the new agent has listed can be removed again.
         lists(90_000, "4", "24");
         now += REMEMBERED;
         let empty = list("{\"peers\": [], \"startup_time\": 90000}");

@@ -1,5 +1,4 @@
-//! Clients that want to know what an action would change. One run at a time: the machine has other things to
-//! do.
+//! Previews of what an action would change. Only one preview runs at a time, to limit the load on the node.
 
 use std::collections::VecDeque;
 
@@ -9,10 +8,9 @@ use crate::cluster::Now;
 use crate::http::{Id, Response};
 use crate::verwalter::scheduler::{OneShot, Scheduler, State};
 
-/// Most that wait.
 const MOST: usize = 20;
 
-/// See the module.
+/// The queue of action previews that HTTP clients have requested.
 #[derive(Default)]
 pub struct Previews {
     waiting: VecDeque<(Id, Value)>,
@@ -20,7 +18,7 @@ pub struct Previews {
 }
 
 impl Previews {
-    /// A client asks. False: too many others do.
+    /// Queues a preview of `action` for `client`. Returns `false` if the queue is full.
     pub fn ask(&mut self, client: Id, action: Value) -> bool {
         let has_room = self.waiting.len() < MOST;
         if has_room {
@@ -29,13 +27,13 @@ impl Previews {
         has_room
     }
 
-    /// A client is gone.
+    /// Cancels the previews of a client that has disconnected.
     pub fn forget(&mut self, client: Id) {
         self.waiting.retain(|(waiting, _)| *waiting != client);
         self.running.take_if(|(waiting, _)| *waiting == client);
     }
 
-    /// Ends everything, and returns the clients that wait in vain.
+    /// Cancels all previews and returns the clients that were waiting for them.
     pub fn stop(&mut self) -> Vec<Id> {
         let all = std::mem::take(self);
         let running = all.running.map(|(client, _)| client);
@@ -43,7 +41,7 @@ impl Previews {
         running.into_iter().chain(waiting).collect()
     }
 
-    /// When to call [`Previews::turn`] though nothing happened.
+    /// Returns the time at which `poll` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         match &self.running {
             Some((_, preview)) => Some(preview.deadline()),
@@ -51,7 +49,7 @@ impl Previews {
         }
     }
 
-    /// Goes on, and returns an answer that is ready.
+    /// Polls the running preview or starts the next one. Returns the response once a preview has finished.
     pub fn turn(
         &mut self,
         scheduler: &Scheduler,

@@ -1,5 +1,5 @@
-//! `query.wasm`, where the operators have one: it finds the roles of this machine in a schedule, and answers
-//! their pages.
+//! Runs the operator's optional `query.wasm` module, which selects this node's roles from a schedule and
+//! serves requests from custom web UIs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,48 +15,50 @@ use crate::verwalter::schedule::Schedule;
 use crate::verwalter::scheduler::query::{Queries, Question};
 use crate::verwalter::scheduler::Limits;
 
-/// Requests that are answered at a time; each has a process.
+/// Maximum number of concurrent queries. Each query runs in its own process.
 const MOST: usize = 4;
 
-/// The roles that the module gives to this machine.
+/// The roles that `query.wasm` assigns to this node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Roles {
-    /// Those that are rendered here, with their variables.
+    /// The roles to render on this node, with their template variables.
     pub to_render: BTreeMap<String, Variables>,
-    /// Names of all that there are.
+    /// The names of all roles in the cluster.
     pub all_roles: Vec<String>,
 }
 
-/// What a question is for.
+/// The reason for which a query was started.
 #[derive(Debug)]
 enum For {
-    /// A schedule that is to be applied, with what the scheduler printed.
+    /// Finds the roles in a schedule that is about to be applied. The string is the scheduler's output.
     Schedule(Rc<Schedule>, Option<String>),
-    /// A client that waits.
+    /// Serves the request of a waiting HTTP client.
     Client(Id),
 }
 
-/// What has become known.
+/// The result of a finished call into `query.wasm`.
 #[derive(Debug)]
 pub enum Found {
-    /// A schedule can be applied, or not, for this reason.
+    /// A schedule, the scheduler's output, and either this node's roles or the reason why they could not be
+    /// determined.
     Roles(Rc<Schedule>, Option<String>, Result<Roles, String>),
-    /// An answer for a client.
+    /// The response for an HTTP client.
     Answer(Id, Response),
 }
 
-/// Asks the module.
+/// Runs queries against `query.wasm`.
 #[derive(Debug)]
 pub struct QueryModule {
     queries: Queries<For>,
     hostname: String,
-    /// The last schedule in which it was asked to find roles, and the last in which it has.
+    /// The last schedule that was passed to `find_roles`.
     asked: Option<Rc<Schedule>>,
+    /// The last schedule for which `find_roles` succeeded.
     previous: Option<Rc<Schedule>>,
 }
 
 impl QueryModule {
-    /// For a configuration directory.
+    /// Creates a runner for the `query.wasm` in the configuration directory `config`.
     pub fn new(config: &Path, hostname: &str, poller: &Poller, token: u64) -> QueryModule {
         QueryModule {
             queries: Queries::new(config, Limits::default(), poller, token),
@@ -66,12 +68,12 @@ impl QueryModule {
         }
     }
 
-    /// Whether there is a module.
+    /// Returns whether `query.wasm` exists.
     pub fn is_there(&self) -> bool {
         self.queries.is_there()
     }
 
-    /// Asks for the roles in a schedule. Errors: why it cannot be asked now.
+    /// Starts a query for this node's roles in `schedule`. Fails if the query cannot be started.
     pub fn find_roles(
         &mut self,
         schedule: &Rc<Schedule>,
@@ -86,17 +88,17 @@ impl QueryModule {
             .ask(For::Schedule(Rc::clone(schedule), printed), &question, now)
     }
 
-    /// Whether it is looking for roles now.
+    /// Returns whether a query from `find_roles` is still running.
     pub fn finds_roles(&self) -> bool {
         self.queries.all().any(|what| matches!(what, For::Schedule(..)))
     }
 
-    /// The last schedule in which it was asked to find roles.
+    /// Returns the last schedule that was passed to `find_roles`.
     pub fn last(&self) -> Option<Rc<Schedule>> {
         self.asked.clone()
     }
 
-    /// Hands a request on. Errors: the answer.
+    /// Forwards a client's request to the module. On failure, returns the error response for the client.
     pub fn ask(
         &mut self,
         client: Id,
@@ -129,7 +131,7 @@ impl QueryModule {
         }
     }
 
-    /// What has been answered; to be called until it returns `None`.
+    /// Returns the next finished query. Call this repeatedly until it returns `None`.
     pub fn next(&mut self, now: u64) -> Option<Found> {
         let (what, answer) = self.queries.next(now)?;
         Some(match what {
@@ -149,7 +151,7 @@ impl QueryModule {
         })
     }
 
-    /// When to call [`QueryModule::next`] though nothing happened.
+    /// Returns the time at which `next_result` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         self.queries.deadline()
     }

@@ -1,4 +1,4 @@
-//! What the daemon asks of others, and what becomes of the answers.
+//! Sends the daemon's HTTP requests to cantal agents and peers, and dispatches the responses.
 
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -11,23 +11,23 @@ use crate::cluster::{pass, remote, MachineId, Now};
 use crate::http::{self, Answer, Call, CallId, Id, Method};
 use crate::verwalter::schedule::{Schedule, MAX_SIZE};
 
-/// Questions of clients that others have to answer, at a time.
+/// Maximum number of client requests that are being relayed to other servers at one time.
 const MOST_RELAYED: usize = 40;
 
-/// What an answer is for.
+/// The purpose of an outgoing HTTP request, which determines how its response is handled.
 pub(super) enum Question {
     Peers,
     Schedule(MachineId),
     Metrics(MachineId),
     Instances(MachineId),
-    /// The status of a machine whose packets do not come.
+    /// Fetches the status of a peer from which no election packets arrive.
     Unheard(SocketAddr),
-    /// A client waits for it.
+    /// A request that is relayed for a waiting client.
     Relay(Id),
 }
 
 impl Daemon {
-    /// Asks cantal for the machines when it is time.
+    /// Requests the peer list from cantal and runs the other periodic checks, if they are due.
     pub(super) fn ask(&mut self, now: Now) {
         if now.steady + EARLY < self.ask_at {
             return;
@@ -49,7 +49,7 @@ impl Daemon {
         }
     }
 
-    /// Asks the agents of all machines that answer for what the scheduler wants to know.
+    /// Requests the scheduler's metrics from the cantal agents of all nodes that are up.
     pub(super) fn measure(&mut self, now: Now) {
         let network = &self.network;
         let leads = network.status().is_leader;
@@ -68,7 +68,7 @@ impl Daemon {
         }
     }
 
-    /// Takes over what others have answered.
+    /// Dispatches the response to the outgoing request `id`.
     pub(super) fn answered(&mut self, id: CallId, answer: io::Result<Answer>, now: Now) {
         let answer = answer
             .map_err(|e| e.to_string())
@@ -115,7 +115,8 @@ impl Daemon {
         }
     }
 
-    /// Hands a question on, for a client. False: too many others have some.
+    /// Relays a request on behalf of `client`. Returns `false` if too many requests are already being
+    /// relayed.
     pub(super) fn relay(&mut self, call: Call, client: Id) -> bool {
         let relayed = self
             .questions
@@ -129,10 +130,10 @@ impl Daemon {
         has_room
     }
 
-    /// Asks another machine for its schedule.
+    /// Requests the schedule of the peer `from`.
     pub(super) fn fetch(&mut self, from: MachineId, address: SocketAddr) {
         let call = Call::new(Method::Get, address, "/v1/schedule").limit(MAX_SIZE);
-        // All followers ask at the same time, and a schedule is some megabytes that repeat themselves.
+        // All followers fetch at the same time, and a schedule is several megabytes of repetitive JSON.
         let mut call = call.header("Accept-Encoding", "gzip");
         let report = self
             .network
@@ -147,7 +148,8 @@ impl Daemon {
     }
 }
 
-/// The body of an answer. Errors: it is damaged, or longer than a schedule may be.
+/// Returns the body of `response`, decompressed if necessary. Fails if the compressed data is corrupt or
+/// expands beyond the size limit for schedules.
 fn unpacked(answer: Answer) -> Result<Vec<u8>, String> {
     if !answer.headers.has_word("content-encoding", "gzip") {
         return Ok(answer.body);

@@ -1,11 +1,11 @@
-//! Everything that the daemon can be asked.
+//! The route table of verwalter's HTTP API and web UI.
 
 use crate::http::{Route, Routes};
 
-/// What a path means.
+/// The handler that serves an HTTP route of the verwalter daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// A page for people, or a file that it needs.
+    /// A page of the web UI, or one of its assets.
     Page,
     /// `/v1/status`
     Status,
@@ -75,7 +75,7 @@ pub enum Call {
     Api,
 }
 
-/// Everything that can be asked.
+/// All HTTP routes of the daemon.
 pub const ROUTES: Routes<Call> = Routes(&[
     Route::get("/", "Overview of nodes, problems and roles.", "page", Call::Page),
     Route::get(

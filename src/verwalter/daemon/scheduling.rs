@@ -1,4 +1,5 @@
-//! The scheduler of the operators, while this machine leads, and the clients that wait for what it says.
+//! Runs the operator's scheduler while this node is the leader, and tracks the clients that wait for its
+//! responses.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -21,37 +22,38 @@ use crate::verwalter::schedule::Schedule;
 use crate::verwalter::scheduler::worker::unhandled::UNHANDLED_KEY;
 use crate::verwalter::scheduler::{Event, Limits, Peer, Scheduler, State};
 
-/// A leader whose scheduler has failed for so long lets another machine try, ms.
+/// A leader resigns after its scheduler has been failing for this long, so that another node can try.
 const GIVE_UP: u64 = 300_000;
 
-/// What is known of the machines beside what they say themselves.
+/// The sources of the scheduler's input, other than the election packets of the nodes.
 type Measured<'a> = (&'a Metrics, &'a Instances, &'a Carrier);
 
-/// The scheduler with those who wait for it.
+/// Runs the scheduler and routes its responses to the waiting HTTP clients.
 pub struct Scheduling {
     scheduler: Scheduler,
-    /// The epoch that this machine leads.
+    /// The election epoch in which this node is the leader, or `None` if it is not the leader.
     epoch: Option<u64>,
-    /// It came to lead though its scheduler cannot be loaded: the others could no better.
+    /// Whether this node was elected although its scheduler cannot be loaded, because no other node was
+    /// eligible.
     is_last_resort: bool,
-    /// Clients by the number of their action.
+    /// The clients that wait for a response, by action ID.
     waiting: BTreeMap<u64, Id>,
-    /// Which peers answered when it was looked last.
+    /// Whether each peer was up at the last call of `observe_members`.
     alive: Vec<(MachineId, bool)>,
     previews: Previews,
 }
 
-/// What came of a turn.
+/// The results of one call of `SchedulerDriver::poll`.
 #[derive(Default)]
 pub struct Decided {
-    /// A new schedule, often equal to the last.
+    /// A newly computed schedule. It is often equal to the previous schedule.
     pub schedule: Option<Rc<Schedule>>,
-    /// For those who waited.
+    /// The responses for waiting clients.
     pub answers: Vec<(Id, Response)>,
 }
 
 impl Scheduling {
-    /// Nothing is started yet.
+    /// Creates the driver without starting the scheduler.
     pub fn new(options: &Options, poller: &Poller, token: u64) -> Scheduling {
         Scheduling {
             scheduler: Scheduler::new(
@@ -69,23 +71,27 @@ impl Scheduling {
         }
     }
 
-    /// This machine has collected what there was before it led, so the scheduler may run.
+    /// Allows the scheduler to run. Called once the new leader has collected the existing schedules from its
+    /// peers.
     pub fn lead(&mut self, now: Now) {
         self.scheduler.lead(now.steady);
     }
 
-    /// Something has changed that the scheduler should see.
+    /// Requests an early scheduler run because its input has changed.
     pub fn hurry(&mut self, now: Now) {
         self.scheduler.peers_changed(now.steady);
     }
 
-    /// A machine has put its schedule in force, or has other errors: upgrades and moves go on.
+    /// Notifies the scheduler that a node has applied its schedule or changed its error count, so that
+    /// rollouts and instance moves can continue.
     pub fn progressed(&mut self, now: Now) {
         self.scheduler.machine_progressed(now.steady);
     }
 
-    /// The epoch that this machine leads; `None`: it does not. With another one the scheduler stops until [`Scheduling::lead`]:
-    /// its result would be based on an outdated schedule. Returns the clients that wait in vain.
+    /// Sets the epoch in which this node is the leader, or `None` if it is not the leader.
+    ///
+    /// A change stops the scheduler until `start_leading` is called, because its result would be based on an
+    /// outdated schedule. Returns the clients whose requests were cancelled.
     pub fn set_epoch(&mut self, epoch: Option<u64>) -> Vec<Id> {
         if std::mem::replace(&mut self.epoch, epoch) == epoch {
             return Vec::new();
@@ -96,48 +102,50 @@ impl Scheduling {
         waiting.chain(self.previews.stop()).collect()
     }
 
-    /// Takes an action of an operator; its number, or `None` when too many wait. `client` waits for the
-    /// answer.
+    /// Queues an operator's action and returns its ID, or `None` if too many actions are pending. If `client`
+    /// is given, it receives the scheduler's response.
     pub fn register(&mut self, action: Value, client: Option<Id>, now: Now) -> Option<u64> {
         let id = self.scheduler.register(action, now.steady, now.wall)?;
         self.waiting.extend(client.map(|client| (id, client)));
         Some(id)
     }
 
-    /// Answers a client later with what an action would change. False: too many others wait.
+    /// Queues a preview of what `action` would change, to be sent to `client`. Returns `false` if the queue
+    /// is full.
     pub fn preview(&mut self, action: Value, client: Id) -> bool {
         self.previews.ask(client, action)
     }
 
-    /// A client is gone.
+    /// Drops the pending requests of a client that has disconnected.
     pub fn forget(&mut self, client: Id) {
         self.previews.forget(client);
         self.waiting.retain(|_, waiting| *waiting != client);
     }
 
-    /// What the scheduler is doing, for display.
+    /// Returns the scheduler, for status output.
     pub fn scheduler(&self) -> &Scheduler {
         &self.scheduler
     }
 
-    /// Whether this node is the leader.
+    /// Returns whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         self.epoch.is_some()
     }
 
-    /// What the last run has printed.
+    /// Returns the output of the last scheduler run.
     pub fn log(&self) -> &str {
         self.scheduler.log()
     }
 
-    /// Another machine should lead: this one has lost its scheduler, or has made no schedule for too long.
+    /// Returns whether this node should step down as the leader, because its scheduler can no longer be
+    /// loaded or has been failing for too long.
     pub fn gives_up(&self, now: Now) -> bool {
         let failing = self.scheduler.failing_since();
         let is_lost = self.scheduler.is_refused() && !self.is_last_resort;
         self.epoch.is_some() && (is_lost || failing.is_some_and(|since| now.steady >= since + GIVE_UP))
     }
 
-    /// What is wrong, by subject.
+    /// Returns the scheduler's errors by subject.
     pub fn errors(&self) -> BTreeMap<ErrorSubject, String> {
         self.scheduler
             .errors()
@@ -145,13 +153,13 @@ impl Scheduling {
             .collect()
     }
 
-    /// When to call [`Scheduling::turn`] though nothing happened.
+    /// Returns the time at which `poll` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         let deadlines = [self.scheduler.deadline(), self.previews.deadline()];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Has the scheduler run when another machine stops or begins to answer, appears or is forgotten.
+    /// Requests a scheduler run if a peer has gone down, come up, joined or been removed.
     pub fn look_at(&mut self, members: &[Member], now: Now) {
         let same = |(known, member): (&(MachineId, bool), &Member)| *known == (member.id, member.answers);
         if members.len() != self.alive.len() || !self.alive.iter().zip(members).all(same) {
@@ -160,7 +168,7 @@ impl Scheduling {
         }
     }
 
-    /// Lets the scheduler get on.
+    /// Drives the scheduler and the action previews, and returns their results.
     pub fn turn(
         &mut self,
         network: &mut Network,
@@ -207,7 +215,7 @@ impl Scheduling {
     }
 }
 
-/// The HTTP response for the scheduler's answer to an action.
+/// Converts the scheduler's response to an action into an HTTP response.
 fn response(answer: &Value) -> Response {
     match answer[UNHANDLED_KEY].as_str() {
         Some(error) => Response::error(422, error),
@@ -215,7 +223,7 @@ fn response(answer: &Value) -> Response {
     }
 }
 
-/// The cluster as the scheduler sees it.
+/// Builds the cluster state that is passed to the scheduler.
 fn state(
     parents: Vec<Rc<Schedule>>,
     network: &Network,

@@ -1,5 +1,5 @@
-//! The answer to `/v1/status` and `/v1/peers`: what an operator wants to know about this machine and its
-//! cluster.
+//! Builds the responses of `/v1/status` and `/v1/peers`, which describe this node and its cluster to
+//! operators.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::verwalter::render::VERSION;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RolloutState;
 
-/// All of it. Times are ms since the epoch.
+/// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
 pub fn of(daemon: &Daemon, now: Now) -> Value {
     let (options, network, in_force) = (&daemon.options, &daemon.network, &daemon.in_force);
     let election = network.status();
@@ -75,7 +75,8 @@ pub fn of(daemon: &Daemon, now: Now) -> Value {
     })
 }
 
-/// What works, but not as well as an operator may think; by subject.
+/// Returns warnings by subject. A warning describes something that works, but not as well as an operator may
+/// assume.
 fn warnings(daemon: &Daemon, now: Now) -> BTreeMap<&'static str, String> {
     let all = [
         ("cluster-key", access::forgotten(daemon)),
@@ -94,8 +95,9 @@ fn warnings(daemon: &Daemon, now: Now) -> BTreeMap<&'static str, String> {
         .collect()
 }
 
-/// Names the roles whose rollout state cannot be decoded, because deployments cannot follow their progress.
-/// Clients without the cluster key can read warnings, so the decoding errors, which quote the schedule, are left out.
+/// Returns a warning that names the roles whose rollout state cannot be decoded, because deployments cannot
+/// follow their progress. Clients without the cluster key can read warnings, so the decoding errors, which
+/// quote the schedule, are left out.
 fn invalid_rollout_states(daemon: &Daemon) -> Option<String> {
     let schedule = daemon.network.exchange().last()?;
     let invalid = RolloutState::all(schedule.data()).filter(|(_, state)| state.is_err());
@@ -109,13 +111,14 @@ fn invalid_rollout_states(daemon: &Daemon) -> Option<String> {
     ))
 }
 
-/// Other zones of which no machine answers, by subject: it is more likely the link than each of them.
+/// Returns a subject and an error for each other zone in which all nodes are unreachable. A failed network
+/// link is then more likely than a failure of every node.
 fn silent_zones(daemon: &Daemon, now: Now) -> Vec<(String, String)> {
     let network = &daemon.network;
     let silent = daemon.instances.silent(network, now.steady);
     let mut zones: BTreeMap<String, Vec<bool>> = BTreeMap::new();
     for (id, peer) in network.peers().iter().filter(|_| !silent.is_empty()) {
-        // A follower may never have had a packet of another one.
+        // A follower may never have received a packet from another follower.
         let zone = daemon
             .carrier
             .zone(&peer.hostname)
@@ -140,7 +143,7 @@ fn silent_zones(daemon: &Daemon, now: Now) -> Vec<(String, String)> {
     zones.into_iter().map(line).collect()
 }
 
-/// The election as `/v1/election` shows it.
+/// Returns the response of `/v1/election`.
 pub fn election(status: &Status, now: Now) -> Value {
     let mut value = json!(status);
     for key in ["deadline", "last_stable_timestamp"] {
@@ -181,13 +184,13 @@ fn schedule_status(status: &Status, exchange: &Exchange) -> &'static str {
             schedule: Some(_), ..
         } => "fetching",
         State::Replicating { .. } if exchange.stable().is_some() => "ok",
-        // The leader has none.
+        // The leader has no schedule yet.
         State::Replicating { .. } => "waiting",
         _ => "unstable",
     }
 }
 
-/// The other machines. `alive` and `since` are known to a leader only.
+/// Returns the response of `/v1/peers`. Only the leader fills in `alive` and `since`.
 pub fn peers(daemon: &Daemon, now: Now) -> Value {
     let network = &daemon.network;
     let leads = network.status().is_leader;

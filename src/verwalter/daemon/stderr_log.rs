@@ -1,5 +1,5 @@
-//! What the daemon says about itself, on standard error: `2031-04-05T06:07:08Z WARN:module: text`, as much as
-//! `RUST_LOG` wants.
+//! The daemon's logger. It writes lines such as `2031-04-05T06:07:08Z WARN:module: text` to standard error,
+//! at the level that `RUST_LOG` selects.
 
 use log::{LevelFilter, Log, Metadata, Record};
 
@@ -9,7 +9,7 @@ use crate::sys::calendar::Date;
 
 struct Messages;
 
-/// From now on log lines are printed.
+/// Installs the logger.
 pub fn begin() {
     let wanted = std::env::var("RUST_LOG").unwrap_or_default();
     // There is no other logger, so this cannot fail.
@@ -17,7 +17,7 @@ pub fn begin() {
     log::set_max_level(level(&wanted));
 }
 
-/// The first level in a text such as `info` or `verwalter=debug,warn`; `warn` if there is none.
+/// Returns the first log level in a filter such as `info` or `verwalter=debug,warn`. The default is `warn`.
 fn level(wanted: &str) -> LevelFilter {
     let mut words = wanted.split([',', '=']);
     words
@@ -35,7 +35,7 @@ impl Log for Messages {
             return;
         }
         let module = record.target().rsplit("::").next().unwrap_or_default();
-        // What others sent must not begin lines of its own, nor move a terminal.
+        // Untrusted text must not be able to forge log lines or send escape sequences to a terminal.
         let clean = |c: char| if c.is_control() { ' ' } else { c };
         let text: String = record.args().to_string().trim_end().chars().map(clean).collect();
         let (level, now) = (record.level(), Date::now());

@@ -1,5 +1,5 @@
-//! The door for datagrams: opens packets, lets only one of two machines with one id in, and complains at most once a
-//! minute.
+//! Filters incoming election datagrams. The filter decodes packets, admits only one of two nodes that share a
+//! machine ID, and logs each kind of rejection at most once a minute.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,44 +8,46 @@ use super::packet::{Codec, Packet, Refusal};
 use super::timing::LATER_ATTEMPT;
 use crate::cluster::{Keys, MachineId};
 
-/// Between two messages about the same kind of refusal, ms.
+/// Minimum interval between two warnings about the same kind of rejection.
 const QUIET: u64 = 60_000;
-/// An id belongs to the address at which it was heard within this time, ms: longer than any pause of a machine that takes part.
+/// Time for which a machine ID stays bound to the address of its last packet. This is longer than any gap
+/// between the packets of an active node.
 const HELD: u64 = LATER_ATTEMPT.1 + 1000;
-/// A copy that was not heard for so long is gone, ms.
+/// A clone that has sent no packet for this long is no longer reported.
 const GONE: u64 = 3 * HELD;
-/// Senders that are remembered; far more than a cluster has.
+/// Maximum number of tracked senders. This is far more than the size of any cluster.
 const SENDERS: usize = 10_000;
 
-/// Decides about every datagram that comes in.
+/// Accepts or rejects each incoming election datagram.
 #[derive(Debug, Default)]
 pub struct Gate {
     codec: Codec,
     senders: BTreeMap<MachineId, Sender>,
-    /// Where cantal says that machines are. It keeps to an address as long as that answers.
+    /// The address that cantal lists for each node. Cantal keeps an address for as long as it is reachable.
     listed: BTreeMap<MachineId, IpAddr>,
     complaints: Vec<Complaint>,
 }
 
 #[derive(Debug)]
 struct Sender {
-    /// The one that counts, and when it was heard last.
+    /// The address from which packets with this machine ID are accepted.
     address: IpAddr,
     heard: u64,
-    /// Another one that has used the id, and when it did last.
+    /// Another address that has used the same machine ID, and the time of its last packet.
     other: Option<(IpAddr, u64)>,
-    /// When the other one was heard last, if this one was heard after it: a machine that moves does not come back.
+    /// The time of the last packet from `other`, if `address` has sent a packet since then. This indicates a
+    /// clone, because a node that has changed its address does not use the old address again.
     doubled: Option<u64>,
 }
 
-/// Two machines with one id, as copies of a disk are.
+/// Two hosts with the same machine ID, typically because a disk was cloned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Twins {
-    /// What they have in common.
+    /// The machine ID that both hosts use.
     pub id: MachineId,
-    /// The one that takes part.
+    /// The address of the host that takes part in the election.
     pub resident: IpAddr,
-    /// The one whose packets are refused.
+    /// The address of the host whose packets are rejected.
     pub copy: IpAddr,
 }
 
@@ -57,7 +59,7 @@ struct Complaint {
 }
 
 impl Gate {
-    /// For the packets that `codec` can read.
+    /// Creates a filter that decodes packets with `codec`.
     pub fn new(codec: Codec) -> Gate {
         Gate {
             codec,
@@ -65,17 +67,18 @@ impl Gate {
         }
     }
 
-    /// From now on the cluster has these keys.
+    /// Replaces the cluster keys that authenticate packets.
     pub fn set_keys(&mut self, keys: Keys) {
         self.codec.keys = keys;
     }
 
-    /// From now on cantal knows the machines at these addresses.
+    /// Replaces the node addresses that cantal has listed.
     pub fn set_listed(&mut self, listed: BTreeMap<MachineId, IpAddr>) {
         self.listed = listed;
     }
 
-    /// The packet of a datagram. Errors: what to log, or nothing when that was said within the last minute.
+    /// Decodes and checks a datagram. If it is rejected, returns the warning to log, or `None` if the same
+    /// warning was logged within the last minute.
     pub fn open(&mut self, datagram: &[u8], source: IpAddr, now: u64) -> Result<Packet, Option<String>> {
         let packet = self.codec.decode(datagram).and_then(|packet| {
             self.know(packet.id, source, now)?;
@@ -84,8 +87,8 @@ impl Gate {
         packet.map_err(|refusal| self.complain(refusal, source, now))
     }
 
-    /// Refuses an id that is in use at another address. Of two machines that one counts which cantal lists, since all packets are
-    /// sent there; else the first.
+    /// Rejects a machine ID that is in use at another address. The address that cantal lists takes
+    /// precedence, because all packets are sent there. Otherwise the first address wins.
     pub(super) fn know(&mut self, id: MachineId, source: IpAddr, now: u64) -> Result<(), Refusal> {
         if self.senders.len() >= SENDERS {
             self.senders.clear();
@@ -108,7 +111,7 @@ impl Gate {
         Ok(())
     }
 
-    /// The machines that have a copy at present.
+    /// Returns the machine IDs that two hosts are currently using.
     pub fn twins(&self, now: u64) -> impl Iterator<Item = Twins> + '_ {
         self.senders.iter().filter_map(move |(id, sender)| {
             sender.doubled.filter(|at| now < at + GONE)?;

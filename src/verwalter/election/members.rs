@@ -1,30 +1,30 @@
-//! The machines of the cluster as this one knows them, and which of them answer.
+//! Tracks the cluster members that this node knows, and which of them respond to pings.
 
 use super::timing::{REMEMBERED, SILENT};
 use crate::cluster::MachineId;
 
-/// Another machine.
+/// A peer that takes part in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its identity.
     pub id: MachineId,
-    /// Whether it answers our pings; only a leader knows.
+    /// Whether the peer responds to pings. Only meaningful on the leader.
     pub answers: bool,
-    /// Since when, ms of the monotonic clock. At the beginning of a leadership, the time of that.
+    /// Monotonic time in milliseconds at which `is_up` last changed. It is reset when this node becomes the
+    /// leader.
     pub since: u64,
-    /// When the newest ping was sent that it answered.
+    /// The send time of the newest ping that the peer has acknowledged.
     pub(super) answered: u64,
 }
 
-/// The others, by id, and how many there were before a restart.
+/// The election peers sorted by ID, and the cluster size from before the daemon's restart.
 #[derive(Debug, Clone, Default)]
 pub struct Members {
     list: Vec<Member>,
-    /// When the list came.
+    /// The time at which the latest peer list arrived.
     at: Option<u64>,
-    /// Machines known before the restart, 0 when that no longer matters.
+    /// The number of nodes that were known before the restart, or 0 once that number no longer applies.
     remembered: u32,
-    /// When it stops to matter.
+    /// The time at which `previous_size` expires.
     remembered_until: u64,
 }
 
@@ -37,7 +37,7 @@ impl Members {
         }
     }
 
-    /// Takes the list of peers over; what is known of those that stay is kept.
+    /// Replaces the peer list. Peers that remain in the list keep their state.
     pub(super) fn replace(&mut self, ids: &[MachineId], me: MachineId, now: u64) {
         let mut ids: Vec<_> = ids.iter().copied().filter(|id| *id != me).collect();
         ids.sort_unstable();
@@ -50,7 +50,7 @@ impl Members {
                 Some(member) => member.clone(),
                 None => Member {
                     id: *id,
-                    // Until it has had the time to answer a ping.
+                    // A new peer counts as up until it has had time to acknowledge a ping.
                     answers: true,
                     since: now,
                     answered: now,
@@ -63,12 +63,12 @@ impl Members {
         }
     }
 
-    /// The other machines, by id.
+    /// Returns the peers, sorted by ID.
     pub fn list(&self) -> &[Member] {
         &self.list
     }
 
-    /// Whether a list has come within `ms`.
+    /// Returns whether a peer list has arrived within the last `ms` milliseconds.
     pub(super) fn heard_within(&self, ms: u64, now: u64) -> bool {
         self.at.is_some_and(|at| now < at + ms)
     }
@@ -81,7 +81,7 @@ impl Members {
         self.get(id).is_some()
     }
 
-    /// Machines of the cluster, this one included.
+    /// Returns the cluster size that the quorum is based on, including this node.
     pub fn known(&self) -> u32 {
         self.counted().max(self.remembered)
     }
@@ -90,7 +90,8 @@ impl Members {
         u32::try_from(self.list.len()).map_or(u32::MAX, |n| n.saturating_add(1))
     }
 
-    /// A leadership begins, and these are taken to be alive until they are silent for too long.
+    /// Resets the peers when this node becomes the leader. The peers for which `alive` returns `true` count
+    /// as up until they time out.
     pub(super) fn begin(&mut self, alive: impl Fn(MachineId) -> bool, now: u64) {
         for member in &mut self.list {
             member.answers = alive(member.id);
@@ -99,7 +100,7 @@ impl Members {
         }
     }
 
-    /// A peer answered the ping of `sent`.
+    /// Records that peer `id` has acknowledged the ping that was sent at `sent`.
     pub(super) fn answered(&mut self, id: MachineId, sent: u64, now: u64) {
         let Ok(at) = self.list.binary_search_by_key(&id, |m| m.id) else {
             return;
@@ -112,7 +113,7 @@ impl Members {
         }
     }
 
-    /// Time has passed in which no machine could be heard.
+    /// Restarts all timeouts after a period in which this node could not receive packets.
     pub(super) fn forgive(&mut self, now: u64) {
         self.at = self.at.map(|_| now);
         for member in self.list.iter_mut().filter(|m| m.answers) {
@@ -120,7 +121,7 @@ impl Members {
         }
     }
 
-    /// Finds those that have fallen silent.
+    /// Marks the peers that have timed out as down.
     pub(super) fn expire(&mut self, now: u64) {
         for member in &mut self.list {
             if member.answers && now >= member.answered + SILENT {
@@ -129,19 +130,20 @@ impl Members {
         }
     }
 
-    /// Machines that answered a ping sent within the last `ms`, this one included.
+    /// Returns the number of nodes, including this one, that have acknowledged a ping sent within the last
+    /// `ms` milliseconds.
     pub(super) fn reached_within(&self, ms: u64, now: u64) -> u32 {
         let reached = |m: &&Member| m.answered > 0 && now < m.answered + ms;
         1 + self.list.iter().filter(reached).count() as u32
     }
 
-    /// Machines that answer, this one included.
+    /// Returns the number of nodes that are up, including this one.
     pub fn reachable(&self) -> u32 {
         1 + self.list.iter().filter(|m| m.answers).count() as u32
     }
 }
 
-/// More than half of `known` machines.
+/// Returns the quorum for a cluster of `cluster_size` nodes, which is more than half of them.
 pub fn majority(known: u32) -> u32 {
     known / 2 + 1
 }

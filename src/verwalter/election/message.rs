@@ -1,46 +1,46 @@
-//! What machines say to each other about leadership.
+//! The messages of the leader election protocol.
 
 use crate::cluster::MachineId;
 
-/// One message, without its sender.
+/// A leader election message, without its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Message {
-    /// The term it speaks of; for a refusal, the newest that the sender knows.
+    /// The epoch that the message refers to. In a rejection, this is the newest epoch that the sender knows.
     pub epoch: u64,
-    /// Requests: ms on the monotonic clock of the sender. Answers: the same number again, so that a repeated
-    /// old packet counts for nothing.
+    /// In a request, the sender's monotonic time in milliseconds. A reply echoes that value, so that replayed
+    /// packets can be ignored.
     pub sent: u64,
-    /// What is said.
+    /// The message type and its fields.
     pub body: Body,
 }
 
-/// The kinds of messages. `known` is how many machines the sender knows, itself included.
+/// The types of leader election messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// A leader is alive.
+    /// The leader's heartbeat.
     Ping {
-        /// No majority answers it.
+        /// Whether the leader lacks a quorum.
         minority: bool,
     },
-    /// Answer to a ping.
+    /// The reply to a `Ping`.
     Pong,
-    /// "Could I win this epoch?" Binds no machine.
+    /// Asks whether the sender could win the election for this epoch. The reply is not binding.
     PreVote {
-        /// Machines known.
+        /// The number of nodes that the sender knows, including itself.
         known: u32,
     },
-    /// Answer to it.
+    /// The reply to a `PreVote`.
     PreVoteReply {
-        /// Whether the sender would vote so.
+        /// Whether the sender would vote for the requesting node.
         granted: bool,
-        /// Machines known.
+        /// The number of nodes that the sender knows, including itself.
         known: u32,
     },
-    /// The sender's only vote in this epoch. For itself: a candidate asks for votes.
+    /// The sender's only vote in this epoch. A vote for the sender itself is a candidate's request for votes.
     Vote {
-        /// Whom it is for.
+        /// The node that receives the vote.
         target: MachineId,
-        /// Machines known.
+        /// The number of nodes that the sender knows, including itself.
         known: u32,
     },
 }

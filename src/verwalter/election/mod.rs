@@ -1,55 +1,62 @@
-//! Who leads. A pure machine: nothing here sends, waits or reads a clock.
+//! Leader election. This is a pure state machine: it never sends packets, waits or reads a clock.
 //!
-//! A vote without a log, as in Raft (Ongaro, Ousterhout 2014) with its pre-vote and check of the quorum: a
-//! machine votes once in an epoch, and the one with more than half of the votes leads that epoch. So no two
-//! leaders of a majority have the same epoch. The followers hear a ping every 0.4 s. After 1.4 to 2 s without
-//! one, a follower asks whether it could win, and only then opens a new epoch; a machine that hears no other
-//! never gets so far. A leader that no majority answers steps down, or, with [`Settings::allow_minority`],
-//! says in its pings and its [`Status`] that it leads a minority. [`timing`] has all constants.
+//! The protocol is Raft's election (Ongaro and Ousterhout, 2014) with pre-vote and quorum check, but without
+//! a log. A node votes once per epoch, and the node with more than half of the votes is the leader for that
+//! epoch. Two leaders with a quorum therefore never share an epoch.
 //!
-//! # How a daemon drives it
+//! The leader pings its followers every 0.4 s. After 1.4 to 2 s without a ping, a follower starts a pre-vote,
+//! and it only opens a new epoch if it could win. An isolated node therefore never opens an epoch. A leader
+//! that loses its quorum steps down. With `allow_minority`, it stays the leader instead, and reports in its
+//! pings and its status that it has no quorum. The [`timing`] module has all time constants.
 //!
-//! All `now` are `sys::monotonic::millis()`. In each turn of the loop: first all datagrams, then the timer,
-//! so that a daemon that was stopped for a while hears of the new leader before it misses the old one.
+//! # Driving the state machine
+//!
+//! Every `now` is `sys::monotonic::millis()`. In each iteration of the event loop, handle all datagrams
+//! before the timer. A daemon that was suspended then receives the new leader's pings before the old leader
+//! times out.
 //!
 //! ```no_run
 //! # use std::net::{IpAddr, UdpSocket};
-//! # use orchestration::cluster::{MachineId, Random};
+//! # use orchestration::cluster::{MachineId, SeededRng};
 //! # use orchestration::verwalter::election::*;
 //! # fn wait(_: u64) -> u64 { 0 }
-//! # fn load() -> Durable { Durable::default() }
-//! # fn store(_: Durable) -> std::io::Result<()> { Ok(()) }
+//! # fn load() -> DurableElectionState { DurableElectionState::default() }
+//! # fn store(_: DurableElectionState) -> std::io::Result<()> { Ok(()) }
 //! # fn address(_: MachineId) -> std::net::SocketAddr { todo!() }
-//! # fn run(id: MachineId, socket: UdpSocket, codec: Codec) -> std::io::Result<()> {
+//! # fn run(id: MachineId, socket: UdpSocket, codec: ElectionPacketCodec) -> std::io::Result<()> {
 //! let mut now = wait(0);
-//! let settings = Settings { id, allow_minority: false, force_leader: false };
-//! let mut gate = Gate::new(codec.clone());
-//! let mut election = Election::new(settings, load(), Random::new(7), now);
+//! let settings = ElectionSettings { id, allow_minority: false, force_leader: false };
+//! let mut filter = ElectionPacketFilter::new(codec.clone());
+//! let mut election = LeaderElection::new(settings, load(), SeededRng::new(7), now);
 //! loop {
 //!     now = wait(election.deadline());
 //!     let mut actions = Vec::new();
-//!     let mut buffer = [0; LONGEST + 1];
+//!     let mut buffer = [0; MAX_PACKET_BYTES + 1];
 //!     while let Ok((size, from)) = socket.recv_from(&mut buffer) {
-//!         match gate.open(&buffer[..size], from.ip(), now) {
+//!         match filter.accept(&buffer[..size], from.ip(), now) {
 //!             Ok(packet) => {
-//!                 election.step(Event::Message(packet.id, packet.message), now, &mut actions);
-//!                 if election.vouches_for(packet.id, &packet.message) {
-//!                     // Here the exchange learns `packet.schedule`, `packet.applied` and `packet.errors`.
+//!                 election.step(ElectionEvent::Message(packet.id, packet.message), now, &mut actions);
+//!                 if election.is_fresh_message(packet.id, &packet.message) {
+//!                     // Pass `packet.schedule`, `packet.applied` and `packet.errors` to the schedule exchange.
 //!                 }
 //!             }
-//!             Err(complaint) => complaint.iter().for_each(|text| log::warn!("{text}")),
+//!             Err(warning) => warning.iter().for_each(|text| log::warn!("{text}")),
 //!         }
 //!     }
-//!     election.step(Event::Timer, now, &mut actions); // and `Event::Peers` when cantal has answered
+//!     // Also send `ElectionEvent::Peers` whenever cantal returns a peer list.
+//!     election.step(ElectionEvent::Timer, now, &mut actions);
 //!     for action in actions {
-//!         let packet = |message| codec.encode(&Packet { id, message, schedule: None, applied: false, errors: 0, services: 0, hostname: String::new(), facts: Default::default() });
+//!         let packet = |message| codec.encode(&ElectionPacket {
+//!             id, message, schedule: None, applied: false, errors: 0, services_revision: 0,
+//!             hostname: String::new(), facts: Default::default(),
+//!         });
 //!         match action {
-//!             Action::Persist(durable) => match store(durable) {
+//!             ElectionAction::Persist(durable) => match store(durable) {
 //!                 Ok(()) => {}
-//!                 Err(_) => break, // Without this on the disk, nothing that follows may be said.
+//!                 Err(_) => break, // The remaining messages must not be sent unless the state is on disk.
 //!             },
-//!             Action::Send(to, message) => drop(socket.send_to(&packet(message), address(to))),
-//!             Action::Broadcast(message) => {
+//!             ElectionAction::Send(to, message) => drop(socket.send_to(&packet(message), address(to))),
+//!             ElectionAction::Broadcast(message) => {
 //!                 let bytes = packet(message);
 //!                 election.members().iter().for_each(|m| drop(socket.send_to(&bytes, address(m.id))));
 //!             }
@@ -59,10 +66,12 @@
 //! # }
 //! ```
 //!
-//! After each turn compare [`Election::status`] with the last one, and tell the exchange of schedules when it
-//! has changed. Send to the address that cantal gives for a machine; if it gives none yet, to the one its
-//! last packet came from. The list of peers need not be fresh: the pings tell which machines answer, and only
-//! after 30 s without any list a leader gives up.
+//! After each iteration, pass `LeaderElection::status` to the schedule exchange if it has changed. Send
+//! packets to the address that cantal lists for a node. If cantal has no address yet, use the source address
+//! of the node's last packet.
+//!
+//! The peer list does not have to be fresh, because the pings show which nodes are up. A leader only steps
+//! down after 30 s without any peer list.
 
 mod gate;
 mod members;

@@ -1,5 +1,5 @@
-//! Bytes of a datagram: one CBOR map with text keys (RFC 8949), then the code of the cluster key if there is
-//! one.
+//! The wire format of election packets: one CBOR map with text keys (RFC 8949), followed by a MAC if the
+//! cluster has a key.
 
 use std::fmt;
 
@@ -11,50 +11,54 @@ use crate::cluster::{Keys, MachineId, CODE};
 use crate::verwalter::facts::Facts;
 use crate::verwalter::schedule::Stamp;
 
-/// Longest datagram, bytes. Read one more than that to see that one is longer.
+/// Maximum size of a datagram. Receive into a buffer that is one byte larger to detect oversized datagrams.
 pub const LONGEST: usize = 512;
-/// Longest name of a cluster, and of a machine, bytes: the longest packet has to fit.
+/// Maximum length of a cluster name or node name, chosen so that every packet fits in `MAX_PACKET_BYTES`.
 pub const LONGEST_NAME: usize = 64;
-/// Larger numbers are not exact in JSON, and an epoch has to have successors.
+/// Upper limit for epochs and timestamps. Larger integers are not exact in JSON, and an epoch must be safe to
+/// increment.
 const LARGEST: u64 = 1 << 53;
-/// Separates the codes of verwalter's packets from those of other programs with the same key.
+/// Domain separator that distinguishes verwalter's MACs from the MACs of other programs that use the same
+/// key.
 const PURPOSE: &str = "verwalter";
 
-/// What one machine tells another.
+/// A UDP packet between verwalter daemons: an election message and the sender's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Packet {
-    /// The sender.
+    /// The machine ID of the sender.
     pub id: MachineId,
-    /// For the election.
+    /// The leader election message.
     pub message: Message,
-    /// Pings: the schedule computed in this leadership. Otherwise the last one that the sender knows.
+    /// In a ping, the schedule that the sender has computed as the current leader. In other packets, the
+    /// latest schedule that the sender has.
     pub schedule: Option<Stamp>,
-    /// Whether `schedule` is rendered and in force at the sender.
+    /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
-    /// Errors and failed roles at the sender.
+    /// The number of errors and failed roles on the sender.
     pub errors: u32,
-    /// Changes with what the sender has to tell about its services; 0: an older release, which tells nothing.
+    /// Revision number of the sender's service report. It is 0 for older releases, which have no such report.
     pub services: u64,
-    /// Name of the sender in schedules; empty if it does not say: it is too long, or that is an older release.
+    /// The sender's name in schedules. It is empty if the name is too long or the sender runs an older
+    /// release.
     pub hostname: String,
-    /// Where the sender stands, and what it has.
+    /// The sender's zone, memory and CPU count.
     pub facts: Facts,
 }
 
-/// Why a datagram was not accepted.
+/// The reason why an election datagram was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// More than [`LONGEST`] bytes.
+    /// The datagram is longer than `MAX_PACKET_BYTES`.
     Long,
-    /// Not a packet, or cut.
+    /// The datagram is truncated or is not an election packet.
     Malformed,
-    /// Of a cluster with another name.
+    /// The packet belongs to a cluster with a different name.
     Foreign,
-    /// The code is not that of our key.
+    /// The MAC does not match this node's cluster key.
     Forged,
-    /// It has a code, and we have no key.
+    /// The packet has a MAC, but this node has no cluster key.
     Sealed,
-    /// Two machines use this id.
+    /// Another host is already using the sender's machine ID.
     Twins,
 }
 
@@ -75,17 +79,17 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Writes and reads packets of one cluster.
+/// Encodes and decodes the election packets of one cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Codec {
-    /// Name of the cluster, at most [`LONGEST_NAME`] bytes; empty for none.
+    /// The cluster name, at most `MAX_NAME_BYTES` long. It is empty if the cluster has no name.
     pub cluster: String,
-    /// The cluster's keys.
+    /// The cluster keys that authenticate packets.
     pub keys: Keys,
 }
 
 impl Codec {
-    /// The datagram of a packet.
+    /// Encodes `packet` as a datagram.
     pub fn encode(&self, packet: &Packet) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(256);
         // Writing to memory does not fail.
@@ -94,7 +98,7 @@ impl Codec {
         bytes
     }
 
-    /// Nothing is allocated before all of the packet has been found right.
+    /// Authenticates and decodes a datagram. Nothing is allocated until the whole packet has been validated.
     pub fn decode(&self, datagram: &[u8]) -> Result<Packet, Refusal> {
         if datagram.len() > LONGEST {
             return Err(Refusal::Long);
@@ -174,7 +178,7 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &Packet, cluster: &str) -> Writt
     Ok(())
 }
 
-/// False is not written.
+/// Writes a boolean field, omitting it if it is `false`.
 fn flag(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: bool) -> Written {
     if value {
         e.str(name)?.bool(true)?;
@@ -182,7 +186,7 @@ fn flag(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: bool) -> Written {
     Ok(())
 }
 
-/// Zero is not written.
+/// Writes an integer field, omitting it if it is zero.
 fn number(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: u32) -> Written {
     if value != 0 {
         e.str(name)?.u32(value)?;
@@ -190,7 +194,7 @@ fn number(e: &mut Encoder<&mut Vec<u8>>, name: &str, value: u32) -> Written {
     Ok(())
 }
 
-/// A packet as it lies in the datagram.
+/// The unvalidated fields of an election packet, borrowed from the datagram.
 #[derive(Default)]
 struct Fields<'a> {
     kind: &'a str,
@@ -281,7 +285,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Visits the entries of a map, whether it tells its length or ends with a mark.
+/// Calls `entry` for each entry of a CBOR map of definite or indefinite length.
 fn entries<'a>(
     d: &mut Decoder<'a>,
     mut entry: impl FnMut(&mut Decoder<'a>, &'a str) -> Option<()>,
@@ -306,7 +310,7 @@ fn identity(d: &mut Decoder<'_>) -> Option<MachineId> {
     MachineId::from_bytes(d.bytes().ok()?)
 }
 
-/// A stamp or null; the outer `None` is a mistake.
+/// Reads a schedule stamp or null. The outer `None` means that the input is malformed.
 fn stamp<'a>(d: &mut Decoder<'a>) -> Option<Option<(u64, &'a str, MachineId)>> {
     if d.datatype().ok()? == Type::Null {
         d.null().ok()?;

@@ -1,49 +1,49 @@
-//! What a machine can be in the election.
+//! The roles that a node can have in the leader election.
 
 use crate::cluster::MachineId;
 
-/// What this machine is in the election.
+/// The role of this node in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Waits: for its first list of peers, for a ping, or for the candidate it voted for.
+    /// The node is waiting for its first peer list, for a ping, or for the candidate that it voted for.
     Waiting,
-    /// Hears a leader.
+    /// The node is receiving pings from a leader.
     Follower {
-        /// The leader.
+        /// The machine ID of the leader.
         leader: MachineId,
-        /// That one says that no majority answers it.
+        /// Whether the leader reports that it lacks a quorum.
         minority: bool,
     },
-    /// Asks whether it could win.
+    /// The node is running a pre-vote to find out whether it could win.
     PreCandidate {
-        /// Time of the question.
+        /// The time at which the pre-vote request was sent.
         asked: u64,
-        /// Machines that would vote for it.
+        /// The nodes that would vote for this node.
         votes: Vec<MachineId>,
-        /// Most machines that any of those asked knows.
+        /// The largest cluster size that any responding node has reported.
         known: u32,
-        /// Another machine hears a leader.
+        /// Whether a peer has rejected the pre-vote because it still has a leader.
         refused: bool,
     },
-    /// Asks for votes.
+    /// The node is requesting votes.
     Candidate {
-        /// Machines that voted for it.
+        /// The nodes that have voted for this node.
         votes: Vec<MachineId>,
-        /// Most machines that any voter knows.
+        /// The largest cluster size that any voter has reported.
         known: u32,
     },
-    /// Leads.
+    /// The node is the leader.
     Leader {
-        /// A majority voted for it.
+        /// Whether a quorum voted for this node.
         elected: bool,
-        /// No majority answers now.
+        /// Whether this node currently lacks a quorum.
         minority: bool,
-        /// Since when.
+        /// The time at which this node became the leader.
         since: u64,
     },
 }
 
-/// The newest ping that counted; older ones are repetitions.
+/// The newest accepted ping. Older pings are treated as replays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Heard {
     pub leader: MachineId,

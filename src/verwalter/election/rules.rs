@@ -1,4 +1,4 @@
-//! The election as a pure machine: events in, actions out.
+//! The leader election as a pure state machine that consumes events and produces actions.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -11,56 +11,56 @@ use super::timing::{
 };
 use crate::cluster::{MachineId, Random};
 
-/// What an operator decides about this machine.
+/// The operator's leader election settings for this node.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// Its identity.
+    /// The machine ID of this node.
     pub id: MachineId,
-    /// Those that are left may have a leader when no majority is (`--allow-minority-cluster`).
+    /// Whether a partition without a quorum may elect a leader (`--allow-minority-cluster`).
     pub allow_minority: bool,
-    /// Lead without a vote as soon as peers are known (`--debug-force-leader`).
+    /// Whether to become the leader without a vote as soon as the peers are known (`--debug-force-leader`).
     pub force_leader: bool,
 }
 
-/// What has to survive a restart, or a machine could vote twice.
+/// The election state that must survive a restart, so that a node cannot vote twice in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Durable {
-    /// The last epoch in which it voted; 0 when it never did.
+    /// The last epoch in which this node voted, or 0 if it has never voted.
     pub epoch: u64,
-    /// For whom.
+    /// The node that received the vote in `epoch`.
     pub vote: Option<MachineId>,
-    /// Machines it knew, itself included. One that boots while it is cut off must not take itself for the
-    /// cluster.
+    /// The last known cluster size, including this node. It prevents a node that boots during a network
+    /// partition from acting as a cluster of one.
     pub known: u32,
 }
 
-/// What happens to the machine.
+/// An input of the leader election state machine.
 #[derive(Debug, Clone, Copy)]
 pub enum Event<'a> {
-    /// Time has passed; wanted when [`Election::deadline`] is reached, harmless before.
+    /// A timer tick. It must be sent once `LeaderElection::deadline` is reached, and is ignored before that.
     Timer,
-    /// The list of peers came, whether it has changed or not.
+    /// A peer list has arrived from cantal. It may be unchanged.
     Peers(&'a [MachineId]),
-    /// A packet of another machine.
+    /// A message has arrived from another node.
     Message(MachineId, Message),
-    /// There is a new schedule: a leader tells it at once.
+    /// There is a new schedule, which the leader announces with an immediate ping.
     Announce,
-    /// This machine cannot do what a leader is for. If another one answers, it shall lead.
+    /// This node cannot perform the leader's duties. It steps down if another node is up.
     Resign,
 }
 
-/// What the shell has to do, in this order.
+/// A side effect that the election state machine requests. The caller must perform the actions in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Write this to the disk, fsync included. If that fails, the actions after it must not be done.
+    /// Write the state to disk and fsync it. If that fails, the following actions must be skipped.
     Persist(Durable),
-    /// Send to one machine.
+    /// Send the message to one node.
     Send(MachineId, Message),
-    /// Send to every known machine.
+    /// Send the message to every known peer.
     Broadcast(Message),
 }
 
-/// The election on one machine.
+/// The leader election state machine of one node.
 #[derive(Debug, Clone)]
 pub struct Election {
     pub(super) settings: Settings,
@@ -70,22 +70,23 @@ pub struct Election {
     pub(super) epoch: u64,
     pub(super) role: Role,
     pub(super) deadline: u64,
-    /// Until then it votes only for the leader it hears.
+    /// The time until which this node votes only for its current leader.
     pub(super) promise: u64,
     pub(super) heard: Option<Heard>,
-    /// When this machine last led or heard a leader.
+    /// The last time at which this node was the leader or received a leader's ping.
     pub(super) stable: Option<u64>,
-    /// The last leader, when it fell silent.
+    /// The previous leader, if it has timed out.
     pub(super) lost: Option<MachineId>,
-    /// Attempts since there was a leader.
+    /// The number of election attempts since there was last a leader.
     pub(super) attempts: u32,
     pub(super) started: u64,
-    /// This machine can do what a leader is for.
+    /// Whether this node can perform the leader's duties.
     pub(super) able: bool,
 }
 
 impl Election {
-    /// A machine that has just started. `durable` is what was persisted last, or the default.
+    /// Creates the state machine for a node that has just started. `durable` is the last persisted state, or
+    /// the default.
     pub fn new(settings: Settings, durable: Durable, mut random: Random, now: u64) -> Election {
         Election {
             settings,
@@ -105,7 +106,7 @@ impl Election {
         }
     }
 
-    /// One step. Actions are appended.
+    /// Processes `event` and appends the resulting actions to `actions`.
     pub fn step(&mut self, event: Event<'_>, now: u64, actions: &mut Vec<Action>) {
         match event {
             Event::Timer if now >= self.deadline => self.timer(now, actions),
@@ -118,13 +119,13 @@ impl Election {
         }
     }
 
-    /// Whether this machine can do what a leader is for. One that cannot leaves it to the others as long as they may get
-    /// on with it.
+    /// Sets whether this node can perform the leader's duties. An ineligible node only becomes a candidate
+    /// after the other nodes have had time to elect a leader.
     pub fn set_able(&mut self, able: bool) {
         self.able = able;
     }
 
-    /// When the machine wants [`Event::Timer`], ms of the monotonic clock.
+    /// Returns the monotonic time in milliseconds at which the next `ElectionEvent::Timer` is due.
     pub fn deadline(&self) -> u64 {
         self.deadline
     }
@@ -139,8 +140,8 @@ impl Election {
 
     fn timer(&mut self, now: u64, actions: &mut Vec<Action>) {
         if now >= self.deadline + HEARTBEAT {
-            // This machine was stopped, or its clock jumped: that no machine was heard meanwhile says
-            // nothing.
+            // This process was suspended, or its clock jumped. The lack of packets during that time does not
+            // mean that the peers are down.
             self.members.forgive(now);
         }
         if !self.members.heard_within(PEERS_VALID, now) {
@@ -172,7 +173,7 @@ impl Election {
         self.settings.allow_minority && now >= self.stable.unwrap_or(self.started) + MINORITY
     }
 
-    /// Without a leader, and not trying to become one yet.
+    /// Enters the waiting role, without a leader, and sets a randomized election timeout.
     fn wait(&mut self, now: u64) {
         self.role = Role::Waiting;
         self.deadline = now + self.random.between(PATIENCE.0, PATIENCE.1);
@@ -194,7 +195,8 @@ impl Election {
         self.random.between(low, high)
     }
 
-    /// Finds out whether it could win the next epoch. A machine that hears no other never gets further.
+    /// Starts a pre-vote to find out whether this node could win the next epoch. An isolated node never gets
+    /// past this stage.
     fn ask(&mut self, now: u64, actions: &mut Vec<Action>) {
         let known = self.members.known();
         self.role = Role::PreCandidate {
@@ -214,7 +216,7 @@ impl Election {
         }));
     }
 
-    /// Votes for itself in a new epoch and asks the others to do the same.
+    /// Opens a new epoch, votes for this node and requests the votes of the peers.
     fn stand(&mut self, now: u64, actions: &mut Vec<Action>) {
         let known = self.members.known();
         self.vote(self.epoch + 1, self.settings.id, actions);
@@ -238,12 +240,12 @@ impl Election {
     fn vote(&mut self, epoch: u64, target: MachineId, actions: &mut Vec<Action>) {
         self.epoch = epoch;
         (self.durable.epoch, self.durable.vote) = (epoch, Some(target));
-        // Also when it says so again: the first time the disk may have been full.
+        // Persist a repeated vote too, because the first write may have failed on a full disk.
         actions.push(Action::Persist(self.durable));
     }
 
-    /// Leads those that are left, in an epoch of its own, until a majority answers or a leader of one is
-    /// heard.
+    /// Becomes the leader of a minority partition in a new epoch. This lasts until a quorum responds or a
+    /// leader with a quorum appears.
     fn lead_minority(&mut self, now: u64, actions: &mut Vec<Action>) {
         let alive = match &mut self.role {
             Role::PreCandidate { votes, .. } => std::mem::take(votes),
@@ -286,7 +288,7 @@ impl Election {
         }
     }
 
-    /// The heartbeat of a leader, if it still is one.
+    /// Checks the leader's quorum, then either sends the next heartbeat or steps down.
     fn lead_on(&mut self, elected: bool, now: u64, actions: &mut Vec<Action>) {
         self.members.expire(now);
         let answered = self.members.reached_within(STEP_DOWN, now) >= majority(self.members.known());
@@ -332,7 +334,7 @@ impl Election {
             Action::Send(ping.leader, Message { epoch, sent, body })
         };
         if ping.epoch < self.epoch {
-            // Tells a leader that it has to be elected again before this machine can follow it.
+            // The newer epoch in the reply forces the sender to be re-elected before this node follows it.
             return actions.push(answer(self.epoch));
         }
         let repeated = self
@@ -355,9 +357,10 @@ impl Election {
         actions.push(answer(self.epoch));
     }
 
-    /// Whether to follow this leader rather than the present one. A majority outranks a minority whatever the
-    /// epochs; then the newer epoch counts; then, when clusters meet that did not know each other, the lower
-    /// id.
+    /// Returns whether to follow the sender of `ping` instead of the current leader.
+    ///
+    /// A leader with a quorum outranks a minority leader regardless of the epochs. After that, the newer
+    /// epoch wins. If two separate clusters merge with equal epochs, the lower machine ID wins.
     fn prefers(&self, ping: &Heard, minority: bool, now: u64) -> bool {
         let (present, present_minority) = match self.role {
             Role::Leader { minority, .. } => (self.settings.id, minority),
@@ -384,7 +387,7 @@ impl Election {
         }
     }
 
-    /// Whether this machine's vote of an epoch is free for a candidate.
+    /// Returns whether this node may vote for `candidate` in `epoch`.
     fn would_vote(&self, candidate: MachineId, epoch: u64, now: u64) -> bool {
         let vote = self.durable.vote.filter(|_| self.durable.epoch == epoch);
         let bound = match self.role {
@@ -415,7 +418,8 @@ impl Election {
         actions.push(Action::Send(from, answer));
     }
 
-    /// `granted` holds how many machines the voter knows.
+    /// Counts a pre-vote reply. If the pre-vote was granted, `granted` is the cluster size that the voter
+    /// knows.
     fn count_pre_vote(
         &mut self,
         from: MachineId,

@@ -1,4 +1,4 @@
-//! What others may know about the election: the scheduler, `/v1/election`, the pages.
+//! The public view of the election state, used by the scheduler, `/v1/election` and the web UI.
 
 use serde_derive::Serialize;
 
@@ -8,47 +8,47 @@ use super::role::Role;
 use super::rules::Election;
 use crate::cluster::MachineId;
 
-/// How much of the cluster a leader reaches; the scheduler's `partition`.
+/// The share of the cluster that the leader can reach. The scheduler receives it as `partition`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Partition {
-    /// Machines that answer, the leader included.
+    /// The number of nodes that are up, including the leader.
     pub reachable: u32,
-    /// Machines that are known, the leader included.
+    /// The number of known nodes, including the leader.
     pub known: u32,
 }
 
-/// State of the election on this machine. Times are ms of the monotonic clock.
+/// A snapshot of the election state on this node. Times are in milliseconds of the monotonic clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Status {
-    /// This machine leads.
+    /// Whether this node is the leader.
     pub is_leader: bool,
-    /// There is a leader.
+    /// Whether the cluster has a leader.
     pub is_stable: bool,
-    /// The leader, when that is another machine.
+    /// The leader, if that is another node.
     pub leader: Option<MachineId>,
-    /// The candidate this machine voted for and waits for.
+    /// The candidate that this node has voted for, while the result is pending.
     pub promoting: Option<MachineId>,
-    /// Votes a candidate has.
+    /// The number of votes that this node has received as a candidate.
     pub num_votes_for_me: Option<u32>,
-    /// Votes a candidate needs.
+    /// The number of votes that this node needs as a candidate.
     pub needed_votes: Option<u32>,
-    /// The newest epoch known; 0 before the first.
+    /// The newest known epoch, or 0 before the first election.
     pub epoch: u64,
-    /// Next thing to happen by itself.
+    /// The time at which the election timer fires next.
     pub deadline: u64,
-    /// When there was a leader for the last time.
+    /// The last time at which the cluster had a leader.
     pub last_stable_timestamp: Option<u64>,
-    /// The leader has no majority behind it.
+    /// Whether the leader lacks a quorum.
     pub minority: bool,
-    /// What a leader reaches.
+    /// The share of the cluster that this node can reach, if it is the leader.
     pub partition: Option<Partition>,
-    /// The leader whose silence led to the last election.
+    /// The previous leader, whose timeout triggered the last election.
     #[serde(skip)]
     pub lost: Option<MachineId>,
 }
 
 impl Election {
-    /// For display and for the scheduler.
+    /// Returns a snapshot of the election state, for status output and for the scheduler.
     pub fn status(&self) -> Status {
         let mut status = Status {
             is_leader: false,
@@ -89,18 +89,20 @@ impl Election {
         status
     }
 
-    /// Machines that count, this one included: after a start also those that cantal has not found again.
+    /// Returns the cluster size, including this node. After a restart, this also counts nodes that cantal has
+    /// not rediscovered yet.
     pub fn known(&self) -> u32 {
         self.members.known()
     }
 
-    /// The other machines. Whether they answer is known to a leader only, within about 2 s.
+    /// Returns the peers. Only the leader knows whether they are up, with a delay of about 2 s.
     pub fn members(&self) -> &[Member] {
         self.members.list()
     }
 
-    /// Whether a message that was just given to the machine is news: what else its packet says may be
-    /// believed. Not so for repeated packets and for leaders that are not followed.
+    /// Returns whether `message`, which was just passed to `step`, is current, so that the rest of its packet
+    /// can be trusted. Replayed packets and pings from a leader that this node does not follow are not
+    /// current.
     pub fn vouches_for(&self, from: MachineId, message: &Message) -> bool {
         match message.body {
             Body::Ping { .. } => self

@@ -1,43 +1,46 @@
-//! The election's constants, all in milliseconds.
+//! The timing constants of the leader election. All times are in milliseconds.
 //!
-//! Chosen by simulation: from the death of the leader until all others follow a new one, median and worst of
-//! 1,000 tries with three machines. The bad network loses one packet in twenty and takes up to 60 ms.
+//! The values were chosen by simulation. The table shows the median and the worst time from a leader's crash
+//! until all other nodes follow a new leader, over 1,000 runs with three nodes. The bad network has 5% packet
+//! loss and up to 60 ms of latency.
 //!
-//! | heartbeat, step down, patience | good network | bad network | |
+//! | Heartbeat, step-down timeout, election timeout | Good network | Bad network | Notes |
 //! |---|---|---|---|
-//! | 250, 800, 900–1300 | 891, 1923 | 1140, 2913 | 1.6 times the packets; a busy machine that stops for a second is deposed |
-//! | **400, 1300, 1400–2000** | 1405, 2073 | 1637, 4040 | survives such a second |
-//! | 500, 1600, 1700–2500 | 1654, 2611 | 1940, 3784 | leaves little of the two seconds that a new leader may take |
+//! | 250, 800, 900–1300 | 891, 1923 | 1140, 2913 | sends 1.6 times as many packets; a busy leader that stalls for a second is deposed |
+//! | **400, 1300, 1400–2000** | 1405, 2073 | 1637, 4040 | tolerates a one-second stall |
+//! | 500, 1600, 1700–2500 | 1654, 2611 | 1940, 3784 | leaves little margin in the two-second failover target |
 //!
-//! `cargo test --release timing_table -- --ignored --nocapture` prints the figures of the present constants.
+//! `cargo test --release timing_table -- --ignored --nocapture` prints the figures for the current constants.
 
-/// From one ping of the leader to the next.
+/// Interval between two pings of the leader.
 pub const HEARTBEAT: u64 = 400;
-/// A leader that no majority has answered for so long steps down: three pings may be lost.
+/// A leader steps down after this long without replies from a quorum. This tolerates three lost pings.
 pub const STEP_DOWN: u64 = 1300;
-/// For so long after a leader's ping, and after its own start, a machine votes for no other. Longer than
-/// [`STEP_DOWN`], so that the old leader has gone before the next one comes.
+/// Time after a leader's ping, or after startup, during which a node votes for no other candidate. It exceeds
+/// `STEP_DOWN_TIMEOUT_MS`, so that the old leader steps down before a new leader is elected.
 pub const PROMISE: u64 = 1400;
-/// A follower without a ping asks for votes after a random time of this range. It begins with [`PROMISE`]:
-/// asking earlier would be in vain.
+/// Range of the random time after which a follower without pings starts an election. The lower bound is
+/// `VOTE_LOCK_MS`, because an earlier request would be rejected.
 pub const PATIENCE: (u64, u64) = (PROMISE, 2000);
-/// Length of one attempt, random so that two candidates do not meet again. It has to hold two round trips and
-/// a write to the disk of every voter.
+/// Range of the duration of one election attempt. It is random so that two candidates do not collide
+/// repeatedly, and it must cover two round trips and a disk write on every voter.
 pub const ATTEMPT: (u64, u64) = (300, 800);
-/// The same after [`QUICK_ATTEMPTS`]: a machine that cannot win should not be a load for those it asks.
+/// Range of the attempt duration after `MAX_FAST_ATTEMPTS` attempts. A node that cannot win should not put
+/// load on its peers.
 pub const LATER_ATTEMPT: (u64, u64) = (2000, 4000);
-/// Attempts in a row of the first length.
+/// Number of consecutive election attempts that use `ATTEMPT_TIMEOUT_RANGE_MS`.
 pub const QUICK_ATTEMPTS: u32 = 5;
-/// A machine that knows no other waits so long after its start for news of them before it leads alone.
+/// Time after startup for which a node without peers waits for peers before it elects itself.
 pub const ALONE: u64 = 5000;
-/// Without a majority for so long, those that are left may elect a minority leader, if they are allowed to.
+/// Time without a quorum after which the remaining nodes may elect a minority leader, if that is enabled.
 pub const MINORITY: u64 = 10_000;
-/// A leader that gave up asks for votes again only after so long: the others have had several attempts by
-/// then.
+/// Time for which a leader that has resigned does not become a candidate. This gives the other nodes several
+/// attempts.
 pub const RESIGNED: u64 = 10_000;
-/// A peer that has answered no ping for so long counts as dead.
+/// A peer counts as down after this long without acknowledging a ping.
 pub const SILENT: u64 = 2000;
-/// Without a list of peers for so long, a machine neither leads nor wants to.
+/// A node that has received no peer list for this long steps down and does not become a candidate.
 pub const PEERS_VALID: u64 = 30_000;
-/// For so long after its start a machine remembers how many others there were, as cantal does.
+/// Time after startup for which a node remembers the previous cluster size. Cantal retains peers for the same
+/// time.
 pub const REMEMBERED: u64 = 48 * 3600 * 1000;

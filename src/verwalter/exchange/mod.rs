@@ -1,58 +1,64 @@
-//! How schedules move between machines. A pure machine: nothing here sends, waits or reads a clock.
+//! Replication of schedules between nodes. This is a pure state machine: it never sends requests, waits or
+//! reads a clock.
 //!
-//! Packets of the election tell which schedule each machine has. A leader fetches all that its scheduler has
-//! not seen, from any machine that answers: right after its election, before the scheduler may run, and later
-//! when a split has healed. A follower fetches what its leader has made. In [`Exchange::report`] a leader
-//! sees which schedule is in force on a machine.
+//! Election packets announce which schedule each node has. The leader fetches every schedule that its
+//! scheduler has not processed, from any reachable node. It does so right after its election, before the
+//! scheduler may run, and again when a network partition heals. A follower fetches the schedule that its
+//! leader has computed. `ScheduleExchange::report` shows the leader which schedule is active on each node.
 //!
-//! # How a daemon drives it
+//! # Driving the state machine
 //!
 //! ```no_run
 //! # use std::rc::Rc;
-//! # use orchestration::cluster::{MachineId, Random};
-//! # use orchestration::verwalter::election::{Packet, Status};
+//! # use orchestration::cluster::{MachineId, SeededRng};
+//! # use orchestration::verwalter::election::{ElectionPacket, ElectionStatus};
 //! # use orchestration::verwalter::exchange::*;
 //! # use orchestration::verwalter::schedule::Schedule;
-//! # struct Turn { now: u64, peers: Option<Vec<MachineId>>, packets: Vec<Packet>, status: Status,
-//! #     answers: Vec<(MachineId, Vec<u8>)>, computed: Option<Rc<Schedule>> }
-//! # fn turn(_: u64) -> Turn { todo!() }
+//! # struct Inputs { now: u64, peers: Option<Vec<MachineId>>, packets: Vec<ElectionPacket>,
+//! #     status: ElectionStatus, responses: Vec<(MachineId, Vec<u8>)>, computed: Option<Rc<Schedule>> }
+//! # fn wait(_: u64) -> Inputs { todo!() }
 //! # fn get_schedule(_: MachineId) {}
 //! # fn store_and_render(_: Rc<Schedule>) {}
 //! # fn run(from_disk: Option<Rc<Schedule>>) {
-//! let mut exchange = Exchange::new(from_disk, Random::new(7));
+//! let mut exchange = ScheduleExchange::new(from_disk, SeededRng::new(7));
 //! loop {
-//!     let Turn { now, peers, packets, status, answers, computed } = turn(exchange.deadline());
+//!     let Inputs { now, peers, packets, status, responses, computed } = wait(exchange.deadline());
 //!     let mut actions = Vec::new();
 //!     if let Some(peers) = &peers {
-//!         exchange.step(Event::Peers(peers), now, &mut actions); // the ids of `Election::members`
+//!         // The IDs from `LeaderElection::members`.
+//!         exchange.step(ScheduleExchangeEvent::Peers(peers), now, &mut actions);
 //!     }
 //!     for packet in &packets {
-//!         exchange.step(Event::Packet(packet), now, &mut actions); // if `Election::vouches_for` them
+//!         // Only packets that pass `LeaderElection::is_fresh_message`.
+//!         exchange.step(ScheduleExchangeEvent::Packet(packet), now, &mut actions);
 //!     }
-//!     exchange.step(Event::Election(&status), now, &mut actions);
-//!     for (peer, body) in answers {
+//!     exchange.step(ScheduleExchangeEvent::Election(&status), now, &mut actions);
+//!     for (peer, body) in responses {
 //!         let schedule = Schedule::read(&body).ok().map(Rc::new);
-//!         exchange.step(Event::Fetched(peer, schedule), now, &mut actions);
+//!         exchange.step(ScheduleExchangeEvent::Fetched(peer, schedule), now, &mut actions);
 //!     }
 //!     if let Some(schedule) = computed {
-//!         exchange.step(Event::Computed(schedule), now, &mut actions);
-//!         // and `election::Event::Announce`, so that the followers hear of it at once
+//!         // Also send `ElectionEvent::Announce`, so that the followers are notified immediately.
+//!         exchange.step(ScheduleExchangeEvent::Computed(schedule), now, &mut actions);
 //!     }
-//!     exchange.step(Event::Timer, now, &mut actions);
+//!     exchange.step(ScheduleExchangeEvent::Timer, now, &mut actions);
 //!     for action in actions {
 //!         match action {
-//!             Action::Fetch(peer) => get_schedule(peer),
-//!             Action::Collected => {} // `Scheduler::lead`; each run is given `exchange.parents()`
-//!             Action::Joined => {}    // `Scheduler::peers_changed`
-//!             Action::Confirmed(schedule) => store_and_render(schedule),
+//!             ScheduleExchangeAction::Fetch(peer) => get_schedule(peer),
+//!             // Start the scheduler, and pass `exchange.parents()` to each run.
+//!             ScheduleExchangeAction::ParentsCollected => {}
+//!             // Request another scheduler run.
+//!             ScheduleExchangeAction::ParentAdded => {}
+//!             ScheduleExchangeAction::Confirmed(schedule) => store_and_render(schedule),
 //!         }
 //!     }
 //! }
 //! # }
 //! ```
 //!
-//! Packets carry [`Exchange::stamp`]. When the status is no longer that of a leader, or its epoch has
-//! changed, the scheduler has to stop: what it computes after that is not for [`Event::Computed`].
+//! Outgoing packets carry `ScheduleExchange::stamp`. The scheduler must stop when this node is no longer the
+//! leader or the epoch changes. A result that it computes after that must not be passed as
+//! `ScheduleExchangeEvent::Computed`.
 
 mod parents;
 mod rules;
@@ -61,28 +67,27 @@ mod sources;
 pub use parents::Parents;
 pub use rules::{Action, Event, Exchange, State};
 
-// All times are in milliseconds.
-
-/// A new leader waits so long for machines that say nothing: for a ping, its answer and one repetition of
-/// both. A schedule that is heard of later becomes a parent later.
+/// Time for which a new leader waits for reports from its peers. This covers a ping, its reply and one retry
+/// of both. A schedule that is announced later becomes a parent of a later run.
 const SETTLE: u64 = 600;
-/// After so long a new leader goes on without what it could not fetch.
+/// Time after which a new leader continues without the schedules that it could not fetch.
 const LIMIT: u64 = 5000;
-/// What a machine has said counts for so long: two of its pongs may be lost.
+/// Time for which a peer's report stays valid. This tolerates two lost pongs.
 const FRESH: u64 = 1000;
-/// A request without an answer for so long is repeated at another machine that has the same schedule.
+/// Time without a response after which a request is also sent to another node that has the same schedule.
 const HEDGE: u64 = 500;
-/// After a failure a machine is left alone for a random time of this range, twice as long after each further
-/// one.
+/// Range of the random delay before a peer is used again after a failed fetch. The delay doubles with each
+/// further failure.
 const REST: (u64, u64) = (100, 300);
-/// Doublings of that at most, which makes it half a minute to a minute.
+/// Maximum number of times that the fetch backoff doubles, which results in about 30 to 60 s.
 const DOUBLINGS: u32 = 8;
-/// A machine that has heard no leader for so long may count as dead there.
+/// A node that has received no ping for this long may have been marked as down by the leader.
 const AWAY: u64 = 1200;
-/// Back again, it goes on with what it runs for so long at most, if the leader's schedule was made without it. What
-/// must run once may run twice meanwhile, as it has since the machine was taken for dead.
+/// Maximum time for which a reconnected node keeps its roles if the leader's schedule was computed without
+/// that node. A `once` daemon may run twice during this time, as it already has since the node was marked as
+/// down.
 const COUNTED: u64 = 3000;
-/// While something is being fetched, the machine looks so often whether a request has to be repeated.
+/// Interval for checking whether a pending fetch must be retried.
 const LOOK: u64 = 100;
 
 #[cfg(test)]

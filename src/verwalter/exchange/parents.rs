@@ -1,4 +1,4 @@
-//! The schedules from which a leader goes on.
+//! The parent schedules, from which the leader's scheduler computes the next schedule.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -6,27 +6,29 @@ use std::rc::Rc;
 use crate::cluster::MachineId;
 use crate::verwalter::schedule::{Schedule, Stamp};
 
-/// Most parents of one run. A cluster that was whole has one.
+/// Maximum number of parents for one scheduler run. Without a network partition there is only one parent.
 const MOST: usize = 32;
 
-/// Schedules that no successful run of ours has seen, and what runs have seen before.
+/// The schedules that no successful local scheduler run has processed yet, and a record of the processed
+/// ones.
 #[derive(Debug, Clone, Default)]
 pub struct Parents {
     list: Vec<Rc<Schedule>>,
-    /// Hashes of those that the present run was given.
+    /// The hashes of the parents that were passed to the current run.
     given: Vec<String>,
-    /// By origin, the time of the newest schedule that a run has seen.
+    /// The timestamp of the newest processed schedule from each origin node.
     seen: BTreeMap<MachineId, u64>,
 }
 
 impl Parents {
-    /// A leadership begins with the last schedule that this machine knows.
+    /// Resets the parents to `last`, this node's latest schedule, at the start of a leadership term.
     pub fn restart(&mut self, last: Option<Rc<Schedule>>) {
         self.list = last.into_iter().collect();
         self.given.clear();
     }
 
-    /// Whether a schedule would be news to the scheduler. An older one of the same origin is not.
+    /// Returns whether the schedule with `stamp` is new to the scheduler. An older schedule from a known
+    /// origin is not new.
     pub fn want(&self, stamp: &Stamp) -> bool {
         let seen = self
             .seen
@@ -37,7 +39,8 @@ impl Parents {
         !seen && !self.list.iter().any(|s| covers(s.stamp()))
     }
 
-    /// Adds a schedule if it is wanted, in place of an older one of its origin. Whether it was.
+    /// Adds `schedule` if it is new, replacing an older schedule from the same origin. Returns whether it was
+    /// added.
     pub fn add(&mut self, schedule: Rc<Schedule>) -> bool {
         let wanted = self.want(schedule.stamp());
         if wanted {
@@ -49,20 +52,21 @@ impl Parents {
         wanted
     }
 
-    /// Newest first; equal times by hash, so that the order does not depend on who leads.
+    /// Sorts the parents newest first. Ties are broken by hash, so that every leader uses the same order.
     fn sort(&mut self) {
         let key = |s: &Rc<Schedule>| (s.stamp().timestamp, s.stamp().hash.clone());
         self.list.sort_by_key(|s| std::cmp::Reverse(key(s)));
         self.list.truncate(MOST);
     }
 
-    /// The parents of a run that begins now.
+    /// Returns the parents for a scheduler run that is starting, and marks them as in use.
     pub fn give(&mut self) -> Vec<Rc<Schedule>> {
         self.given = self.list.iter().map(|s| s.stamp().hash.clone()).collect();
         self.list.clone()
     }
 
-    /// That run has succeeded: its result stands for its parents. What has come since it began stays.
+    /// Replaces the parents of the finished run with its `result`. Parents that were added during the run
+    /// remain.
     pub fn merged_into(&mut self, result: Rc<Schedule>) {
         let given = std::mem::take(&mut self.given);
         let (mut done, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut self.list)

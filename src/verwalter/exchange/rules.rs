@@ -1,4 +1,4 @@
-//! The exchange of schedules as a pure machine: events in, actions out.
+//! The schedule exchange as a pure state machine that consumes events and produces actions.
 
 use std::rc::Rc;
 
@@ -11,98 +11,105 @@ use crate::cluster::{MachineId, Random};
 use crate::verwalter::election::{Body, Packet, Status};
 use crate::verwalter::schedule::{Schedule, Stamp};
 
-/// What happens to the machine.
+/// An input of the schedule exchange state machine.
 #[derive(Debug, Clone)]
 pub enum Event<'a> {
-    /// Time has passed; wanted when [`Exchange::deadline`] is reached, harmless before.
+    /// A timer tick. It must be sent once `ScheduleExchange::deadline` is reached, and is ignored before
+    /// that.
     Timer,
-    /// The list of peers came, without this machine.
+    /// A peer list has arrived. It does not include this node.
     Peers(&'a [MachineId]),
-    /// The state of the election, whether it has changed or not.
+    /// The current election status. It may be unchanged.
     Election(&'a Status),
-    /// A packet that the election vouches for.
+    /// A packet that the election has accepted as current.
     Packet(&'a Packet),
-    /// A request has ended: the schedule that this machine serves, or `None` for any failure.
+    /// A fetch has finished, with the schedule that the peer served, or `None` if it failed.
     Fetched(MachineId, Option<Rc<Schedule>>),
-    /// The scheduler has made this from [`Exchange::parents`], in the present leadership of this machine.
+    /// The local scheduler has computed a schedule from `ScheduleExchange::parents` during the current
+    /// leadership term.
     Computed(Rc<Schedule>),
 }
 
-/// What the shell has to do.
+/// A side effect that the schedule exchange requests from its caller.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// `GET /v1/schedule` from this machine. Exactly one [`Event::Fetched`] has to follow, within about 3 s.
+    /// Send `GET /v1/schedule` to the given peer. Exactly one `ScheduleExchangeEvent::Fetched` must follow
+    /// within about 3 s.
     Fetch(MachineId),
-    /// This machine leads and has its parents: the scheduler may run.
+    /// This node is the leader and has collected the parent schedules, so the scheduler may run.
     Collected,
-    /// One more parent has come after that: the scheduler should run again soon.
+    /// Another parent schedule has arrived after the initial collection, so the scheduler should run again
+    /// soon.
     Joined,
-    /// The present leader's schedule is here: store it, and bring it into force if it is not.
+    /// This node has the current leader's schedule. Store it, and apply it if it is not active yet.
     Confirmed(Rc<Schedule>),
 }
 
-/// What the machine is doing; in JSON the `fetch_state` of `/v1/status`.
+/// The state of the schedule exchange, serialized as `fetch_state` in `/v1/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state")]
 pub enum State {
-    /// There is no leader.
+    /// The cluster has no leader.
     Unstable,
-    /// Leads, and has its parents.
+    /// This node is the leader and has collected the parent schedules.
     StableLeader,
-    /// Leads, and collects them.
+    /// This node is the leader and is still collecting the parent schedules.
     Prefetching,
-    /// Follows.
+    /// This node is a follower.
     Replicating {
-        /// The leader.
+        /// The machine ID of the leader.
         leader: MachineId,
-        /// Hash of the schedule that is being fetched.
+        /// The hash of the schedule that is being fetched.
         schedule: Option<String>,
     },
 }
 
-/// The part that the election has given to this machine.
+/// This node's role in the schedule exchange, which follows from the election result.
 #[derive(Debug, Clone, Copy)]
 enum Part {
     None,
     Leader {
         epoch: u64,
         since: u64,
-        /// The leader before it, from which nothing is expected.
+        /// The previous leader, from which no report is expected.
         lost: Option<MachineId>,
         collected: bool,
-        /// It has made a schedule.
+        /// Whether this node has computed a schedule during this leadership term.
         computed: bool,
     },
     Follower {
         epoch: u64,
         leader: MachineId,
-        /// It has the leader's schedule.
+        /// Whether this node has the leader's schedule.
         confirmed: bool,
     },
 }
 
-/// How schedules come to this machine.
+/// The state machine that replicates schedules to and from this node.
 #[derive(Debug, Clone)]
 pub struct Exchange {
     random: Random,
     sources: Sources,
     parents: Parents,
     part: Part,
-    /// The last schedule known, whichever machine made it.
+    /// The latest known schedule, regardless of which node computed it.
     last: Option<Rc<Schedule>>,
-    /// Name of this machine in schedules.
+    /// The name of this node in schedules.
     hostname: String,
-    /// When a leader was heard last.
+    /// The time of the last ping from a leader.
     led: Option<u64>,
-    /// Until then a schedule of the leader may have been made without this machine.
+    /// The end of the grace period after a reconnect, during which the leader's schedule may have been
+    /// computed without this node.
     back_until: u64,
-    /// Such a schedule, which waits for the next one.
+    /// A schedule that was computed without this node. It is held back until a newer schedule arrives or the
+    /// grace period ends.
     early: Option<Rc<Schedule>>,
     deadline: u64,
 }
 
 impl Exchange {
-    /// A machine that has just started; `last` is the schedule on its disk.
+    /// Creates the state machine for a node that has just started. `last` is the schedule that was loaded
+    /// from disk.
     pub fn new(last: Option<Rc<Schedule>>, random: Random) -> Exchange {
         Exchange {
             random,
@@ -118,13 +125,13 @@ impl Exchange {
         }
     }
 
-    /// With the name that this machine has in schedules.
+    /// Sets the name that this node has in schedules.
     pub fn named(mut self, hostname: &str) -> Exchange {
         self.hostname = hostname.into();
         self
     }
 
-    /// One step. Actions are appended.
+    /// Processes `event` and appends the resulting actions to `actions`.
     pub fn step(&mut self, event: Event<'_>, now: u64, actions: &mut Vec<Action>) {
         let news = match event {
             Event::Timer => now >= self.deadline,
@@ -155,24 +162,24 @@ impl Exchange {
         }
     }
 
-    /// When the machine wants [`Event::Timer`], ms of the monotonic clock; `u64::MAX` while there is nothing
-    /// to wait for.
+    /// Returns the monotonic time in milliseconds at which the next timer event is due, or `u64::MAX` if none
+    /// is needed.
     pub fn deadline(&self) -> u64 {
         self.deadline
     }
 
-    /// The parents for a run of the scheduler that begins now, newest first. They stay parents until
-    /// [`Event::Computed`].
+    /// Returns the parents for a scheduler run that is starting, newest first. They remain parents until the
+    /// run's `ScheduleExchangeEvent::Computed`.
     pub fn parents(&mut self) -> Vec<Rc<Schedule>> {
         self.parents.give()
     }
 
-    /// The last schedule known, for `/v1/schedule`.
+    /// Returns the latest known schedule, which `/v1/schedule` serves.
     pub fn last(&self) -> Option<&Rc<Schedule>> {
         self.last.as_ref()
     }
 
-    /// The schedule of the present leadership, if it is here.
+    /// Returns the schedule of the current leadership term, if this node has it.
     pub fn stable(&self) -> Option<&Rc<Schedule>> {
         let (Part::Leader { computed: true, .. } | Part::Follower { confirmed: true, .. }) = self.part else {
             return None;
@@ -180,7 +187,8 @@ impl Exchange {
         self.last.as_ref()
     }
 
-    /// What packets of this machine say of its schedule: a leader speaks only of what it has made as such.
+    /// Returns the schedule stamp for outgoing packets. A leader only announces a schedule that it has
+    /// computed in its current term.
     pub fn stamp(&self) -> Option<&Stamp> {
         let schedule = match self.part {
             Part::Leader { .. } => self.stable(),
@@ -189,12 +197,13 @@ impl Exchange {
         schedule.map(|s| s.stamp())
     }
 
-    /// What a machine has said last: its schedule, whether that is in force there, its errors.
+    /// Returns the latest report of peer `id`: its schedule, whether it has applied that schedule, and its
+    /// error count.
     pub fn report(&self, id: MachineId) -> Option<&Report> {
         self.sources.report(id)
     }
 
-    /// For display.
+    /// Returns the current state, for status output.
     pub fn state(&self) -> State {
         match self.part {
             Part::None => State::Unstable,
@@ -217,7 +226,7 @@ impl Exchange {
         report.schedule.as_ref()
     }
 
-    /// Takes the result of the election over. Whether it is another than before.
+    /// Updates this node's role from the election status. Returns whether the role has changed.
     fn take_part(&mut self, status: &Status, now: u64) -> bool {
         let same = match self.part {
             Part::None => !status.is_stable,
@@ -266,7 +275,7 @@ impl Exchange {
         self.sources.heard(packet.id, report)
     }
 
-    /// Whether the schedule was of use.
+    /// Handles a fetched schedule and returns whether it was useful.
     fn fetched(&mut self, schedule: Rc<Schedule>, now: u64, actions: &mut Vec<Action>) -> bool {
         match self.part {
             Part::None => true,
@@ -279,7 +288,7 @@ impl Exchange {
             }
             Part::Follower { leader, .. } => {
                 let stamp = schedule.stamp();
-                // The leader may have gone on since its last ping.
+                // The leader may have computed a newer schedule since its last ping.
                 let wanted = |w: &Stamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
                 let right = stamp.origin == leader && self.told_by(leader).is_some_and(wanted);
                 if right && self.is_early(&schedule, now) {
@@ -293,7 +302,8 @@ impl Exchange {
         }
     }
 
-    /// Whether a schedule takes everything from a machine that has just come back: its leader did not know that.
+    /// Returns whether `schedule` removes all roles from this node just after it has reconnected. The leader
+    /// then computed the schedule while it considered this node down.
     fn is_early(&self, schedule: &Schedule, now: u64) -> bool {
         let has_roles = |schedule: &Schedule| {
             let node = schedule
@@ -323,8 +333,9 @@ impl Exchange {
         }
     }
 
-    /// A leader fetches every schedule that its scheduler has not seen, from any machine that has it. Also
-    /// long after the election: after a split has healed, the decisions of the other side come this way.
+    /// On the leader, fetches every schedule that the scheduler has not processed, from any node that has it.
+    /// This continues after the election, which is how the other side's schedule arrives when a network
+    /// partition heals.
     fn collect(&mut self, now: u64, actions: &mut Vec<Action>) {
         let mut wanted: Vec<&Stamp> = self.sources.offers(now).collect();
         wanted.retain(|stamp| self.parents.want(stamp));
@@ -354,7 +365,7 @@ impl Exchange {
         }
     }
 
-    /// A follower fetches the leader's schedule when that has another hash than its own.
+    /// On a follower, fetches the leader's schedule if its hash differs from the local schedule's hash.
     fn replicate(&mut self, leader: MachineId, now: u64, actions: &mut Vec<Action>) {
         let Some(wanted) = self.told_by(leader).map(|s| s.hash.clone()) else {
             return;

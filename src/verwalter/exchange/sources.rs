@@ -1,4 +1,4 @@
-//! What the other machines say they have, and which of them can be asked for it.
+//! Tracks which schedule each peer has announced, and selects the peer to fetch a schedule from.
 
 use std::collections::BTreeMap;
 
@@ -6,44 +6,45 @@ use super::{DOUBLINGS, FRESH, HEDGE, REST};
 use crate::cluster::{MachineId, Random};
 use crate::verwalter::schedule::Stamp;
 
-/// What a machine has said last.
+/// The latest schedule status that a peer has reported.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The last schedule it knows; of a leader, the one of this leadership.
+    /// The peer's latest schedule. For a leader, this is the schedule of its current term.
     pub schedule: Option<Stamp>,
-    /// It said so as the leader.
+    /// Whether the peer sent the report as the leader.
     pub leads: bool,
-    /// That schedule is in force there.
+    /// Whether the peer has applied `schedule`.
     pub applied: bool,
-    /// Errors and failed roles there.
+    /// The number of errors and failed roles on the peer.
     pub errors: u32,
-    /// When it said so, ms of the monotonic clock.
+    /// Monotonic time at which the report arrived, in milliseconds.
     pub at: u64,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Source {
     report: Option<Report>,
-    /// The hash it is being asked for, and since when.
+    /// The hash of the schedule that is being fetched from this peer, and the start time of the request.
     asked: Option<(String, u64)>,
     failures: u32,
-    /// After failures it is left alone until then.
+    /// The time until which the peer is not used, after a failed fetch.
     rests: u64,
 }
 
-/// The other machines.
+/// The peers from which schedules can be fetched.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sources(BTreeMap<MachineId, Source>);
 
 impl Sources {
-    /// Forgets the machines that are not in the list, and expects the others to say something.
+    /// Replaces the set of peers with `ids`. Peers that remain keep their state.
     pub fn replace(&mut self, ids: &[MachineId]) {
         let mut before = std::mem::take(&mut self.0);
         let source = |id: &MachineId| (*id, before.remove(id).unwrap_or_default());
         self.0 = ids.iter().map(source).collect();
     }
 
-    /// Takes note of a report. Whether it tells of another schedule than before or comes after a silence.
+    /// Stores a peer's report. Returns `true` if its schedule or leader flag has changed, or if the previous
+    /// report is missing or stale.
     pub fn heard(&mut self, id: MachineId, report: Report) -> bool {
         let source = self.0.entry(id).or_default();
         let same = |before: &Report| {
@@ -59,19 +60,21 @@ impl Sources {
         self.0.get(&id)?.report.as_ref()
     }
 
-    /// Whether every machine but one has said something since then.
+    /// Returns whether every peer other than `except` has reported at or after `since`.
     pub fn all_since(&self, since: u64, but: Option<MachineId>) -> bool {
         let heard = |s: &Source| s.report.as_ref().is_some_and(|r| r.at >= since);
         self.0.iter().all(|(id, s)| heard(s) || Some(*id) == but)
     }
 
-    /// The schedules of machines that were heard just now.
+    /// Returns the schedules that peers have announced recently.
     pub fn offers(&self, now: u64) -> impl Iterator<Item = &Stamp> {
         self.0.values().filter_map(move |s| s.offer(now))
     }
 
-    /// Chooses whom to ask for a schedule: a machine that has it, is not being asked and has not just failed.
-    /// `None` also while another request for it is young.
+    /// Picks a peer to fetch the schedule `hash` from, and marks it as busy. The peer must have the schedule,
+    /// be idle and not be in backoff.
+    ///
+    /// Also returns `None` while another request for the same schedule is more recent than the hedge delay.
     pub fn ask(&mut self, hash: &str, random: &mut Random, now: u64) -> Option<MachineId> {
         let young = |s: &Source| {
             s.asked
@@ -90,7 +93,7 @@ impl Sources {
         Some(**id)
     }
 
-    /// A request has ended.
+    /// Records the result of a fetch from peer `id`. A failure starts or extends the peer's backoff.
     pub fn answered(&mut self, id: MachineId, good: bool, random: &mut Random, now: u64) {
         let Some(source) = self.0.get_mut(&id) else {
             return;

@@ -1,4 +1,4 @@
-//! One machine of three or four, and what the others say and serve.
+//! Tests of the schedule exchange on one node, with scripted reports and responses from its peers.
 
 use std::rc::Rc;
 
@@ -20,7 +20,7 @@ fn schedule(origin: u8, timestamp: u64) -> Rc<Schedule> {
     Rc::new(Schedule::new(data, timestamp, id(origin)))
 }
 
-/// Machine 1.
+/// The node under test, which has ID 1.
 struct Machine {
     exchange: Exchange,
     now: u64,
@@ -43,7 +43,7 @@ impl Machine {
         actions
     }
 
-    /// A machine leads: this one with 1.
+    /// Makes node `leader` the leader for `epoch`. The node under test is node 1.
     fn elect(&mut self, leader: u8, epoch: u64) -> Vec<Action> {
         self.step(Event::Election(&Status {
             is_leader: leader == 1,
@@ -82,7 +82,7 @@ impl Machine {
         self.hear(from, Body::Ping { minority: false }, Some(schedule))
     }
 
-    /// Lets time pass while these machines go on answering with these schedules.
+    /// Advances the time by `ms`, while the peers in `others` keep reporting their schedules.
     fn pass(&mut self, ms: u64, others: &[(u8, &Rc<Schedule>)]) -> Vec<Action> {
         let mut actions = Vec::new();
         for _ in 0..ms / 100 {
@@ -100,7 +100,7 @@ impl Machine {
     }
 }
 
-/// The only machine that is asked.
+/// Returns the peer of the single `Fetch` action in `actions`.
 fn asked(actions: &[Action]) -> MachineId {
     let [Action::Fetch(from)] = actions else {
         panic!("one request expected: {actions:?}");
@@ -146,7 +146,7 @@ fn a_slow_machine_is_hedged_and_a_lost_schedule_given_up() {
     let quick = asked(&machine.pass(HEDGE - 100, &others));
     assert_eq!((slow, quick), (id(2), id(3)));
     assert_eq!(machine.fetched(quick, Some(&wanted)), []);
-    // 4 does not deliver.
+    // Every fetch from node 4 fails.
     let (mut requests, mut asked) = (1, true);
     while machine.exchange.state() == State::Prefetching {
         if asked {
@@ -158,7 +158,7 @@ fn a_slow_machine_is_hedged_and_a_lost_schedule_given_up() {
     assert_eq!(machine.now, 10_000 + LIMIT);
     assert!((3..8).contains(&requests), "{requests} requests");
     assert_eq!(machine.exchange.parents(), std::slice::from_ref(&wanted));
-    // It does at last.
+    // Node 4 finally delivers its schedule.
     while !asked {
         asked = machine.pass(100, &others) == [Action::Fetch(id(4))];
     }
@@ -173,7 +173,7 @@ fn what_a_run_has_seen_is_no_parent_again() {
     machine.elect(1, 1);
     machine.pass(SETTLE, &[(2, &first)]);
     assert_eq!(machine.exchange.parents(), std::slice::from_ref(&first));
-    // While the scheduler runs, a machine from behind a split comes with a schedule of its own.
+    // While the scheduler runs, a node from the other side of a partition reports its own schedule.
     let from = asked(&machine.hear(3, Body::Pong, Some(&late)));
     assert_eq!(machine.fetched(from, Some(&late)), [Action::Joined]);
     let result = schedule(1, 300);
@@ -222,7 +222,7 @@ fn a_follower_takes_exactly_what_its_leader_has_made() {
 fn nothing_is_confirmed_before_the_leader_has_spoken_as_such() {
     let old = schedule(3, 100);
     let mut machine = Machine::new(Some(old.clone()));
-    // The candidate tells of the last schedule it knows, which is not its own.
+    // The candidate announces its latest schedule, which another node computed.
     let vote = Body::Vote {
         target: id(2),
         known: 4,
@@ -251,7 +251,7 @@ fn a_machine_that_serves_rubbish_is_asked_less_and_less() {
     assert!((50..200).contains(&requests), "{requests} requests in an hour");
 }
 
-/// A schedule in which machine 1 has a role, or nothing.
+/// Returns a schedule in which the node under test has one role or no roles.
 fn plan(timestamp: u64, has_role: bool) -> Rc<Schedule> {
     let roles = match has_role {
         true => serde_json::json!({"one": {"roles": {"web": {}}}}),
@@ -278,7 +278,7 @@ fn a_machine_that_is_back_waits_for_a_schedule_that_counts_it_in() {
         let done = machine.fetched(from, Some(&without));
         (machine, done)
     };
-    // It was there all the time: the schedule means it.
+    // The node was never absent, so the schedule removes its role on purpose.
     assert_eq!(away(AWAY - 1).1, [Action::Confirmed(without.clone())]);
     let (mut machine, done) = away(AWAY);
     assert_eq!(done, []);
@@ -295,7 +295,7 @@ fn a_machine_that_is_back_waits_for_a_schedule_that_counts_it_in() {
         machine.fetched(from, Some(&with)),
         [Action::Confirmed(with.clone())]
     );
-    // No other one comes.
+    // If no newer schedule arrives, the deferred schedule is confirmed after the grace period.
     let end = other.now + COUNTED;
     assert_eq!(other.exchange.deadline(), end);
     while other.now + 400 < end {

@@ -1,5 +1,6 @@
-//! Reads how instances fare from the metric files of lithos on this machine. These are written by another program, perhaps of another
-//! version: what makes no sense is passed over.
+//! Reads instance states from the metric files that lithos writes on this node.
+//!
+//! The files may come from a different version of lithos, so entries that cannot be parsed are ignored.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,32 +19,33 @@ use crate::metrics::reader::Files;
 use crate::metrics::values::Value;
 use crate::sys::proc::running_name;
 
-/// What lithos has said counts for so long after it has fallen silent, ms: it writes its files anew, or is started again.
+/// Time for which the last reported states stay valid after lithos stops reporting. This covers a rewrite of
+/// the metric files or a restart of lithos.
 const LAPSE: u64 = 1500;
 
-/// The files, and what they said last.
+/// A reader for the metric files of lithos that caches the last reported instance states.
 #[derive(Debug)]
 pub struct Lithos {
     prefix: PathBuf,
     files: Option<Files>,
     known: BTreeMap<String, Seen>,
-    /// Since when nothing that it says is new.
+    /// The time at which lithos stopped reporting. `None` while lithos is reporting.
     lost: Option<Now>,
-    /// It runs containers, and tells of none.
+    /// True if lithos runs containers but reports no instance states, as old versions do.
     is_old: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Seen {
     instance: Known,
-    /// ms since the epoch.
+    /// The time at which the instance entered this state, in milliseconds since the Unix epoch.
     since: u64,
-    /// When that was seen first, by the clock that never goes back, ms.
+    /// The monotonic time at which this state was first observed, in milliseconds.
     at: u64,
 }
 
 impl Lithos {
-    /// `prefix`: the path of the files without their endings.
+    /// Creates a reader. `prefix` is the path of the metric files without their extensions.
     pub fn new(prefix: PathBuf) -> Lithos {
         Lithos {
             prefix,
@@ -54,8 +56,11 @@ impl Lithos {
         }
     }
 
-    /// All instances; none where lithos has never run, or is of a version that tells nothing of them. When it tells no more, those
-    /// of the roles that are still wanted here are [`InstanceState::Unknown`]: containers outlive a tree that is killed.
+    /// Returns all instances. The result is empty if lithos has never run or is too old to report instance
+    /// states.
+    ///
+    /// Containers outlive a killed `lithos_tree`. When lithos stops reporting, the instances of roles that
+    /// are still scheduled on this node are therefore reported as [`InstanceState::Unknown`].
     pub fn look(&mut self, is_wanted: impl Fn(&str) -> bool, now: Now) -> Services {
         let is_told = self.read(now).is_ok() && !self.is_dead();
         self.lost = (!is_told).then(|| self.lost.unwrap_or(now));
@@ -69,7 +74,7 @@ impl Lithos {
         services
     }
 
-    /// Whether it is of a version that tells nothing of instances.
+    /// Returns true if the running lithos is too old to report instance states.
     pub fn is_old(&self) -> bool {
         self.is_old && self.lost.is_none()
     }
@@ -83,13 +88,14 @@ impl Lithos {
         Ok(())
     }
 
-    /// Whether the tree that has written the files is gone. Its number stands beside them.
+    /// Returns true if the `lithos_tree` process that wrote the metric files has exited. Its PID file is in
+    /// the same directory.
     fn is_dead(&self) -> bool {
         let pid = pid_file::read(&self.prefix.with_file_name("master.pid"));
         pid.filter(|pid| *pid > 0)
             .is_some_and(|pid| match running_name(pid) {
                 Some(name) => name != "lithos_tree",
-                // With hidepid only root sees it.
+                // If `/proc` is mounted with `hidepid`, only root can see the process.
                 None => kill(Pid::from_raw(pid), None) != Err(Errno::EPERM),
             })
     }
@@ -107,7 +113,7 @@ impl Lithos {
         let mut before = std::mem::take(&mut self.known);
         for (name, since, text) in states {
             let former = before.remove(&name);
-            // It is being written at this moment.
+            // A zero timestamp means that lithos is writing this state right now.
             let read = instance::parse(&text).filter(|_| since > 0);
             let seen = match (read, former) {
                 (Some(instance), Some(former)) if (instance, since) == (former.instance, former.since) => {
@@ -155,7 +161,7 @@ impl Lithos {
     }
 }
 
-/// Whom a state is of: `{"state":"SB/PROC.N"}`.
+/// Extracts the instance name from metric labels of the form `{"state":"SANDBOX/PROCESS.N"}`.
 fn name(about: &str) -> Option<String> {
     let mut about: BTreeMap<String, String> = serde_json::from_str(about).ok()?;
     about.remove("state").filter(|name| parts(name).is_some())
@@ -213,7 +219,8 @@ mod tests {
             [brief(&web[0]), brief(&web[1])],
             [(9, true, Some("exit code 1".into())), (10, false, None)]
         );
-        // Half a text; then it has lived for long enough, although the clock was set back.
+        // A partially written state is ignored. Later, the instance has run long enough to leave the crash
+        // loop, even though the wall clock was set back.
         writer.set_state(1, 1, 0, "reastarting");
         assert!(lithos.look(|_| true, at(2000))["shop"]["web"][0].crashes);
         let back = Now {
@@ -238,7 +245,7 @@ mod tests {
             all.collect::<Vec<_>>()
         };
         assert_eq!(states(0), ["ready", "ready"]);
-        // It was killed, and its number is that of another program, or of none.
+        // `lithos_tree` was killed. Its PID is either reused by another program or unused.
         for (pid, ms) in [(std::process::id(), 10_000), (999_999_999, 20_000)] {
             std::fs::write(t.0.join("master.pid"), pid.to_string()).unwrap();
             assert_eq!(states(ms), ["ready", "ready"]);
@@ -246,7 +253,7 @@ mod tests {
             std::fs::remove_file(t.0.join("master.pid")).unwrap();
             assert_eq!(states(ms + 4000), ["ready", "ready"]);
         }
-        // Files that make no sense, then none.
+        // The metric files are first corrupt and then missing.
         std::fs::write(t.0.join("metrics.meta"), "state 9999999: {").unwrap();
         assert_eq!(states(30_000), ["ready", "ready"]);
         assert_eq!(states(32_000), ["unknown"]);

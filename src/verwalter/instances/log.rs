@@ -22,7 +22,7 @@ const MAX_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 300;
 const CANNOT_START: &str = "Cannot start ";
 
-/// Returns the [`last_lines`] of a role on this node.
+/// Reads the output log of `role` on this node and returns the lines that [`last_lines`] selects.
 pub fn of_role(role: &str, services: &Services) -> io::Result<Vec<String>> {
     let Some((daemon, _)) = failing_instance(role, services) else {
         return Ok(Vec::new());
@@ -65,11 +65,11 @@ fn failing_instance<'a>(role: &str, services: &'a Services) -> Option<(&'a Strin
     })
 }
 
-/// One run of an instance, from its start to its exit.
+/// The log output of one run of an instance, from its start to its exit.
 #[derive(Debug, Default)]
 struct Run {
     output: Vec<String>,
-    /// The marker of its exit or failed start, without the uptime.
+    /// The log marker for the exit or failed start of this run, without the uptime.
     exit: Option<String>,
 }
 
@@ -77,7 +77,7 @@ fn crash_output(runs: Vec<Run>, cannot_start: bool) -> Vec<String> {
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
         let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START));
-        // lithos 0.10.0 does not write this marker.
+        // lithos 0.10.0 does not write a "Cannot start" marker.
         return vec![
             reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
         ];

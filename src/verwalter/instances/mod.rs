@@ -1,5 +1,7 @@
-//! How the instances of services fare, whatever was decided about them: each machine reads it from what lithos publishes there
-//! ([`lithos`]) and tells the leader, which tells all machines what is wrong.
+//! The observed health of service instances, independent of the schedule.
+//!
+//! Each node reads the state of its instances from the metrics that lithos publishes and reports it to the
+//! leader. The leader distributes the resulting list of problems to all nodes.
 
 pub mod lithos;
 pub mod log;
@@ -15,85 +17,87 @@ use serde_json::{json, Map, Value};
 use self::state::{ExitCause, InstanceState};
 use crate::metrics::instance::{Cause, Phase};
 
-/// The text of a [`Trouble`] with a machine that the leader does not hear.
+/// The `text` of a `ClusterProblem` for a node that the leader cannot reach, as sent between nodes.
 pub const SILENT: &str = "does not answer";
 
-/// The displayed form of [`SILENT`].
+/// The text that is displayed in place of `UNREACHABLE_WIRE_TEXT`.
 pub const UNREACHABLE: &str = "is unreachable";
 
-/// An instance, in the words of `metrics::instance`; of another machine perhaps in those of a later version.
+/// The status of one service instance, using the terms of `metrics::instance`. A report from another node may
+/// contain values that only a later release defines.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Instance {
-    /// From 0.
+    /// The instance number, starting at 0.
     pub number: u32,
-    /// Its lifecycle state.
+    /// The lifecycle state of the instance.
     pub state: InstanceState,
-    /// Its last start or end, ms since the epoch.
+    /// The time of the last start or exit, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// Restarts after a failure since the instance got its current configuration.
+    /// The number of restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
-    /// Why it ended last: `exit code 1`.
+    /// The cause of the last exit, such as `exit code 1`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<ExitCause>,
-    /// It ends again and again.
+    /// Whether the instance is in a crash loop.
     pub crashes: bool,
 }
 
 impl Instance {
-    /// Whether it serves. One that crashes may have begun once more a moment ago.
+    /// Returns whether the instance is ready. An instance in a crash loop is never ready, even if it has just
+    /// started again.
     pub fn is_ready(&self) -> bool {
         self.state == InstanceState::Reported(Phase::Ready) && !self.crashes
     }
 
-    /// Whether the instance is in a crash loop or has missed its readiness timeout.
+    /// Returns whether the instance is in a crash loop or has missed its readiness timeout.
     fn is_failing(&self) -> bool {
         self.crashes || self.state == InstanceState::Reported(Phase::Unready)
     }
 }
 
-/// Instances by sandbox, which has the name of its role, and process, the daemon of the role.
+/// Service instances by role (the lithos sandbox name) and then by daemon (the lithos process name).
 pub type Services = BTreeMap<String, BTreeMap<String, Vec<Instance>>>;
 
-/// Something that is wrong in the cluster.
+/// A problem with a node, or with a daemon's instances on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Trouble {
-    /// Name of the machine.
+    /// The name of the affected node.
     pub node: String,
-    /// Role and daemon; empty: it is the machine itself.
+    /// The affected role, or empty if the problem concerns the node itself.
     pub role: String,
-    /// See `role`.
+    /// The affected daemon of `role`, or empty if the problem concerns the node itself.
     pub daemon: String,
-    /// `crashes: exit code 1, 27 restarts`
+    /// The human-readable description, such as `is in a crash loop: exit code 1, 27 restarts`.
     pub text: String,
-    /// For programs, as `text` is for people.
+    /// The machine-readable category of the problem.
     pub kind: Kind,
-    /// Where the copy is, if it tells of one.
+    /// The address of the clone, if the problem is a duplicate machine ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
 }
 
-/// What a [`Trouble`] is about.
+/// The category of a `ClusterProblem`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// Instances of a daemon do not fare well.
+    /// Instances of a daemon are unhealthy.
     Instances,
-    /// The leader does not hear the machine.
+    /// The leader cannot reach the node.
     Silent,
-    /// The machine has errors, which its status tells.
+    /// The node has errors, which its status lists.
     Errors,
-    /// Another machine has its id, which only others can notice.
+    /// Another host has the node's machine ID. Only other nodes can detect this.
     Copy,
-    /// Something else, perhaps known only to a later version.
+    /// Any other problem, including kinds that only a later release defines.
     #[default]
     #[serde(other)]
     Other,
 }
 
 impl Trouble {
-    /// What it is about: `shop/web on beta`, `beta`.
+    /// Returns the affected object, such as `shop/web on beta` or `beta`.
     pub fn subject(&self) -> String {
         match self.role.is_empty() {
             true => self.node.clone(),
@@ -101,7 +105,8 @@ impl Trouble {
         }
     }
 
-    /// The text to display. [`SILENT`] keeps its wording on the wire because 0.10.0 nodes compare it.
+    /// Returns the text to display. `UNREACHABLE_WIRE_TEXT` keeps its wording on the wire because 0.10.0
+    /// nodes compare it.
     pub fn description(&self) -> &str {
         match &*self.text {
             SILENT => UNREACHABLE,
@@ -110,20 +115,20 @@ impl Trouble {
     }
 }
 
-/// What one machine tells another, at `/v1/instances`.
+/// The health report that a node serves to its peers at `/v1/instances`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Said {
-    /// Those of the machine.
+    /// The instances on the reporting node.
     pub instances: Services,
-    /// Those of the whole cluster, if it leads.
+    /// The problems of the whole cluster, if the reporting node is the leader.
     pub troubles: Vec<Trouble>,
-    /// Absent in the report of a 0.10 node.
+    /// The node's progress in applying its roles. Absent in the report of a 0.10 node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<roles::RoleProgress>,
 }
 
-/// What is wrong with services on a machine.
+/// Returns one problem for each daemon that has unhealthy instances on `node`.
 pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item = Trouble> + 'a {
     let daemons = services
         .iter()
@@ -140,8 +145,9 @@ pub fn troubles<'a>(node: &'a str, services: &'a Services) -> impl Iterator<Item
     })
 }
 
-/// What is wrong when a daemon serves on `node` whose role the schedule has only on other machines. verwalter takes down only what it
-/// remembers to have applied, so this stays after its storage was lost.
+/// Returns an error if a daemon is running on `node` although its role is scheduled only on other nodes.
+/// verwalter only removes roles that it has a record of, so such a daemon keeps running if the storage
+/// directory is lost.
 pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) -> Option<String> {
     let nodes = schedule.get("nodes")?.as_object()?;
     let own = nodes.get(node)?.get("roles");
@@ -164,7 +170,8 @@ pub fn unwanted(services: &Services, schedule: &Map<String, Value>, node: &str) 
     })
 }
 
-/// `None`: all are well, or have only just begun.
+/// Describes the problem with a daemon's instances. Returns `None` if all instances are healthy or still
+/// starting.
 fn trouble(instances: &[Instance]) -> Option<String> {
     if instances.iter().any(|one| one.state == InstanceState::Unknown) {
         return Some(
@@ -187,8 +194,8 @@ fn trouble(instances: &[Instance]) -> Option<String> {
     Some(text + &part)
 }
 
-/// For schedulers: how many instances each role has on a machine, how many of them are ready and crash, and the last moment when one
-/// of them started or ended.
+/// Summarizes each role on a node for the scheduler: the numbers of total, ready and crashing instances, the
+/// restarts, and the time of the last start or exit.
 pub fn counts(services: &Services) -> Value {
     let count = |daemons: &BTreeMap<String, Vec<Instance>>| {
         let all = || daemons.values().flatten();

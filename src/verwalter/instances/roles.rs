@@ -33,14 +33,17 @@ pub struct RoleHealth {
     /// Number of errors by role: a failed rendering, and each daemon with unhealthy instances.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role_errors: Option<BTreeMap<String, u32>>,
-    /// If present, the node has applied every other role of the newest schedule.
+    /// Roles of the newest schedule that the node has not applied yet. If this field is present, the node has
+    /// applied all other roles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unapplied_roles: Option<BTreeMap<String, bool>>,
 }
 
 impl RoleHealth {
-    /// `newest_schedule` is the hash of the schedule that the scheduler continues from. Progress
-    /// with any other schedule proves nothing about it.
+    /// Computes the per-role health of a node.
+    ///
+    /// `newest_schedule` is the hash of the schedule that the scheduler continues from. Progress with any
+    /// other schedule is ignored.
     pub fn new(progress: &RoleProgress, services: &Services, newest_schedule: Option<&str>) -> RoleHealth {
         let mut role_errors = BTreeMap::new();
         let unhealthy = troubles("", services).map(|problem| problem.role);

@@ -1,7 +1,7 @@
 //! The state and last exit cause of an instance, as nodes report them at `/v1/instances`.
 //!
-//! Both are serialized as the strings of [`crate::metrics::instance`]. A string from a newer release
-//! is kept as it is, so that it can be displayed and forwarded.
+//! Both are serialized as the strings of [`crate::metrics::instance`]. A string from a newer release is
+//! preserved, so that it can be displayed and forwarded.
 
 use std::fmt;
 

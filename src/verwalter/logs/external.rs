@@ -1,5 +1,5 @@
-//! Logs that others write and that may be shown: `log-dirs` in the files below `sandbox/` of the
-//! configuration.
+//! Access to the logs of other programs. The `log-dirs` key in the files under `sandbox/` in the
+//! configuration directory lists the directories that may be served.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,14 +27,15 @@ struct Allowed {
     log_dirs: BTreeMap<String, PathBuf>,
 }
 
-/// Folders whose files may be shown, by name.
+/// The directories of external logs that may be served, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Folders(pub BTreeMap<String, PathBuf>);
 
 impl Folders {
-    /// Reads `CONFIG/sandbox/**/*.yaml` in the order of names; a later file wins.
+    /// Loads `CONFIG/sandbox/**/*.yaml` in name order. Later files override earlier ones.
     ///
-    /// Without that folder nothing may be shown. Errors: what is wrong with it or with its files.
+    /// Returns an empty set if the directory does not exist. Fails if the directory or one of its files is
+    /// unreadable or invalid.
     pub fn load(config: &Path) -> Result<Folders, String> {
         let sandbox = config.join("sandbox");
         let fail = |e| format!("{}: {e}", sandbox.display());
@@ -52,8 +53,10 @@ impl Folders {
         Ok(Folders(all))
     }
 
-    /// Opens `NAME/path`. Errors: PermissionDenied when no folder has this name; NotFound, also for paths
-    /// that lead out of the folder.
+    /// Opens the log file `NAME/path`.
+    ///
+    /// Fails with `PermissionDenied` if no directory is called `NAME`, and with `NotFound` if the file is
+    /// missing or the path escapes the directory.
     pub fn open(&self, name: &str) -> io::Result<File> {
         let (folder, path) = name.split_once('/').unwrap_or((name, ""));
         let folder = self.0.get(folder).ok_or(io::ErrorKind::PermissionDenied)?;

@@ -1,4 +1,4 @@
-//! How long logs are kept.
+//! Retention limits for deployment logs, and the removal of expired log files.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,17 +7,18 @@ use super::segment;
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// How much is kept of all streams together.
+/// Retention limits for all deployment log streams combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Seconds since a file was last written to.
+    /// The maximum time since the last write to a file, in seconds.
     pub age: i64,
-    /// Bytes. Files that are written to count, but stay.
+    /// The maximum total size. Current segments count towards the total, but are not removed to meet this
+    /// limit.
     pub size: u64,
 }
 
 impl Default for Limits {
-    /// 90 days, 1 GiB.
+    /// Returns limits of 90 days and 1 GiB.
     fn default() -> Limits {
         Limits {
             age: 90 * 86_400,
@@ -26,16 +27,16 @@ impl Default for Limits {
     }
 }
 
-/// A file that may have to go.
+/// A log file that is a candidate for removal.
 struct Old {
     written: i64,
     path: String,
     size: u64,
-    /// The link names it.
+    /// True if the `latest` symlink points to this file.
     is_latest: bool,
 }
 
-/// See [`super::Logs::expire`]; `now` in seconds since the epoch.
+/// Removes log files that exceed `limits` and returns their number. `now` is in seconds since the Unix epoch.
 pub fn expire(root: &Root, limits: &Limits, now: i64) -> io::Result<usize> {
     let mut files = Vec::new();
     for folder in names(root, ".", Kind::Dir)? {
@@ -58,7 +59,8 @@ pub fn expire(root: &Root, limits: &Limits, now: i64) -> io::Result<usize> {
     Ok(removed)
 }
 
-/// The role is gone for long, or nothing happens here.
+/// Removes the `latest` symlink of an inactive stream, such as that of a deleted role. Also removes the
+/// stream's directory if it is empty.
 fn forget(root: &Root, path: &str) -> io::Result<()> {
     let folder = path.rsplit_once('/').map_or(path, |(folder, _)| folder);
     root.unlink(format!("{folder}/{}", segment::LATEST))?;
@@ -86,7 +88,8 @@ fn survey(root: &Root, folder: &str, files: &mut Vec<Old>) -> io::Result<()> {
     Ok(())
 }
 
-/// Entries of this kind whose names are text.
+/// Returns the names of the entries in `dir` that have the given `kind`. Names that are not valid UTF-8 are
+/// skipped.
 pub fn names(root: &Root, folder: &str, kind: Kind) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in root.read_dir(folder)? {

@@ -1,43 +1,43 @@
-//! Records of the index: what happened, and where in which text it is written about.
+//! Records of the deployment log index. Each record names an event and points to its position in a text log.
 
 use serde_derive::Serialize;
 
 use crate::sys::calendar::Date;
 
-/// A place in one of the texts. `offset` is the size of the file in bytes before the line of the marker.
+/// A position in a text log. The offset is the size of the file in bytes before the marker line was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "variant", content = "fields")]
 pub enum Pointer {
-    /// Segment and offset in the text about deployments.
+    /// A segment and an offset in the global log.
     Global(String, u64),
-    /// Segment and offset in the text about changes.
+    /// A segment and an offset in the changes log.
     Changes(String, u64),
-    /// Role, segment and offset in the text of a role.
+    /// A role name, and a segment and an offset in the log of that role.
     Role(String, String, u64),
-    /// `NAME/path` of a log that is not ours, and its size.
+    /// The `NAME/path` of an external log and its size.
     External(String, u64),
 }
 
-/// What happened.
+/// An event that is recorded in the deployment logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Marker {
-    /// A deployment begins.
+    /// A deployment started.
     DeploymentStart,
-    /// The schedule came with notes about what it changes.
+    /// The schedule includes a description of its changes.
     DeploymentChanges,
-    /// Work on a role begins.
+    /// Rendering of a role started.
     RoleStart,
-    /// The commands of this render file begin.
+    /// The commands of the named render file started.
     ActionStart(String),
-    /// They are done, or one of them failed.
+    /// The commands of the named render file finished, or one of them failed.
     ActionFinish(String),
-    /// Work on a role has failed; why follows. Then comes the end.
+    /// Rendering of a role failed. The error message follows, and then `RoleFinish`.
     RoleError,
-    /// Work on a role has ended, well or not.
+    /// Rendering of a role finished, successfully or not.
     RoleFinish,
-    /// All roles of a deployment have had their turn.
+    /// All roles of a deployment were processed.
     DeploymentFinish,
-    /// The size of a log that is not ours.
+    /// A record of the current size of an external log.
     ExternalLog,
 }
 
@@ -65,16 +65,16 @@ impl Marker {
     }
 }
 
-/// A line of the index, with its end.
+/// Formats an index record as a JSON line, including the trailing newline.
 pub fn record(at: Date, deployment: &str, pointer: &Pointer, marker: &Marker) -> String {
     let fields = (at.to_string(), deployment, pointer, marker.written());
-    // Texts and numbers only: this cannot fail.
+    // Serializing strings and numbers cannot fail.
     let mut line = serde_json::to_string(&fields).unwrap_or_default();
     line.push('\n');
     line
 }
 
-/// The line that marks the place in a text; `role` is empty in those that are about no role.
+/// Formats the marker line for a text log. `role` is empty for logs that do not belong to a role.
 pub fn line(at: Date, deployment: &str, role: &str, marker: &Marker) -> String {
     let colon = if role.is_empty() { "" } else { ": " };
     format!("{at} {deployment} ------------ {role}{colon}{marker:?} ----------- \n")

@@ -1,17 +1,20 @@
-//! Deployment logs: texts about deployments, changes and roles, and an index that says what happened where in
-//! them.
+//! Deployment logs: text logs for deployments, schedule changes and roles, and an index of the events in
+//! those logs.
 //!
-//! | stream | folder | file | content |
+//! | stream | directory | file | content |
 //! | --- | --- | --- | --- |
-//! | index | `.index` | `index.YYYYMMDD.json` | a JSON array a line, see [`marker`] |
-//! | global | `.global` | `log.YYYYMMDDHHMMSS.txt` | deployments, hash of the schedule, what the scheduler printed |
-//! | changes | `.changes` | as above | what the scheduler says it changed |
-//! | role | `ROLE` | as above | variables, rendered files, commands and their output |
+//! | index | `.index` | `index.YYYYMMDD.json` | one JSON array per line, see [`marker`] |
+//! | global | `.global` | `log.YYYYMMDDHHMMSS.txt` | deployments, schedule hashes, scheduler output |
+//! | changes | `.changes` | as above | changes reported by the scheduler |
+//! | role | `ROLE` | as above | template variables, rendered files, commands and their output |
 //!
-//! In each folder the link `latest` names the file that is written to. All files are opened to append, and a
-//! record is one write, so that the daemon and the programs it starts can write to them side by side. Times
-//! are UTC. The daemon begins new files ([`Logs::begin`]) and removes old ones ([`Logs::expire`]); others go
-//! on with the latest ([`Logs::join`]). The HTTP interface reads through [`reader`] and [`external`].
+//! In each directory, the symlink `latest` points to the current file. Files are opened in append mode and
+//! each record is a single write, so the daemon and its child processes can write concurrently. Times are in
+//! UTC.
+//!
+//! The daemon rotates files (`DeploymentLogs::open_rotating`) and removes old ones
+//! (`DeploymentLogs::expire`). Other processes append to the current file (`DeploymentLogs::open_latest`).
+//! The HTTP API reads logs through [`reader`] and [`external`].
 
 pub mod external;
 mod limits;
@@ -36,38 +39,37 @@ use crate::sys::path::Root;
 
 pub use limits::Limits;
 
-/// What stands for the name of a file when everything goes to standard output.
+/// The placeholder segment name that is used when there is no log directory.
 const DRY_RUN: &str = "dry-run";
 
-/// Where logs are written to.
+/// A handle for writing deployment logs and their index.
 #[derive(Debug)]
 pub struct Logs {
-    /// `None`: `elsewhere`.
+    /// The log directory. If `None`, all output goes to `fallback`.
     root: Option<Root>,
     elsewhere: Elsewhere,
 }
 
-/// Where everything goes without a folder.
+/// The destination of log output when there is no log directory.
 #[derive(Debug, Clone, Copy)]
 enum Elsewhere {
-    /// To standard output.
     Shown,
     Lost,
 }
 
-/// One of the texts.
+/// The identifier of a text log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stream {
-    /// About deployments.
+    /// The log of deployments as a whole.
     Global,
-    /// What the scheduler changed.
+    /// The log of changes reported by the scheduler.
     Changes,
-    /// About one role.
+    /// The log of the named role.
     Role(String),
 }
 
 impl Stream {
-    /// Its folder.
+    /// Returns the name of the stream's subdirectory.
     fn folder(&self) -> &str {
         match self {
             Stream::Global => ".global",
@@ -77,7 +79,7 @@ impl Stream {
     }
 }
 
-/// An open text.
+/// An open segment of a text log.
 #[derive(Debug)]
 pub struct Text {
     stream: Stream,
@@ -86,17 +88,17 @@ pub struct Text {
 }
 
 impl Text {
-    /// Appends. Errors: the disk is full, or broken.
+    /// Appends `text` to the log. Fails if the disk is full or faulty.
     pub fn write(&mut self, text: &str) -> io::Result<()> {
         self.file.write_all(text.as_bytes())
     }
 
-    /// The file, for what a program prints.
+    /// Returns the underlying file, so that the output of a child process can be redirected to it.
     pub fn file(&self) -> &File {
         &self.file
     }
 
-    /// Bytes so far; 0 for standard output.
+    /// Returns the file size in bytes, or 0 if there is no log directory.
     pub fn size(&self) -> u64 {
         let is_file = self.segment != DRY_RUN;
         self.file
@@ -106,7 +108,7 @@ impl Text {
             .map_or(0, |m| m.len())
     }
 
-    /// The last whole lines of what was written since the file had `start` bytes, at most 1000 bytes.
+    /// Returns the last complete lines written after the byte offset `start`, up to 1000 bytes.
     pub fn tail(&self, start: u64) -> String {
         let from = self.size().saturating_sub(1000).max(start);
         let mut bytes = [0; 1000];
@@ -119,7 +121,7 @@ impl Text {
         whole.trim().to_string()
     }
 
-    /// Where the next line will be.
+    /// Returns the position at which the next line will be written.
     fn here(&self) -> Pointer {
         let (segment, offset) = (self.segment.clone(), self.size());
         match &self.stream {
@@ -130,42 +132,46 @@ impl Text {
     }
 }
 
-/// Whether a role may have this name: it becomes the name of a folder of logs and of a file. At most 200
-/// bytes, neither `/` nor control characters, no dot at the beginning.
+/// Returns true if `name` is a valid role name.
+///
+/// Role names are used as directory and file names. They must have 1 to 200 bytes, must not contain `/` or
+/// control characters, and must not start with a dot.
 pub fn is_role_name(name: &str) -> bool {
     let plain = !name.contains(|c: char| c == '/' || c.is_control());
     plain && !name.is_empty() && !name.starts_with('.') && name.len() <= 200
 }
 
 impl Logs {
-    /// Logs below a folder that is there. Errors: it is not, or cannot be entered.
+    /// Opens the logs in `dir`. Fails if the directory does not exist or is not accessible.
     pub fn open(folder: &Path) -> io::Result<Logs> {
         let root = Some(Root::open(folder)?);
         let elsewhere = Elsewhere::Lost;
         Ok(Logs { root, elsewhere })
     }
 
-    /// Everything goes to standard output: nothing is changed on this machine.
+    /// Creates logs that write to standard output and do not modify any files.
     pub fn stdout() -> Logs {
         let (root, elsewhere) = (None, Elsewhere::Shown);
         Logs { root, elsewhere }
     }
 
-    /// Nothing is kept: there is no place.
+    /// Creates logs that discard all output, for use when no log directory is available.
     pub fn lost() -> Logs {
         let (root, elsewhere) = (None, Elsewhere::Lost);
         Logs { root, elsewhere }
     }
 
-    /// Opens a text as the daemon does when a deployment begins: a new file, if the latest has 10 MiB.
+    /// Opens a stream at the start of a deployment. Starts a new segment if the current one has reached 10
+    /// MiB.
     ///
-    /// Errors: no permission, no space; InvalidInput for a role whose name [cannot be](is_role_name) that of
-    /// a folder.
+    /// Fails if permission is denied or the disk is full. Returns `InvalidInput` for a role name that
+    /// [`is_role_name`] rejects.
     pub fn begin(&self, stream: &Stream) -> io::Result<Text> {
         self.text(stream, segment::FULL)
     }
 
-    /// Opens the latest file of a text, however large it is. Errors: as for [`Logs::begin`].
+    /// Opens the current segment of a stream, regardless of its size. Fails in the same cases as
+    /// `open_rotating`.
     pub fn join(&self, stream: &Stream) -> io::Result<Text> {
         self.text(stream, u64::MAX)
     }
@@ -194,7 +200,7 @@ impl Logs {
         })
     }
 
-    /// Writes the line of a marker into a text, and the record that points to it into the index.
+    /// Writes a marker line to `log` and adds an index record that points to that line.
     pub fn mark(&self, text: &mut Text, deployment: &str, marker: &Marker) -> io::Result<()> {
         let here = text.here();
         let role = match &text.stream {
@@ -205,8 +211,8 @@ impl Logs {
         self.record(deployment, &here, marker)
     }
 
-    /// Writes what a schedule changes: a line for each, and a record that points to the first. `hash` is the
-    /// schedule's.
+    /// Logs the changes of the schedule with the given `hash`, one per line, and adds an index record that
+    /// points to the first line.
     pub fn changes(&self, deployment: &str, hash: &str, changes: &[&str]) -> io::Result<()> {
         let mut text = self.begin(&Stream::Changes)?;
         let here = text.here();
@@ -216,7 +222,7 @@ impl Logs {
         self.record(deployment, &here, &Marker::DeploymentChanges)
     }
 
-    /// Adds a record to the index.
+    /// Appends a record to the index.
     pub fn record(&self, deployment: &str, pointer: &Pointer, marker: &Marker) -> io::Result<()> {
         let at = Date::now();
         let mut file = match &self.root {
@@ -226,18 +232,18 @@ impl Logs {
         file.write_all(marker::record(at, deployment, pointer, marker).as_bytes())
     }
 
-    /// Locks a role, whose folder has to be there; the lock ends with the value. `None`: another process
-    /// holds it.
+    /// Locks the log directory of `role`, which must exist. The lock is released on drop. Returns `None` if
+    /// another process holds the lock.
     ///
-    /// Errors: Unsupported when everything goes to standard output.
+    /// Fails with `Unsupported` if there is no log directory.
     pub fn hold(&self, role: &str) -> io::Result<Option<Lock>> {
         let root = self.root.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let folder = root.open_with(role, OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW, 0)?;
         lock_file(File::from(folder), true)
     }
 
-    /// Removes what is older than the limits, then the oldest files until the rest fits; never one that is
-    /// written to. Returns the number of files removed.
+    /// Removes files that exceed the age limit, then the oldest files until the total size is within the size
+    /// limit. The size limit never removes a current segment. Returns the number of removed files.
     pub fn expire(&self, limits: &Limits) -> io::Result<usize> {
         match &self.root {
             Some(root) => limits::expire(root, limits, calendar::now()),
@@ -247,7 +253,8 @@ impl Logs {
 }
 
 impl Elsewhere {
-    /// Standard output without a buffer that others would overtake.
+    /// Opens the sink. Standard output is unbuffered, so that writes stay in order with the output of child
+    /// processes.
     fn file(self) -> io::Result<File> {
         match self {
             Elsewhere::Shown => io::stdout().as_fd().try_clone_to_owned().map(File::from),

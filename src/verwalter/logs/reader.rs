@@ -1,5 +1,4 @@
-//! Reading logs for the HTTP interface, which sends a file or the part of it that the client wants
-//! (`http::Response::file`).
+//! Opens deployment logs for the HTTP API, which sends a whole file or the range that the client requests.
 
 use std::fs::File;
 use std::io;
@@ -8,23 +7,24 @@ use std::path::Path;
 use super::{is_role_name, segment};
 use crate::sys::path::Root;
 
-/// Which files are asked for.
+/// The log stream that an HTTP request refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source<'a> {
-    /// `/v1/log/index/…`
+    /// The index, at `/v1/log/index/…`.
     Index,
-    /// `/v1/log/global/…`
+    /// The global log, at `/v1/log/global/…`.
     Global,
-    /// `/v1/log/changes/…`
+    /// The changes log, at `/v1/log/changes/…`.
     Changes,
-    /// `/v1/log/role/ROLE/…`
+    /// The log of a role, at `/v1/log/role/ROLE/…`.
     Role(&'a str),
 }
 
-/// Opens a file of a stream: `latest`, the name of a file, or the digits of its name, as records of the index
-/// have them.
+/// Opens a segment of a log stream. `name` is `latest`, a file name, or the timestamp part of a file name as
+/// used in index records.
 ///
-/// Errors: NotFound also for names that no log has, and for links in the place of a file.
+/// Fails with `NotFound` if the file is missing, if `name` is not a valid segment name, or if the file is a
+/// symlink.
 pub fn open(folder: &Path, source: Source<'_>, name: &str) -> io::Result<File> {
     let missing = || io::Error::from(io::ErrorKind::NotFound);
     let stream = match source {

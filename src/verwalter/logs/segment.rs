@@ -1,4 +1,4 @@
-//! The files of a stream and the link to the one that is written to.
+//! Log segments: the files of a log stream, and the `latest` symlink that points to the current file.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,14 +11,14 @@ use crate::sys::calendar::Date;
 use crate::sys::fs::replace_symlink_at;
 use crate::sys::path::Root;
 
-/// A text of this size, bytes, is followed by a new one.
+/// The size at which a text log is rotated.
 pub const FULL: u64 = 10 << 20;
-/// The link.
+/// The name of the symlink to the current segment.
 pub const LATEST: &str = "latest";
-/// Folder of the index.
+/// The name of the directory that contains the index.
 pub const INDEX: &str = ".index";
 
-/// What the name of a file says: `log.DIGITS.txt`, `index.DIGITS.json`.
+/// Extracts the timestamp from a segment name of the form `log.TIMESTAMP.txt` or `index.TIMESTAMP.json`.
 pub fn digits(name: &str) -> Option<&str> {
     let text = name.strip_prefix("log.").and_then(|n| n.strip_suffix(".txt"));
     let index = name.strip_prefix("index.").and_then(|n| n.strip_suffix(".json"));
@@ -28,15 +28,15 @@ pub fn digits(name: &str) -> Option<&str> {
     digits.bytes().all(|b| b.is_ascii_digit()).then_some(digits)
 }
 
-/// The file of a folder that is written to.
+/// Returns the file name of the current segment in `dir`.
 pub fn latest(root: &Root, folder: &str) -> Option<String> {
     let name = root.read_link(format!("{folder}/{LATEST}")).ok()?;
     let name = name.to_str()?;
     digits(name).map(|_| name.to_string())
 }
 
-/// The digits of the latest text of a folder, and the file. A new one is begun when there is none or it has
-/// `full` bytes.
+/// Opens the current text segment in `dir` and returns its timestamp and the file. Creates a new segment if
+/// there is none or the current one has reached `max_bytes`.
 pub fn text(root: &Root, folder: &str, full: u64, at: Date) -> io::Result<(String, File)> {
     if let Some(name) = latest(root, folder) {
         let file = append(root, folder, &name)?;
@@ -52,7 +52,7 @@ pub fn text(root: &Root, folder: &str, full: u64, at: Date) -> io::Result<(Strin
     Ok((digits, file))
 }
 
-/// The index of a day.
+/// Opens the index segment for the day of `at`.
 pub fn index(root: &Root, at: Date) -> io::Result<File> {
     let name = format!("index.{:04}{:02}{:02}.json", at.year, at.month, at.day);
     match latest(root, INDEX) {
@@ -69,7 +69,8 @@ fn begin(root: &Root, folder: &str, name: &str) -> io::Result<File> {
     Ok(file)
 }
 
-/// The owner of the folder may have fewer rights than we have: its links are not followed.
+/// Opens a segment for appending. Symlinks are not followed, because the owner of the directory may be less
+/// privileged than this process.
 fn append(root: &Root, folder: &str, name: &str) -> io::Result<File> {
     let flags = OFlag::O_RDWR | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     let file = File::from(root.open_with(format!("{folder}/{name}"), flags, 0o640)?);

@@ -1,4 +1,4 @@
-//! Streams on a disk: names, links, positions, limits.
+//! Tests for deployment logs on disk: file names, symlinks, index positions and retention.
 
 use std::fs;
 use std::io::Read;
@@ -112,7 +112,7 @@ fn names_that_lead_elsewhere_are_refused() {
         let error = open(&t.0, Source::Role(role), name).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound, "{role} {name}");
     }
-    // Nor is anything appended to what a link in the place of a file names.
+    // Writers must not follow a symlink that replaces a segment either.
     fs::remove_file(t.0.join("web/latest")).unwrap();
     symlink("log.20200101000000.txt", t.0.join("web/latest")).unwrap();
     assert!(logs.join(&Stream::Role("web".into())).is_err());

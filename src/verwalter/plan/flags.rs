@@ -1,22 +1,22 @@
-//! The command line of `verwalter_plan`.
+//! The command line definition of `verwalter_plan`.
 
 use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 
-/// Exit code when something would change.
+/// The exit code that indicates that the scheduler would change something.
 pub const CHANGES: i32 = 10;
 
-/// What an option means.
+/// A command line option of `verwalter_plan`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
-    /// `--config-dir`
+    /// The `--config-dir` option.
     Config,
-    /// `--action`
+    /// The `--action` option.
     Action,
-    /// `--json`
+    /// The `--json` option.
     Json,
 }
 
-/// The tool.
+/// The options and manual page of `verwalter_plan`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(

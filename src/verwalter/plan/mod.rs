@@ -1,4 +1,4 @@
-//! `verwalter_plan`: what a scheduler would change, before it is let loose.
+//! The `verwalter_plan` command, which shows what a scheduler would change without applying anything.
 
 pub mod flags;
 
@@ -17,7 +17,7 @@ use crate::cli::output::{complain, print};
 use crate::cluster::remote::Remote;
 use crate::cluster::Key;
 
-/// Entry point; returns the exit code.
+/// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
         let config = parsed.last(Opt::Config).unwrap_or("/etc/verwalter");
@@ -53,7 +53,7 @@ pub fn main() -> i32 {
     })
 }
 
-/// Adds actions to a state, as if they came now.
+/// Adds `actions` to the scheduler input, as if they had just been submitted.
 fn press(state: &mut Value, actions: &[String]) -> Result<(), String> {
     let Some(state) = state.as_object_mut().filter(|_| !actions.is_empty()) else {
         return Ok(());
@@ -70,8 +70,8 @@ fn press(state: &mut Value, actions: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Gives a state the metadata of the configuration directory, if there is any: what the leader will read when it has
-/// the same files.
+/// Replaces the runtime metadata in the scheduler input with the metadata in the configuration directory, if
+/// there is any. The leader would read the same metadata from the same files.
 fn look(state: &mut Value, config: &Path) {
     let root = runtime::open(config);
     let Some(state) = state.as_object_mut().filter(|_| !matches!(root, Ok(None))) else {
@@ -97,24 +97,26 @@ fn summary(found: &[Change]) -> String {
     }
 }
 
-/// The schedule in force: the newest parent.
+/// Returns the active schedule, which is the newest parent in the scheduler input.
 fn present(state: &Value) -> Map<String, Value> {
     let parent = state.get("parents").and_then(|parents| parents.get(0));
     parent.and_then(Value::as_object).cloned().unwrap_or_default()
 }
 
-/// From a file, standard input (`-`), or the leader that listens at an address.
+/// Loads the scheduler input from a file, from standard input (`-`), or from the leader at the address
+/// `source`.
 fn state(source: &str) -> Result<Value, String> {
     if let Some(address) = remote::address(source) {
         let mut remote = Remote::new(Key::find(None)?, remote::PATIENCE)?;
-        // What the other side says does not name it.
+        // Error messages from the server do not include its address.
         let explain = |e: String| match e.starts_with(source) {
             true => remote::explained(e),
             false => format!("{source}: {e}"),
         };
         let mut ask = |path| remote.get(address, path).map_err(explain);
         let mut state = ask("/v1/scheduler_input")?;
-        // It is what the last run began with; the next one goes on from its result, and has no actions yet.
+        // The leader returns the input of its last run. The next run continues from the resulting schedule
+        // and has no actions yet.
         state["parents"] = json!([ask("/v1/schedule")?["data"]]);
         state["actions"] = json!({});
         return Ok(state);

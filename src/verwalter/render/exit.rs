@@ -1,19 +1,19 @@
 //! Exit codes of `verwalter_render`.
 
-/// Bad arguments: variables, sandbox folder, lock.
+/// The variables or the sandbox directory are invalid, or the role lock timed out.
 pub const ARGUMENTS: i32 = 3;
-/// The variables name no template folder.
+/// The variables do not name a template directory.
 pub const NO_TEMPLATE: i32 = 4;
-/// Another version of the daemon.
+/// The daemon and the renderer have different versions.
 pub const VERSION: i32 = 5;
-/// Templates or render files are wrong.
+/// A template or render file is invalid.
 pub const TEMPLATES: i32 = 10;
-/// A command failed.
+/// A command of a render file failed.
 pub const COMMAND: i32 = 20;
-/// There is no folder for logs, or none for temporary files.
+/// The log directory is missing, or temporary files cannot be written.
 pub const LOGS: i32 = 81;
 
-/// Codes and their meanings, for the manual page and the daemon.
+/// Exit codes and their descriptions, for the manual page and the daemon's log.
 pub const CODES: &[(&str, &str)] = &[
     ("0", "Done."),
     ("2", "Invalid usage; nothing was changed."),
@@ -25,7 +25,7 @@ pub const CODES: &[(&str, &str)] = &[
     ("81", "The log directory is missing, or rendered files cannot be written; nothing was changed."),
 ];
 
-/// What a code means, for a log.
+/// Describes an exit code for use in a log message.
 pub fn meaning(code: i32) -> String {
     let text = code.to_string();
     let known = CODES.iter().find(|(known, _)| *known == text);
@@ -33,7 +33,7 @@ pub fn meaning(code: i32) -> String {
     format!("exit code {code}, {meaning}")
 }
 
-/// Whether nothing was changed on this machine.
+/// Returns true if the exit code guarantees that the node was not modified.
 pub fn is_harmless(code: i32) -> bool {
     [2, ARGUMENTS, NO_TEMPLATE, VERSION, TEMPLATES, LOGS].contains(&code)
 }

@@ -1,9 +1,9 @@
-//! `{{ name }}` in the words of a command.
+//! Expansion of `{{ name }}` placeholders in the arguments of a command.
 
-/// Replaces each `{{ NAME }}`, where a name consists of letters, digits, dots and underscores; other braces
-/// stay.
+/// Replaces each `{{ NAME }}` in `text`. A name consists of letters, digits, dots and underscores. Other
+/// braces are left unchanged.
 ///
-/// Errors: a name without a value.
+/// The error is the first name that has no value.
 pub fn expand(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<String, String> {
     let mut expanded = String::new();
     let mut rest = text;

@@ -1,36 +1,36 @@
-//! The command line of `verwalter_render`.
+//! The command line definition of `verwalter_render`.
 
 use super::exit;
 use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 
-/// What an option means.
+/// A command line option of `verwalter_render`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
-    /// `--vars-file`
+    /// The `--vars-file` option.
     Variables,
-    /// `--schedule`
+    /// The `--schedule` option.
     Schedule,
-    /// `--schedule-file`
+    /// The `--schedule-file` option.
     ScheduleFile,
-    /// `--check-dir`
+    /// The `--check-dir` option.
     Check,
-    /// `--dry-run`
+    /// The `--dry-run` option.
     DryRun,
-    /// `--remove`
+    /// The `--remove` option.
     Remove,
-    /// `--unfinished`
+    /// The `--unfinished` option.
     Unfinished,
-    /// `--report`
+    /// The `--report` option.
     Report,
-    /// `--time-limit`
+    /// The `--time-limit` option.
     Limit,
-    /// `--log-dir`
+    /// The `--log-dir` option.
     Logs,
-    /// `--config-dir`
+    /// The `--config-dir` option.
     Config,
 }
 
-/// The tool.
+/// The options and manual page of `verwalter_render`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(

@@ -1,4 +1,4 @@
-//! What is to be rendered: variables and arguments, checked.
+//! Reads and validates the variables and command line arguments of `verwalter_render`.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,40 +13,40 @@ use crate::cli::Parsed;
 use crate::config::document::plain_relative;
 use crate::verwalter::logs::is_role_name;
 
-/// Largest variables with the whole schedule, bytes.
+/// The maximum size of a variables file, which may include the whole schedule.
 const LARGEST: u64 = 256 << 20;
-/// Seconds for all commands together.
+/// The default timeout for all commands of a role combined.
 const LIMIT: u64 = 180;
 
-/// What is to be rendered.
+/// The validated variables and arguments for rendering one role.
 #[derive(Debug)]
 pub struct Input {
-    /// Variables of the templates.
+    /// The template variables.
     pub variables: Map<String, Value>,
-    /// The role.
+    /// The name of the role to render.
     pub role: String,
-    /// Of the pass, as in the logs.
+    /// The ID that identifies this deployment in the logs.
     pub deployment: String,
-    /// Folder with templates and render files.
+    /// The directory that contains the templates and render files.
     pub folder: PathBuf,
-    /// `--config-dir`
+    /// The configuration directory, from `--config-dir`.
     pub config: PathBuf,
-    /// `--log-dir`
+    /// The log directory, from `--log-dir`.
     pub logs: PathBuf,
-    /// `--check-dir`: nothing but that folder is looked at.
+    /// True with `--check-dir`, which reads only the given template directory.
     pub is_check: bool,
-    /// Nothing is run.
+    /// True if commands are printed instead of run.
     pub dry_run: bool,
-    /// The role is gone from this machine.
+    /// True if the role is being removed from this node.
     pub removes: bool,
-    /// The last rendering of the role did not finish.
+    /// True if the previous render of the role did not finish.
     pub unfinished: bool,
-    /// For all commands together.
+    /// The timeout for all commands of the role combined.
     pub limit: Duration,
 }
 
 impl Input {
-    /// Reads what the command line names. Errors: exit codes 3, 4 and 5.
+    /// Reads the input that the command line specifies. Errors have exit code 3, 4 or 5.
     pub fn read(parsed: &Parsed<Opt>) -> Result<Input, Refusal> {
         let mut variables = variables(parsed)?;
         let check = parsed.last(Opt::Check);
@@ -122,7 +122,7 @@ fn variables(parsed: &Parsed<Opt>) -> Result<Map<String, Value>, Refusal> {
     Ok(variables)
 }
 
-/// A file or a pipe; `-` is standard input.
+/// Reads a file or a pipe. The name `-` means standard input.
 fn read(name: &str) -> Result<Vec<u8>, Refusal> {
     let mut text = Vec::new();
     let read = match name {
@@ -151,7 +151,8 @@ fn folder(config: &Path, variables: &Map<String, Value>, removes: bool) -> Resul
     let template = variables.get("template").and_then(Value::as_str);
     match template.and_then(|template| plain_relative(Path::new(template))) {
         Some(folder) => {
-            // The configuration that removes a role may also remove its template. Deployment keeps the replaced directory.
+            // A configuration that removes a role may also remove its template. Deploying a configuration
+            // keeps the replaced templates in `.templates.former`.
             let [current, former] =
                 ["templates", ".templates.former"].map(|dir| config.join(dir).join(&folder));
             let is_template_removed = removes && !current.exists() && former.is_dir();
@@ -176,8 +177,8 @@ fn limit(parsed: &Parsed<Opt>) -> Result<Duration, Refusal> {
     }
 }
 
-/// Adds what templates can rely on. Of a role that is gone everything that could be looped over is empty, but
-/// for the schedule.
+/// Adds the `removed` variable. For a removed role, also empties every list and object except
+/// `full_schedule`.
 fn complete(mut variables: Map<String, Value>, removes: bool) -> Map<String, Value> {
     if removes {
         for (_, value) in variables.iter_mut().filter(|(name, _)| *name != "full_schedule") {

@@ -1,8 +1,9 @@
-//! `verwalter_render`: renders the templates of one role and runs the commands beside them.
+//! The `verwalter_render` command, which renders the templates of one role and runs the commands in its
+//! render files.
 //!
-//! `input` reads variables and arguments, `prepare` finds everything that is wrong with templates and render
-//! files, `run` changes the machine. A failure before that leaves it untouched, and the exit code says so
-//! ([`exit`]).
+//! The `input` module reads variables and arguments, `prepare` validates templates and render files, and
+//! `run` applies the changes to the node. A failure before `run` leaves the node unchanged, which the exit
+//! code indicates (see [`exit`]).
 
 mod commands;
 pub mod exit;
@@ -33,14 +34,14 @@ use crate::cli::output::complain;
 use crate::cli::Parsed;
 use crate::sys::fs::{lock_file, Lock, Scratch};
 
-/// As in the variable `verwalter_version`.
+/// The renderer's version, in the format of the `verwalter_version` template variable.
 pub const VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
-/// The variable that lists the role's `once` daemons on this node.
+/// The template variable that lists the role's `once` daemons on this node.
 pub const ONCE_DAEMONS: &str = "once_daemons";
-/// How long another rendering of the same role may take before we give up.
+/// The maximum time to wait for another process to finish rendering the same role.
 const QUEUE: Duration = Duration::from_secs(60);
 
-/// Why a role is not rendered, and the exit code.
+/// A fatal error of `verwalter_render`, with the exit code that reports it.
 #[derive(Debug)]
 pub struct Refusal {
     code: i32,
@@ -54,7 +55,7 @@ fn refuse<T>(code: i32, message: impl Into<String>) -> Result<T, Refusal> {
     })
 }
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `verwalter_render` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| -> Result<i32, String> {
         Ok(match render(&parsed) {
@@ -89,7 +90,8 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
         .or_else(|e| refuse(exit::TEMPLATES, e))?;
     let logs = match input.dry_run {
         true => Ok(Logs::stdout()),
-        // The daemon had one when it began.
+        // The daemon passes `--report`. Its log directory existed at startup, so a missing directory is not
+        // fatal here.
         false if parsed.has(Opt::Report) => Ok(Logs::open(&input.logs).unwrap_or_else(|e| {
             run::lost(&e);
             Logs::lost()
@@ -101,7 +103,7 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
         message: format!("{}: {e}", input.logs.display()),
     };
     let logs = logs.map_err(fail)?;
-    // Whether something can be logged never decides whether it is done.
+    // A logging failure must never prevent the role from being applied.
     let stream = Stream::Role(input.role.clone());
     let text = logs.join(&stream).or_else(|e| {
         run::lost(&e);
@@ -137,8 +139,10 @@ fn render(parsed: &Parsed<Opt>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Renderings of a role come one after the other, whichever process starts them. Without a folder of logs that is true
-/// for all with the same templates.
+/// Acquires the lock that serializes renders of a role across processes.
+///
+/// If there is no log directory, the template directory is locked instead. That lock serializes all roles
+/// with the same templates.
 fn queue(logs: &Logs, input: &Input) -> Result<Lock, Refusal> {
     let role = &input.role;
     let hold = || {

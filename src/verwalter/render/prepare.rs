@@ -1,4 +1,5 @@
-//! Everything that can be wrong before a command runs: templates, render files, and what commands will say.
+//! Renders templates and validates render files and their commands, so that errors are found before any
+//! command runs.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -10,36 +11,36 @@ use super::commands::{files, Step};
 use super::recipe::{Names, Recipe};
 use crate::verwalter::template::{folder, Templates};
 
-/// What one render file asks for.
+/// The rendered templates and the commands of one render file.
 #[derive(Debug)]
 pub struct Job {
-    /// The render file, relative to the template folder.
+    /// The path of the render file, relative to the template directory.
     pub file: String,
-    /// Rendered templates.
+    /// The rendered templates, sorted by name.
     pub texts: Vec<Text>,
-    /// What to do, in this order.
+    /// The commands to run, in order.
     pub steps: Vec<Step>,
-    /// Files that the commands write, besides those that we do.
+    /// Files that external commands write, in addition to the destinations of `!Copy` and `!SplitText`.
     pub targets: Vec<String>,
-    /// Whether a changed target is set right.
+    /// True if the role is rendered again when a target file is modified externally.
     pub corrects: bool,
 }
 
-/// A rendered template.
+/// The output of one template, with its source and destination paths.
 #[derive(Debug)]
 pub struct Text {
-    /// The template, relative to the template folder.
+    /// The path of the template, relative to the template directory.
     pub source: String,
-    /// Where commands expect the text.
+    /// The temporary path at which commands read the rendered output.
     pub path: String,
-    /// The text.
+    /// The rendered output.
     pub text: String,
 }
 
-/// Renders a template folder. `scratch` is the folder in which commands will find the texts; nothing is
-/// written here.
+/// Renders all templates in `template_dir` without writing any files. `scratch` is the directory in which
+/// commands will later read the output.
 ///
-/// Errors: all that is wrong, in the order of files.
+/// The error lists all problems in file order.
 pub fn prepare(
     folder: &Path,
     variables: &Map<String, Value>,
@@ -50,7 +51,7 @@ pub fn prepare(
     let names = folder::files(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
     let mut errors = String::new();
     let mut note = |error: &dyn Display| {
-        // Into memory: this cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(errors, "{error}");
     };
     let (templates, problems) = Templates::read(folder, &names, variables);
@@ -91,7 +92,8 @@ fn is_recipe(name: &str) -> bool {
     name.ends_with(".render.yaml") || name.ends_with(".render.yml")
 }
 
-/// Errors: the first template that cannot be rendered, or a command that cannot work.
+/// Builds the job for one render file. Fails on the first template that cannot be rendered or the first
+/// invalid command.
 fn job(
     file: &str,
     recipe: &Recipe,
@@ -126,7 +128,7 @@ fn job(
     })
 }
 
-/// Texts that are to be split are known already, so that a mistake in them changes nothing.
+/// Splits rendered templates in advance, so that a `!SplitText` error is reported before anything is changed.
 fn check(step: &Step, texts: &[Text]) -> Result<(), String> {
     match step {
         Step::Split {
@@ -145,7 +147,7 @@ fn check(step: &Step, texts: &[Text]) -> Result<(), String> {
     }
 }
 
-/// The texts of a render file, in the order of their names. Errors: the first one that cannot be rendered.
+/// Renders the templates of a render file in name order. Fails on the first template that cannot be rendered.
 fn texts(file: &str, recipe: &Recipe, templates: &Templates, scratch: &Path) -> Result<Vec<Text>, String> {
     let beside = file
         .rsplit_once('/')
@@ -162,7 +164,7 @@ fn texts(file: &str, recipe: &Recipe, templates: &Templates, scratch: &Path) -> 
         })?;
         let base = source.rsplit('/').next().unwrap_or_default();
         let base = base.rsplit_once('.').map_or(base, |(base, _)| base);
-        // Two names may stand for templates of one name in different folders.
+        // Templates in different directories may have the same file name, so each gets its own subdirectory.
         let path = scratch.join(texts.len().to_string()).join(base);
         texts.push(Text {
             source,

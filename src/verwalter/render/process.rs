@@ -1,5 +1,7 @@
-//! Programs that commands run: in a group of their own, without input, ended when they take too long or when
-//! we are to end.
+//! Runs the external programs of render commands.
+//!
+//! Each program runs in its own process group without standard input. It is terminated on timeout or when the
+//! renderer receives a termination signal.
 
 use std::env;
 use std::ffi::OsString;
@@ -13,10 +15,10 @@ use std::time::{Duration, Instant};
 use crate::sys::poll::{wait, Signals};
 use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
 
-/// How long a group that was asked to end may take before it is killed.
+/// The time between SIGTERM and SIGKILL for a process group.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Runs one program after the other.
+/// A runner that executes programs sequentially under a shared deadline.
 #[derive(Debug)]
 pub struct Runner {
     signals: Signals,
@@ -25,8 +27,8 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// All programs together have this long. From here on SIGTERM, SIGINT and SIGHUP end the program that
-    /// runs.
+    /// Creates a runner whose programs share `timeout`. After this call, SIGTERM, SIGINT and SIGHUP terminate
+    /// the running program.
     pub fn new(limit: Duration) -> io::Result<Runner> {
         Ok(Runner {
             signals: Signals::new(&[libc::SIGCHLD, libc::SIGTERM, libc::SIGINT, libc::SIGHUP])?,
@@ -35,9 +37,10 @@ impl Runner {
         })
     }
 
-    /// Runs a program until it ends; what it leaves in the background goes on. Its output goes to `log`.
+    /// Runs a program and waits for it to exit, with its output redirected to `log`. Background processes
+    /// that it starts keep running.
     ///
-    /// Errors: why it did not do its work, one line.
+    /// The error is a one-line description of the failure.
     pub fn run(
         &self,
         words: &[String],
@@ -63,7 +66,7 @@ impl Runner {
             crate::tell!("{}: {error}", program.display());
             process::exit_now(127);
         };
-        // Here and there, so that the group is there for both.
+        // Both parent and child set the process group, so that it exists regardless of which runs first.
         let _ = process::set_process_group(child.pid, child.pid);
         match self.wait(child.pid) {
             Ok(Status::Exited(0)) => Ok(()),
@@ -76,7 +79,7 @@ impl Runner {
         }
     }
 
-    /// Errors: it was ended, for this reason.
+    /// Waits for the process to exit. If the runner had to terminate the process, the error is the reason.
     fn wait(&self, pid: i32) -> Result<Status, String> {
         let mut end = self.end;
         let mut why = None;
@@ -85,7 +88,7 @@ impl Runner {
                 let Some(why) = why else {
                     return Ok(status);
                 };
-                // Those of the group that did not take the hint.
+                // Kill any members of the process group that ignored SIGTERM.
                 let _ = process::kill_group(pid, libc::SIGKILL);
                 return Err(why);
             }
@@ -132,7 +135,7 @@ fn reap(pid: i32) -> Result<Option<Status>, String> {
     Ok(ended.map(|(_, status)| status))
 }
 
-/// In the child. Returns only if it fails.
+/// Sets up the forked child process and executes `program`. Returns only on failure.
 fn become_program(
     program: &Path,
     words: &[OsString],
@@ -158,7 +161,7 @@ fn become_program(
     }
 }
 
-/// The file of a program: a path, or a name to be looked for in PATH.
+/// Resolves a program name to a path. A name without a slash is looked up in `PATH`.
 fn find(name: &str) -> Result<PathBuf, String> {
     if name.contains('/') {
         return Ok(name.into());

@@ -1,4 +1,4 @@
-//! Render files, `*.render.yaml`: which templates, and what to do with them.
+//! Parses render files (`*.render.yaml`), which list templates and the commands that use them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::config::schema::{flag, optional, required, strings, variant, with};
 use crate::config::schema::{Default, Key, KeyRule, Kind, PathRule, Structure, Variant};
 use crate::config::{Document, Problem, Problems};
 
-/// The table of a render file.
+/// The schema of a render file.
 pub const FILE: Kind = Kind::Structure(&Structure {
     keys: &[&[
         with(
@@ -163,71 +163,71 @@ const MODE: Key = optional(
     "Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.",
 );
 
-/// A render file.
+/// A parsed `*.render.yaml` file.
 #[derive(Debug, Deserialize)]
 pub struct Recipe {
-    /// Paths by name.
+    /// The paths of the templates, by name.
     pub templates: BTreeMap<String, String>,
     commands: Vec<Command>,
     on_remove: Option<Vec<Command>>,
-    /// Files that the commands write, with names that are to be replaced.
+    /// Files that the commands write. The paths may contain placeholders.
     pub targets: Vec<String>,
-    /// Whether a changed target is set right.
+    /// True if the role is rendered again when a target file is modified externally.
     pub correct_drift: bool,
 }
 
-/// What to do, with names that are to be replaced.
+/// A command as written in a render file, with unexpanded placeholders.
 #[derive(Debug, Clone, Deserialize)]
 pub enum Command {
-    /// `!Cmd`
+    /// Runs a program with arguments.
     Cmd(Vec<String>),
-    /// `!RootCommand`
+    /// Runs a program as root.
     #[serde(rename = "RootCommand")]
     AsRoot(Vec<String>),
-    /// `!Sh`
+    /// Runs a shell script.
     Sh(String),
-    /// `!Copy`
+    /// Copies a file to its destination.
     Copy {
-        /// The file.
+        /// The path of the source file.
         src: String,
-        /// Its place.
+        /// The destination path.
         dest: String,
-        /// Octal permissions as written.
+        /// The permissions of the destination file, as an octal string.
         mode: Option<String>,
     },
-    /// `!PeekLog`
+    /// Records the current size of an external log.
     PeekLog(String),
-    /// `!SplitText`
+    /// Splits a file into one file per section.
     SplitText {
-        /// The text.
+        /// The path of the file to split.
         src: String,
-        /// Regular expression.
+        /// The regex that matches a section header and captures the section name.
         section: String,
-        /// Regular expression.
+        /// The regex that every section name must match.
         validate: Option<String>,
-        /// Pattern.
+        /// The glob pattern for the destination paths.
         dest: String,
-        /// Octal permissions as written.
+        /// The permissions of the destination files, as an octal string.
         mode: Option<String>,
     },
-    /// `!CleanFiles`
+    /// Removes matching files that are not in a keep list.
     CleanFiles {
-        /// Pattern.
+        /// The glob pattern for the files to remove.
         pattern: String,
-        /// A file.
+        /// The path of a file that lists the names to keep.
         keep_list: String,
     },
-    /// `!Condition`
+    /// Runs commands only if a directory has changed.
     Condition {
-        /// Folders.
+        /// The directories to check for changes.
         dirs_changed: Vec<String>,
-        /// None of them is a condition.
+        /// The commands to run. Conditions cannot be nested.
         commands: Vec<Command>,
     },
 }
 
 impl Recipe {
-    /// Reads a render file. Errors: all that is wrong with it, unknown names in commands too.
+    /// Loads a render file. The error lists all problems, including unknown placeholders in commands.
     pub fn load(path: &Path) -> Result<Recipe, Problems> {
         let mut document = Document::read(path);
         let names = document.part("templates", &Kind::Map(KeyRule::Any, &Kind::Text));
@@ -259,7 +259,7 @@ impl Recipe {
         document.decode(&FILE)
     }
 
-    /// The commands for a role that is here, or is gone.
+    /// Returns the commands for applying the role, or for removing it if `is_removal` is true.
     pub fn commands(&self, removes: bool) -> &[Command] {
         match &self.on_remove {
             Some(commands) if removes => commands,
@@ -269,7 +269,7 @@ impl Recipe {
 }
 
 impl Command {
-    /// Errors: what is wrong, beyond the table.
+    /// Checks the parts of a command that the schema cannot validate, such as placeholders and patterns.
     fn check(&self, templates: &[&str]) -> Result<(), String> {
         let files: BTreeMap<&str, &str> = templates.iter().map(|name| (*name, "/")).collect();
         self.step(&Names {
@@ -279,12 +279,13 @@ impl Command {
         .map(drop)
     }
 
-    /// The command with names replaced. Errors: a name that is not there, a wrong pattern or permission.
+    /// Converts the command into an executable step by expanding its placeholders. Fails on an unknown
+    /// placeholder, an invalid pattern or invalid permissions.
     pub fn step(&self, names: &Names<'_>) -> Result<Step, String> {
         let own = |text: &String| names.expand(text);
         let all = |words: &Vec<String>| words.iter().map(own).collect::<Result<_, _>>();
         let mode = |text: &Option<String>| text.as_deref().map(mode).transpose();
-        // What a name stands for has no special signs in a pattern.
+        // Placeholder values are escaped, so that they match literally in a glob pattern.
         let pattern = |text: &String| Pattern::parse(&names.replace(text, quoted)?);
         let regex =
             |text: &str| Regex::new(text).map_err(|e| format!("invalid regular expression {text:?}: {e}"));
@@ -336,16 +337,16 @@ impl Command {
     }
 }
 
-/// What names in commands stand for.
+/// The values of the placeholders in the commands of a render file.
 pub struct Names<'a> {
-    /// `{{ role }}`
+    /// The value of `{{ role }}`.
     pub role: &'a str,
-    /// `{{ files.NAME }}`
+    /// The values of `{{ files.NAME }}`, by name.
     pub files: &'a BTreeMap<&'a str, &'a str>,
 }
 
 impl Names<'_> {
-    /// Replaces names in a text. Errors: there is no such name; which there are.
+    /// Expands the placeholders in `text`. The error for an unknown name lists the available names.
     pub fn expand(&self, text: &str) -> Result<String, String> {
         self.replace(text, |value| value.to_string())
     }
@@ -362,7 +363,7 @@ impl Names<'_> {
     }
 }
 
-/// Permissions as people write them, always octal: `644`, `0644`, `0o644`.
+/// Parses file permissions. They are always octal, whether written as `644`, `0644` or `0o644`.
 pub fn mode(text: &str) -> Result<u32, String> {
     let digits = text.trim_start_matches("0o");
     let is_octal = !digits.is_empty() && digits.bytes().all(|b| (b'0'..=b'7').contains(&b));

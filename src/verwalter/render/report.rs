@@ -1,4 +1,4 @@
-//! What a rendering has written, for the daemon, which looks whether it stays so.
+//! The report of the files that a render wrote. The daemon uses it to detect drift.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -8,24 +8,24 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::commands::changes;
 
-/// A file as the rendering left it.
+/// The state of a target file at the end of a render.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// Absolute.
+    /// The absolute path of the file.
     pub path: PathBuf,
-    /// Of the content.
+    /// The digest of the file contents.
     #[serde(default)]
     pub digest: String,
-    /// Permissions.
+    /// The permission bits of the file.
     #[serde(default)]
     pub mode: u32,
-    /// When it is changed, the role is rendered once more.
+    /// True if the role is rendered again when this file is modified externally.
     #[serde(default)]
     pub corrects: bool,
 }
 
 impl Written {
-    /// Not looked at yet.
+    /// Creates an entry for `path` without reading the file. The digest and the mode are left empty.
     pub fn new(path: impl AsRef<Path>) -> Written {
         let path = path.as_ref();
         Written {
@@ -36,7 +36,7 @@ impl Written {
         }
     }
 
-    /// What it is now. Errors: it is gone, or cannot be read.
+    /// Returns a copy with the file's current digest and mode. Fails if the file is missing or unreadable.
     pub fn now(&self) -> io::Result<Written> {
         let mode = std::fs::metadata(&self.path)?.permissions().mode() & 0o7777;
         Ok(Written {
@@ -47,7 +47,8 @@ impl Written {
     }
 }
 
-/// Prints the files as they are now, each once: later commands may have changed or removed them.
+/// Prints the current state of each file once, as JSON. The files are read here because later commands may
+/// have changed or removed them.
 pub fn print(mut written: Vec<Written>) -> io::Result<()> {
     written.sort_by(|a, b| (&a.path, !a.corrects).cmp(&(&b.path, !b.corrects)));
     written.dedup_by(|a, b| a.path == b.path);

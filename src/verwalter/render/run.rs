@@ -1,4 +1,4 @@
-//! The part that changes the machine: texts are written, commands run, and all of it is logged.
+//! Applies a role to the node: writes the rendered templates, runs the commands and logs each step.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,30 +17,30 @@ use crate::verwalter::logs::external::Folders;
 use crate::verwalter::logs::marker::{Marker, Pointer};
 use crate::verwalter::logs::{Logs, Stream, Text};
 
-/// Where everything is noted.
+/// The state of one render of a role while its commands run.
 pub struct Session<'a> {
-    /// What is rendered.
+    /// The variables and arguments of this render.
     pub input: &'a Input,
-    /// The logs.
+    /// The deployment logs.
     pub logs: &'a Logs,
-    /// That of the role.
+    /// The open log file of the role.
     pub text: Text,
-    /// Logs of others.
+    /// The directories of external logs that `!PeekLog` may read.
     pub folders: Folders,
-    /// Runs programs.
     pub runner: Runner,
-    /// What the program that failed printed last.
+    /// The last output of the program that failed.
     pub output: String,
-    /// Files that were put in their places.
+    /// The target files that have been written so far.
     pub written: Vec<Written>,
-    /// What folders of conditions were before the first command of the render file.
+    /// The digests of the `!Condition` directories before the first command of the current render file.
     pub before: BTreeMap<String, Option<String>>,
     /// Whether the current command is inside a `!Condition`.
     pub is_in_condition: bool,
 }
 
 impl Session<'_> {
-    /// Writes the texts where the commands expect them. Errors: exit code 81; nothing was run.
+    /// Writes the rendered templates to the paths at which the commands read them. Errors have exit code 81,
+    /// and no command has run yet.
     pub fn write(&mut self, jobs: &[Job]) -> Result<(), Refusal> {
         for text in jobs.iter().flat_map(|job| &job.texts) {
             let arrow = format!("{:?} -> {:?}", text.source, text.path);
@@ -63,7 +63,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Runs the commands of all render files until one fails. Errors: exit code 20.
+    /// Runs the commands of all render files and stops at the first failure. Errors have exit code 20.
     pub fn run(&mut self, jobs: &[Job]) -> Result<(), Refusal> {
         for job in jobs {
             self.mark(&Marker::ActionStart(job.file.clone()));
@@ -89,7 +89,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Errors: a folder cannot be read.
+    /// Records the digests of all `!Condition` directories in `job`. Fails if a directory cannot be read.
     fn remember_folders(&mut self, job: &Job) -> Result<(), String> {
         self.before.clear();
         for step in &job.steps {
@@ -155,7 +155,7 @@ impl Session<'_> {
         let text = fs::read_to_string(src).map_err(|e| format!("{src}: {e}"))?;
         let sections = files::split(&text, section, validate).map_err(|e| format!("{src}: {e}"))?;
         if sections.is_empty() && !self.input.removes {
-            // More often a mistake than a wish.
+            // A file without sections is more often a mistake than a request to remove all files.
             self.note("No sections found; the existing files are left unchanged");
             return Ok(());
         }
@@ -199,8 +199,9 @@ impl Session<'_> {
         done
     }
 
-    /// Returns the daemons that lithos should hold after a boot, separated by commas. A conditional
-    /// `lithos_switch` gets none, because it may not run after the boot to release them.
+    /// Returns the comma-separated daemons that lithos should not start after a boot until they are released.
+    /// A `lithos_switch` inside a `!Condition` gets an empty list, because it may not run after the boot to
+    /// release them.
     fn once_daemons(&self) -> String {
         let daemons = self
             .input
@@ -216,7 +217,7 @@ impl Session<'_> {
         names.join(",")
     }
 
-    /// Notes how long a log of others is. That it cannot be is no failure of the role.
+    /// Records the current size of an external log. A failure is logged, but does not fail the role.
     fn peek(&mut self, name: &str) {
         let size = match self.folders.open(name) {
             Ok(file) => file.metadata().map(|m| m.len()),
@@ -246,7 +247,8 @@ impl Session<'_> {
         self.log(&format!("{line}\n"));
     }
 
-    /// What cannot be logged stops nothing. Nor shall the commands fail because they cannot write there.
+    /// Appends `text` to the role's log. After a write error, all further output is discarded, so that
+    /// commands do not fail when they write to the log.
     fn log(&mut self, text: &str) {
         if let Err(e) = self.text.write(text) {
             lost(&e);
@@ -268,7 +270,7 @@ fn warn(written: io::Result<()>) {
     }
 }
 
-/// Says that something is missing in the logs.
+/// Prints a warning that the deployment logs cannot be written.
 pub fn lost(e: &io::Error) {
     crate::cli::output::complain(&format!(
         "warning: cannot write the deployment logs: {e}; rendering continues, but check free space and \
@@ -276,7 +278,7 @@ pub fn lost(e: &io::Error) {
     ));
 }
 
-/// The folders around it are ours alone, and new.
+/// Writes a rendered template. The parent directories are new and private to this process.
 fn write_text(path: &Path, text: &str) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         fs::DirBuilder::new().mode(0o700).recursive(true).create(folder)?;
@@ -285,7 +287,7 @@ fn write_text(path: &Path, text: &str) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))
 }
 
-/// Of a folder; `None`: it is not there.
+/// Returns the digest of a directory, or `None` if the directory does not exist.
 fn digest(folder: &str) -> Result<Option<String>, String> {
     changes::folder(Path::new(folder)).map_err(|e| format!("{folder}: {e}"))
 }

@@ -1,4 +1,4 @@
-//! Files of a tree that people and tools edit, without what editors and version control leave there.
+//! Lists the files in a directory tree, skipping hidden files and editor backups.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -7,24 +7,24 @@ use std::path::{Path, PathBuf};
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// Deepest nesting of directories.
+/// The maximum nesting depth of directories.
 pub const MAX_DEPTH: usize = 32;
-/// Most files and directories.
+/// The maximum number of files and directories in a tree.
 pub const MAX_FILES: usize = 100_000;
 
-/// What a tree holds. Paths are relative to its top; the order depends on the names alone: of each directory
-/// first its files.
+/// The contents of a directory tree. Paths are relative to the root. Entries are sorted by name, with the
+/// files of each directory before its subdirectories.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Regular files and links.
+    /// Regular files and symlinks.
     pub files: Vec<PathBuf>,
-    /// All directories, the top as an empty path. Links to directories are none.
+    /// All directories, with the root as an empty path. Symlinks to directories are not included.
     pub dirs: Vec<PathBuf>,
-    /// Directories that could not be looked at, and why.
+    /// Directories that could not be listed, each with the reason.
     pub problems: Vec<(PathBuf, String)>,
 }
 
-/// Lists a tree, without names that begin with `.`, end with `~` or `.bak`, or stand between two `#`.
+/// Lists a directory tree. Skips names that start with `.`, end with `~` or `.bak`, or are enclosed in `#`.
 pub fn list(root: &Root) -> Found {
     let mut found = Found::default();
     let mut waiting = vec![PathBuf::new()];
@@ -43,7 +43,7 @@ pub fn list(root: &Root) -> Found {
     found
 }
 
-/// Adds the files of one directory to `files` and returns its directories, both sorted.
+/// Appends the files in `dir` to `files` and returns its subdirectories, both sorted by name.
 fn subdirectories(root: &Root, dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<Vec<PathBuf>> {
     let mut entries = root.read_dir(dir)?;
     entries.retain(|entry| !is_ignored(&entry.name));
@@ -59,7 +59,7 @@ fn subdirectories(root: &Root, dir: &Path, files: &mut Vec<PathBuf>) -> std::io:
     Ok(dirs)
 }
 
-/// True for hidden files, and for copies that editors make.
+/// Returns true for hidden files and for the backup and autosave files of editors.
 pub fn is_ignored(name: &OsStr) -> bool {
     let name = name.as_bytes();
     let between = name.starts_with(b"#") && name.ends_with(b"#");

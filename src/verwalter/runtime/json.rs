@@ -1,4 +1,4 @@
-//! JSON, with a remark where its parser would silently drop a value.
+//! Parses JSON metadata and warns about duplicate keys, which `serde_json` would drop silently.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +6,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-/// The remark is about the first key that stands twice. Remark and errors: `LINE:COLUMN: what`.
+/// Parses JSON and returns a warning for the first duplicate key. Warnings and errors have the form
+/// `LINE:COLUMN: message`.
 pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), String> {
     let value = serde_json::from_str(text).map_err(place)?;
     Ok((value, serde_json::from_str::<UniqueKeys>(text).err().map(place)))
@@ -20,7 +21,7 @@ fn place(error: serde_json::Error) -> String {
     format!("{}:{}: {what}", error.line(), error.column())
 }
 
-/// Any value in which no object has a key twice.
+/// A type that deserializes from any JSON value and fails if an object has a duplicate key.
 struct UniqueKeys;
 
 impl<'de> Deserialize<'de> for UniqueKeys {
@@ -29,7 +30,7 @@ impl<'de> Deserialize<'de> for UniqueKeys {
     }
 }
 
-/// Values that have nothing inside.
+/// Implements the visitor methods for scalar values, which cannot contain keys.
 macro_rules! scalars {
     ($($visit:ident($($kind:ty)?)),*) => {
         $(fn $visit<E: Error>(self $(, _: $kind)?) -> Result<Self, E> {

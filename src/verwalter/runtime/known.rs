@@ -1,5 +1,7 @@
-//! What was read last: it stays in force while it cannot be read. A mistake in a file, or a deployment that
-//! replaces a directory, must not look like the end of an application.
+//! A cache of the last successfully read runtime metadata, which stays active while files are unreadable.
+//!
+//! A syntax error, or a deployment that replaces a directory, must not look like the removal of an
+//! application.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,27 +12,28 @@ use serde_json::{Map, Value};
 
 use crate::sys::fs::replace;
 
-/// A directory that is missing for so long has been removed, ms.
+/// The time for which a directory must be missing before it counts as removed.
 pub const REMOVED: u64 = 30_000;
 
-/// The tree and where it came from.
+/// The runtime metadata tree and the directories that it was read from.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Known {
-    /// Nested objects.
+    /// The metadata as nested objects, keyed by path component.
     pub tree: Map<String, Value>,
-    /// Directories with files in them, keys with `/` between them; since when one is missing, ms since the epoch.
+    /// The directories that contain files, by slash-separated key path. For a missing directory, the value is
+    /// the time of its disappearance in milliseconds since the Unix epoch.
     dirs: BTreeMap<String, Option<u64>>,
 }
 
 impl Known {
-    /// A tree of which nothing else is known.
+    /// Creates a cache from a metadata tree, without any directory information.
     pub fn of(tree: Map<String, Value>) -> Known {
         let dirs = BTreeMap::new();
         Known { tree, dirs }
     }
 
-    /// The value of a file, or of all below a directory.
+    /// Returns the value of the file or directory at the key path `keys`.
     pub fn get(&self, keys: &[String]) -> Option<&Value> {
         let (last, parents) = keys.split_last()?;
         let mut here = &self.tree;
@@ -40,13 +43,13 @@ impl Known {
         here.get(last)
     }
 
-    /// Whether files were read where these keys would stand.
+    /// Returns true if the parent directory of `keys` is known to contain files.
     pub(super) fn is_place_of(&self, keys: &[String]) -> bool {
         let dir = keys.split_last().map(|(_, parents)| parents.join("/"));
         dir.is_some_and(|dir| self.dirs.contains_key(&dir))
     }
 
-    /// There is a file.
+    /// Marks all ancestor directories of the file at `keys` as present.
     pub(super) fn hold(&mut self, keys: &[String]) {
         for end in 0..keys.len() {
             let dir = keys.get(..end).unwrap_or_default().join("/");
@@ -54,15 +57,15 @@ impl Known {
         }
     }
 
-    /// There is a directory that cannot be read.
+    /// Marks the unreadable directory at `keys` and its previously known subdirectories as present.
     pub(super) fn hold_all(&mut self, before: &Known, keys: &[String]) {
         let dir = keys.join("/");
         let below = before.dirs.keys().filter(|name| is_below(name, &dir));
         self.dirs.extend(below.map(|name| (name.clone(), None)));
     }
 
-    /// Goes through the directories that had files before and have none now. Returns a line for each that counts
-    /// all the same.
+    /// Keeps the previous metadata of directories whose files disappeared less than `REMOVAL_DELAY_MS` ago.
+    /// Returns a message for each such directory.
     pub(super) fn miss(&mut self, before: &Known, now: u64) -> Vec<String> {
         let mut said = Vec::new();
         let mut done: Vec<&str> = Vec::new();
@@ -97,7 +100,8 @@ impl Known {
         said
     }
 
-    /// What is on the disk; nothing if there is no such file. Errors, one line: it cannot be used.
+    /// Loads the cache from disk. Returns an empty cache if the file does not exist, and a one-line error if
+    /// the file is unusable.
     pub fn load(path: &Path) -> Result<Known, String> {
         let known = match std::fs::read(path) {
             Ok(text) => serde_json::from_slice(&text).map_err(io::Error::from),
@@ -108,7 +112,8 @@ impl Known {
                  needed unless this repeats", path.display()))
     }
 
-    /// Replaces what is on the disk. Metadata may hold secrets. Errors, one line.
+    /// Replaces the cache file on disk. Only the owner can read the file, because metadata may contain
+    /// secrets. The error is a one-line message.
     pub fn store(&self, path: &Path) -> Result<(), String> {
         let text = serde_json::to_vec(self).map_err(io::Error::from);
         let stored = text.and_then(|text| replace(path, &text, 0o600));
@@ -122,18 +127,18 @@ impl Known {
     }
 }
 
-/// Where it is kept below the storage directory.
+/// Returns the path of the cache file in the storage directory.
 pub fn path(storage: &Path) -> PathBuf {
     storage.join("runtime.json")
 }
 
-/// Whether a directory is another one or below it.
+/// Returns true if `dir` is `ancestor` or one of its descendants.
 fn is_below(dir: &str, above: &str) -> bool {
     let rest = dir.strip_prefix(above);
     above.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// What is not an object in the way is replaced by one.
+/// Inserts `value` at the key path `keys`. Intermediate values that are not objects are replaced by objects.
 pub(super) fn insert(tree: &mut Map<String, Value>, keys: &[String], value: Value) {
     let Some((last, parents)) = keys.split_last() else {
         return;

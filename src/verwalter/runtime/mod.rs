@@ -1,8 +1,9 @@
-//! Runtime metadata: what build tools write about the versions they have made, for the scheduler.
+//! Runtime metadata: the descriptions of application versions that build tools write for the scheduler.
 //!
-//! Every file below `runtime/` is a value in one tree of nested objects, by its path:
-//! `shop/v1.5/daemons.yaml` is `daemons` in `v1.5` in `shop`. What cannot be read is named, and keeps the value
-//! that was [known] before. Read in the scheduler's process, which has limits of time and memory.
+//! The files under `runtime/` form one tree of nested objects, keyed by path. For example,
+//! `shop/v1.5/daemons.yaml` becomes `daemons` in `v1.5` in `shop`. An unreadable file is reported and keeps
+//! its cached value. The metadata is read in the scheduler's worker process, which has time and memory
+//! limits.
 
 pub mod files;
 mod json;
@@ -20,8 +21,8 @@ use self::known::Known;
 use crate::config::guard::MAX_SIZE;
 use crate::sys::path::Root;
 
-/// Endings of file names that are no part of the key, with the reader of such a file. Of a directory `.d` is
-/// dropped, too.
+/// The supported file extensions and their parsers. These extensions are stripped from keys, as is the `.d`
+/// suffix of a directory.
 const FORMATS: &[(&str, Reader)] = &[
     (".yaml", yaml::read_with_remark),
     (".yml", yaml::read_with_remark),
@@ -29,24 +30,26 @@ const FORMATS: &[(&str, Reader)] = &[
     (".txt", text),
 ];
 
-/// The value of a file and a remark about it, or where (`LINE:COLUMN: `, if known) and what is wrong.
+/// A parser that returns the value of a file and an optional warning. Errors start with `LINE:COLUMN: ` if
+/// the position is known.
 type Reader = fn(&str) -> Result<(Value, Option<String>), String>;
 
-/// The metadata and what is missing in it.
+/// The result of reading the runtime metadata, including any errors and warnings.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Runtime {
-    /// What to remember of it: the tree is in there.
+    /// The metadata tree, in the form that is cached for the next scan.
     pub known: Known,
-    /// One line for each file or directory that cannot be read: `runtime/FILE:LINE:COLUMN: what`.
+    /// One message for each unreadable file or directory, in the form `runtime/FILE:LINE:COLUMN: message`.
     pub problems: Vec<String>,
-    /// One line for each file that is read, though perhaps not as it is meant.
+    /// One warning for each file that was parsed, but possibly not as its author intended.
     pub remarks: Vec<String>,
-    /// The keys of the problems that were never read here: their content is unknown.
+    /// The key paths of unreadable files that have no cached value on this node, so that their content is
+    /// unknown.
     pub unread: Vec<Vec<String>>,
 }
 
-/// Opens the directory `runtime` of a configuration directory; `None` if there is none. Errors: it is there, but
-/// cannot be entered, or it is a link that leads nowhere.
+/// Opens the `runtime` subdirectory of a configuration directory. Returns `None` if it does not exist. Fails
+/// if it is inaccessible or is a dangling symlink.
 pub fn open(config: &Path) -> io::Result<Option<Root>> {
     let path = config.join("runtime");
     match Root::open(&path) {
@@ -55,8 +58,11 @@ pub fn open(config: &Path) -> io::Result<Option<Root>> {
     }
 }
 
-/// Reads everything below the directory of [`open`]. Links that lead out of it are not followed. What cannot be
-/// read has the value of `before`, and so has what is missing since a short time; `now`: ms since the epoch.
+/// Reads all metadata under the directory returned by [`open`]. Symlinks that leave the directory are not
+/// followed.
+///
+/// Unreadable files and recently removed directories keep their values from `previous`. `now` is in
+/// milliseconds since the Unix epoch.
 pub fn read(root: &io::Result<Option<Root>>, before: &Known, now: u64) -> Runtime {
     let mut runtime = Runtime::default();
     let (root, found) = match root {
@@ -106,7 +112,7 @@ pub fn read(root: &io::Result<Option<Root>>, before: &Known, now: u64) -> Runtim
                 runtime.lose(before, path, " the file is empty (write {} if that is intended)");
             }
             Ok(value) => known::insert(&mut runtime.known.tree, &keys, value),
-            // A link to a directory, or removed since it was listed.
+            // The path is a symlink to a directory, or the file was removed after it was listed.
             Err(e) if e.is_empty() => {}
             Err(e) => runtime.lose(before, path, &e),
         }
@@ -117,7 +123,7 @@ pub fn read(root: &io::Result<Option<Root>>, before: &Known, now: u64) -> Runtim
 }
 
 impl Runtime {
-    /// Something cannot be read.
+    /// Reports `path` as unreadable and keeps its previous value, if there is one.
     fn lose(&mut self, before: &Known, path: &Path, why: &str) {
         let kept = match self.keep(before, &keys(path)) {
             true => "; the previous content stays active",
@@ -127,7 +133,7 @@ impl Runtime {
         self.problems.push(format!("runtime{slash}{path}:{why}{kept}"));
     }
 
-    /// Gives keys the value that they had before. Whether there was one.
+    /// Restores the previous value at `keys`. Returns true if there was such a value.
     fn keep(&mut self, before: &Known, keys: &[String]) -> bool {
         if keys.is_empty() && !before.tree.is_empty() {
             self.known.tree.clone_from(&before.tree);
@@ -136,8 +142,8 @@ impl Runtime {
         let value = before.get(keys);
         match value {
             Some(value) => known::insert(&mut self.known.tree, keys, value.clone()),
-            // A new file beside others concerns no role yet; a version may have come while this machine was
-            // off.
+            // A new file in a known directory does not affect any role yet. Files of a version are an
+            // exception, because the version may have been added while this node was down.
             None if before.is_place_of(keys) && !keys.iter().any(|key| is_version(key)) => {}
             None => self.unread.push(keys.to_vec()),
         }
@@ -145,7 +151,8 @@ impl Runtime {
     }
 }
 
-/// Whether a key is that of a version, as the toolbox sees it: `v` and a digit.
+/// Returns true if `key` names a version. As in the Lua toolbox, a version name starts with `v` followed by a
+/// digit.
 pub fn is_version(key: &str) -> bool {
     let digit = key.strip_prefix('v').and_then(|rest| rest.chars().next());
     digit.is_some_and(|first| first.is_ascii_digit())
@@ -157,7 +164,7 @@ fn reader(path: &Path) -> Option<Reader> {
     found.map(|(_, reader)| *reader)
 }
 
-/// The text of a file. An empty error: there is no such file.
+/// Reads a metadata file as text. An empty error message means that the file does not exist.
 fn content(root: &Root, path: &Path) -> Result<String, String> {
     let file = match root.open_read(path) {
         Ok(file) => file,
@@ -174,7 +181,7 @@ fn content(root: &Root, path: &Path) -> Result<String, String> {
             MAX_SIZE >> 10
         ));
     }
-    // Tools on Windows begin files with a mark.
+    // Some Windows tools start files with a byte order mark.
     if bytes.starts_with(b"\xef\xbb\xbf") {
         bytes.drain(..3);
     }
@@ -198,7 +205,7 @@ fn missing(root: &Root, path: &Path) -> Result<String, String> {
     }
 }
 
-/// The components of a path without their endings.
+/// Converts a path to metadata keys by stripping the extension from each component.
 fn keys(path: &Path) -> Vec<String> {
     let endings = || FORMATS.iter().map(|(ending, _)| *ending).chain([".d"]);
     path.iter()
@@ -210,7 +217,7 @@ fn keys(path: &Path) -> Vec<String> {
         .collect()
 }
 
-/// The remark about a key that an object has twice.
+/// Formats the warning for a duplicate key in an object.
 fn twice(key: &str) -> String {
     format!("duplicate key {key:?}; the last value is used")
 }

@@ -1,5 +1,5 @@
-//! All metadata together has a limit. Where it is exceeded, files of the application with the most are left
-//! out.
+//! Enforces the limit on the total size of runtime metadata. If the limit is exceeded, files of the largest
+//! applications are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -10,27 +10,28 @@ use super::known::Known;
 use crate::config::guard::MAX_SIZE;
 use crate::sys::path::Root;
 
-/// Most bytes of all files together.
+/// The maximum combined size of all metadata files.
 pub const MAX_TOTAL: u64 = 32 << 20;
 
-/// Files for which there is no room.
+/// The metadata files that are skipped because they exceed the total size limit.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Shortage<'a> {
-    /// Their paths.
+    /// The paths of the skipped files.
     pub files: BTreeSet<&'a Path>,
-    /// A line for each application that has some.
+    /// One message for each application that has skipped files.
     pub problems: Vec<String>,
 }
 
-/// What an application has.
+/// The metadata files of one application and their total size.
 #[derive(Default)]
 struct Application<'a> {
     size: u64,
-    /// First what was read before, then by age; with their sizes.
+    /// Tuples of (is new, modification time, path, size). Previously read files sort first, then older files.
     files: BTreeSet<(bool, i64, &'a Path, u64)>,
 }
 
-/// Applications get their room from the smallest to the largest, each for its old files first.
+/// Selects the files to skip. The size budget is allocated to applications from the smallest to the largest,
+/// and to the oldest files of each application first.
 pub fn shortage<'a>(root: &Root, paths: &[&'a Path], before: &Known) -> Shortage<'a> {
     let mut all: BTreeMap<&OsStr, Application> = BTreeMap::new();
     for path in paths {

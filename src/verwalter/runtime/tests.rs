@@ -1,4 +1,4 @@
-//! Values and paths as the original gives them to schedulers, and what it hides.
+//! Tests that runtime metadata has the same values, key paths and ignored files as in the original verwalter.
 
 use super::*;
 use crate::sys::fs::tests::Temp;
@@ -195,7 +195,7 @@ fn what_cannot_be_read_stays_as_it_was() {
         assert_eq!(broken.unread.len(), 0);
         before = broken.known;
     }
-    // New from the start.
+    // New files that were never valid have no cached value.
     fs::write(t.0.join("shop/notes.yaml"), "[").unwrap();
     fs::write(t.0.join("shop/v2.yaml"), "[").unwrap();
     let new = read_after(&t, &before, 0);
@@ -205,13 +205,13 @@ fn what_cannot_be_read_stays_as_it_was() {
     );
     fs::remove_file(t.0.join("shop/notes.yaml")).unwrap();
     fs::remove_file(t.0.join("shop/v2.yaml")).unwrap();
-    // Another machine has never read it.
+    // A node without a cache has never read these files.
     let fresh = read_after(&t, &Known::default(), 0);
     assert_eq!(
         fresh.unread,
         [["shop", "v1"].to_vec(), ["shop", "v1", "more"].to_vec()]
     );
-    // The directory itself.
+    // The `runtime` directory itself is unreadable.
     let closed = read(&Err(io::ErrorKind::PermissionDenied.into()), &good.known, 0);
     assert_eq!((closed.known, closed.problems.len()), (good.known, 1));
     let unknown = read(&Err(io::ErrorKind::PermissionDenied.into()), &Known::default(), 0);
@@ -244,7 +244,7 @@ fn a_directory_is_removed_when_it_was_missing_for_a_while() {
         json!({"shop": {"v1": 1}, "site": {"v1": 1}})
     );
     assert_eq!(removed.problems.len(), 0);
-    // It was replaced, and everything was. A single file counts at once.
+    // A single removed file takes effect immediately. Removing the whole tree is delayed.
     fs::remove_file(t.0.join("shop/v1.yaml")).unwrap();
     fs::write(t.0.join("shop/v3.yaml"), "3").unwrap();
     let replaced = read_after(&t, &removed.known, 40_000);
@@ -346,8 +346,8 @@ fn corpus_of_the_fuzzer() {
 }
 
 proptest::proptest! {
-    /// The reader has places that it takes for impossible: a panic here is a file that would end the
-    /// scheduler's process.
+    /// The YAML parser has code paths that it assumes to be unreachable. A panic here means that a metadata
+    /// file could crash the scheduler process.
     #[test]
     fn no_text_is_a_panic(text in "[-a:?#&*!|>'\"%@`{}\\[\\], \n\t~.<=0x]{0,40}") {
         let _ = yaml::read(&text);

@@ -1,7 +1,8 @@
-//! YAML 1.2 as build tools write it, to JSON values.
+//! Converts YAML 1.2, as written by build tools, to JSON values.
 //!
-//! Size, depth and number of values have the limits of all YAML ([`crate::config::guard`]), with aliases
-//! expanded. The guard itself stands before another reader, whose dialect it enforces.
+//! The limits of [`crate::config::guard`] on size, depth and number of values apply after aliases are
+//! expanded. The guard itself is not used here, because it enforces the YAML dialect of the configuration
+//! parser.
 
 use std::collections::HashMap;
 
@@ -12,19 +13,19 @@ use yaml_rust2::scanner::{Marker, TScalarStyle};
 use crate::config::guard::{MAX_DEPTH, MAX_NODES};
 use crate::verwalter::schedule::canonical;
 
-/// Bytes of text that count as one value.
+/// The number of string bytes that count as one value towards `MAX_NODES`.
 const TEXT: usize = 64;
 
-/// Only the value, for tests and fuzzing.
+/// Parses YAML and discards the warning. Used for tests and fuzzing.
 #[cfg(any(test, feature = "internals"))]
 pub fn read(text: &str) -> Result<Value, String> {
     read_with_remark(text).map(|(value, _)| value)
 }
 
-/// The first document; nothing at all is null. The remark is about the first key that stands twice: YAML forbids that, but such files
-/// are in use.
+/// Parses the first YAML document. Empty input yields null.
 ///
-/// Remark and errors: `LINE:COLUMN: what`.
+/// Also returns a warning for the first duplicate key. YAML forbids duplicate keys, but such files exist in
+/// practice. Warnings and errors have the form `LINE:COLUMN: message`.
 pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), String> {
     let mut remark = None;
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
@@ -46,28 +47,28 @@ fn place(at: &Marker, what: &str) -> String {
     format!("{}:{}: {}", at.line(), at.col() + 1, what.replace('\n', " "))
 }
 
-/// A list or mapping that has begun.
+/// A YAML sequence or mapping whose end has not been parsed yet.
 struct Open {
     anchor: usize,
-    /// Values within, see [`Builder::add`].
+    /// The total weight of the values inside this collection, counted towards `MAX_NODES`.
     weight: usize,
     items: Items,
 }
 
 enum Items {
     List(Vec<Value>),
-    /// With the key whose value comes next.
+    /// The entries so far, and the key that is waiting for its value.
     Mapping(Map<String, Value>, Option<String>),
 }
 
 #[derive(Default)]
 struct Builder {
     open: Vec<Open>,
-    /// Values that aliases stand for, with their weight.
+    /// The anchored values and their weights, by anchor ID.
     anchors: HashMap<usize, (Value, usize)>,
-    /// Weight of everything so far, aliases expanded.
+    /// The weight of all values parsed so far, with aliases expanded.
     total: usize,
-    /// The key that was just read is there already.
+    /// The key that was just parsed, if the mapping already contains it.
     twice: Option<String>,
     result: Value,
 }
@@ -77,7 +78,7 @@ impl Builder {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let weight = 1 + text.len() / TEXT;
-                // Keys become texts anyway: `TRUE` and `Null` are found as they are written.
+                // Keys always become strings, so keep the spelling of keywords such as `TRUE` and `Null`.
                 let is_word = ["True", "TRUE", "False", "FALSE", "Null", "NULL"].contains(&&*text);
                 let value = match is_word && self.awaits_key() {
                     true => Value::String(text),
@@ -89,7 +90,7 @@ impl Builder {
                 let found = self.anchors.get(&anchor);
                 let (_, weight) = found
                     .ok_or("the alias refers to a value that contains it; remove the circular reference")?;
-                // Before it is copied.
+                // Check the limit before copying the anchored value.
                 self.count(*weight)?;
                 let (value, weight) = self.anchors.get(&anchor).cloned().unwrap_or_default();
                 self.put(value, weight)
@@ -133,7 +134,7 @@ impl Builder {
             Items::List(items) => Value::Array(items),
             Items::Mapping(items, _) => Value::Object(items),
         };
-        // What is within has been counted.
+        // The items of the collection have already been counted.
         self.count(1)?;
         self.remember(&value, open.weight + 1, open.anchor);
         self.put(value, open.weight + 1)
@@ -162,7 +163,7 @@ impl Builder {
         }
     }
 
-    /// Puts a value where the next one belongs.
+    /// Adds `value` to the innermost open collection, or makes it the result if no collection is open.
     fn put(&mut self, value: Value, weight: usize) -> Result<(), String> {
         let Some(open) = self.open.last_mut() else {
             self.result = value;
@@ -192,7 +193,7 @@ fn key_text(value: Value) -> Result<String, String> {
     }
 }
 
-/// Whatever has quotes, a block sign or a tag is a text.
+/// Converts a YAML scalar to JSON. Quoted, block and tagged scalars are always strings.
 fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     if style != TScalarStyle::Plain || tag.is_some() {
         return Ok(Value::String(text));
@@ -205,7 +206,7 @@ fn scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value,
     }
 }
 
-/// `None`: no number.
+/// Parses a YAML number. Returns `None` if `text` is not a number.
 fn number(text: &str) -> Result<Option<Value>, String> {
     let unsigned = text.trim_start_matches(['-', '+', '.']);
     if matches!(unsigned, "inf" | "Inf" | "INF" | "nan" | "NaN" | "NAN") && text.contains('.') {

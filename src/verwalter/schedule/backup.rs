@@ -1,5 +1,7 @@
-//! Older copies of the schedule beside the last one: `hourly-20310405T06.json.gz`, `daily-20310405.json.gz`,
-//! `weekly-2031w13.json.gz`, all UTC. The leader can bring one of them into force again.
+//! Hourly, daily and weekly backups of the schedule, which the leader can restore.
+//!
+//! Backups are stored next to the saved schedule, under UTC names such as `hourly-20310405T06.json.gz`,
+//! `daily-20310405.json.gz` and `weekly-2031w13.json.gz`.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -12,15 +14,15 @@ use super::{disk, Schedule, MAX_SIZE};
 use crate::sys::calendar::Date;
 use crate::sys::fs::replace;
 
-/// End of every name.
+/// The file name suffix of every backup.
 const ENDING: &str = ".json.gz";
-/// Beginnings, with how many are kept.
+/// The name prefix of each backup series, and the number of backups to retain in that series.
 const KINDS: [(&str, usize); 3] = [("hourly-", 36), ("daily-", 14), ("weekly-", 12)];
 
-/// Keeps a copy for this hour, day and week, unless there is one, and removes what is too old. Costs one look
-/// at the directory when nothing is to be done.
+/// Creates any missing backups for the current hour, day and week, and removes expired ones. If no backup is
+/// missing, this only lists the directory once.
 ///
-/// Errors, one line for the status: the disk is full or broken.
+/// Fails with a one-line status message if a backup cannot be written.
 pub fn keep(storage: &Path, schedule: &Schedule, now: Date) -> Result<(), String> {
     let dir = directory(storage);
     let there = names(storage);
@@ -54,14 +56,15 @@ pub fn keep(storage: &Path, schedule: &Schedule, now: Date) -> Result<(), String
             .filter(|name| name.starts_with(kind))
             .collect();
         for name in old.iter().take(old.len().saturating_sub(count)) {
-            // One that cannot be removed now is tried again with the next one.
+            // If the removal fails, it is retried when the next backup is created.
             let _ = std::fs::remove_file(dir.join(format!("{name}{ENDING}")));
         }
     }
     Ok(())
 }
 
-/// Names of all backups without their ending, sorted: of each kind the oldest first.
+/// Returns the sorted names of all backups without their suffix. Within each series, the oldest backup comes
+/// first.
 pub fn names(storage: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory(storage))
         .into_iter()
@@ -76,13 +79,14 @@ pub fn names(storage: &Path) -> Vec<String> {
     names
 }
 
-/// The file of a backup, a gzipped envelope; `None` for what cannot be the name of one.
+/// Returns the path of a backup, which is a gzipped schedule envelope. Returns `None` if `name` is not a
+/// valid backup name.
 pub fn path(storage: &Path, name: &str) -> Option<PathBuf> {
     let valid = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     valid.then(|| directory(storage).join(format!("{name}{ENDING}")))
 }
 
-/// A backup. Errors: there is none of this name, or it is broken.
+/// Reads the backup called `name`. Fails if it is missing or corrupt.
 pub fn read(storage: &Path, name: &str) -> Result<Schedule, String> {
     let file = path(storage, name).and_then(|path| std::fs::File::open(path).ok());
     let file = file.ok_or("no such schedule backup; `verwalter diff list` lists them")?;
@@ -106,7 +110,8 @@ fn day(now: Date) -> String {
     format!("{:04}{:02}{:02}", now.year, now.month, now.day)
 }
 
-/// Weeks of a year begin with its first Monday; the days before are week 0 (`%W` of strftime(3)).
+/// Formats the year and the week number, like `%W` in strftime(3). Week 1 starts on the first Monday, and
+/// earlier days are in week 0.
 fn week(now: Date) -> String {
     let first = Date {
         month: 1,
@@ -114,7 +119,7 @@ fn week(now: Date) -> String {
         ..now
     };
     let day_of_year = (now.to_seconds() - first.to_seconds()) / 86_400;
-    // 1970 began with a Thursday.
+    // 1 January 1970 was a Thursday.
     let since_monday = (now.to_seconds().div_euclid(86_400) + 3).rem_euclid(7);
     format!("{:04}w{:02}", now.year, (day_of_year + 7 - since_monday) / 7)
 }

@@ -1,10 +1,12 @@
-//! The one text of a JSON value, over which schedules are hashed.
+//! Canonical JSON serialization, which is the input to schedule hashes.
 //!
-//! Compact, the keys of every object sorted by their bytes, in texts only `"`, `\` and control characters
-//! escaped. Numbers written without fraction and exponent stay whole up to 64 bits. All others are 64-bit
-//! floats, written with the fewest digits that read back as the same float: from 1e-6 to below 1e21 as
-//! decimal fractions with at least one digit after the point (`1.0`, `-0.0`, `10000000000000000.0`),
-//! otherwise with an exponent (`1e21`, `1.5e-7`).
+//! The output is compact, and object keys are sorted bytewise. Strings escape only `"`, `\` and control
+//! characters.
+//!
+//! Numbers without a fraction or exponent stay integers if they fit in 64 bits. All other numbers are 64-bit
+//! floats, written with the fewest digits that round-trip. Floats from 1e-6 up to but excluding 1e21 use
+//! decimal notation with at least one fractional digit (`1.0`, `-0.0`, `10000000000000000.0`). Other floats
+//! use an exponent (`1e21`, `1.5e-7`).
 
 use std::io;
 
@@ -12,21 +14,22 @@ use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use sha1::{Digest, Sha1};
 
-/// Digits before the point of the largest number that is written without an exponent.
+/// The maximum number of digits before the decimal point in a float that is written without an exponent.
 const MOST_DIGITS: i32 = 21;
-/// Zeros after the point of the smallest one.
+/// The maximum number of leading zeros after the decimal point in a float that is written without an
+/// exponent.
 const MOST_ZEROS: i32 = 5;
 
-/// SHA-1 of such a text, 40 hexadecimal digits in lower case.
+/// Returns the SHA-1 hash of canonical JSON as 40 lowercase hexadecimal digits.
 pub fn hash(text: &str) -> String {
     let digest = Sha1::digest(text.as_bytes());
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The text. Infinite floats and those that are no number are null; JSON has none.
+/// Serializes `value` as canonical JSON. Infinity and NaN become null, because JSON cannot represent them.
 pub fn text(value: &impl Serialize) -> String {
     let mut out = Vec::new();
-    // Fails for writers and maps that fail, of which there are none.
+    // Serialization fails only if the writer or a map fails, which cannot happen here.
     let _ = value.serialize(&mut Serializer::with_formatter(&mut out, Canonical));
     String::from_utf8(out).unwrap_or_default()
 }
@@ -39,9 +42,9 @@ impl Formatter for Canonical {
     }
 }
 
-/// A finite float.
+/// Formats a finite float in canonical form.
 pub fn float(value: f64) -> String {
-    // Rust writes the shortest digits here: `-1.25e-7`.
+    // `{:e}` produces the shortest digits that round-trip, such as `-1.25e-7`.
     let shortest = format!("{value:e}");
     let (mantissa, exponent) = shortest.split_once('e').unwrap_or((&shortest, "0"));
     let (sign, mantissa) = match mantissa.strip_prefix('-') {
@@ -49,7 +52,7 @@ pub fn float(value: f64) -> String {
         None => ("", mantissa),
     };
     let digits = mantissa.replace('.', "");
-    // Where the point stands, counted from the first digit.
+    // The position of the decimal point, counted from the first digit.
     let point = exponent.parse::<i32>().unwrap_or(0).saturating_add(1);
     if !(-MOST_ZEROS..=MOST_DIGITS).contains(&point) {
         return shortest;

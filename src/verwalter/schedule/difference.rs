@@ -1,4 +1,4 @@
-//! What a schedule changes: for each machine and role, in words and as JSON.
+//! Computes the differences between two schedules for each node and role, and formats them as text or JSON.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -8,43 +8,44 @@ use serde_json::{Map, Value};
 
 use crate::verwalter::roles;
 
-/// What happens to a role of a machine.
+/// The kind of change to a role on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum What {
-    /// It comes to this machine.
+    /// The role is added to the node.
     Added,
-    /// It leaves it.
+    /// The role is removed from the node.
     Removed,
-    /// It has other variables.
+    /// The role stays on the node, but its variables change.
     Changed,
 }
 
-/// A variable with both values; `null` where there is none.
+/// The old and the new value of a changed variable. A missing value is `null`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Variable {
-    /// `daemons.web.instances`
+    /// The dotted path of the variable, such as `daemons.web.instances`.
     pub name: String,
-    /// In the schedule that is in force.
+    /// The value in the active schedule.
     pub before: Value,
-    /// In the new one.
+    /// The value in the new schedule.
     pub after: Value,
 }
 
-/// A role of a machine that would be rendered differently.
+/// A role on a node that a new schedule would render differently.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Change {
-    /// Machine.
+    /// The hostname of the node.
     pub node: String,
-    /// Role.
+    /// The name of the role.
     pub role: String,
-    /// What happens to it.
+    /// The kind of change: added, removed or changed.
     pub what: What,
-    /// Those that are not the same.
+    /// The variables whose values differ between the two schedules.
     pub variables: Vec<Variable>,
 }
 
-/// All differences, by machine and role. Variables are those that the templates see.
+/// Returns all differences between two schedules, sorted by node and role. Variables are compared after
+/// merging, as templates see them.
 pub fn changes(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<Change> {
     let nodes = |data: &Map<String, Value>| -> BTreeSet<String> {
         let nodes = data.get("nodes").and_then(Value::as_object);
@@ -76,7 +77,7 @@ pub fn changes(before: &Map<String, Value>, after: &Map<String, Value>) -> Vec<C
     changes
 }
 
-/// The first value that is not the same in two schedules.
+/// Returns the first value that differs between two schedules.
 pub fn first(before: &Map<String, Value>, after: &Map<String, Value>) -> Option<Variable> {
     let mut found = Vec::new();
     compare("schedule.", before, after, &mut found);
@@ -103,7 +104,8 @@ fn compare(parent: &str, before: &Map<String, Value>, after: &Map<String, Value>
     }
 }
 
-/// For people: a line for each role, and one for each variable of those that stay.
+/// Formats changes for display, with one line per role and one line per changed variable. The variables of
+/// removed roles are omitted.
 pub fn text(changes: &[Change]) -> String {
     let mut text = String::new();
     for change in changes {
@@ -125,7 +127,8 @@ pub fn text(changes: &[Change]) -> String {
     text
 }
 
-/// Names may come from any program, and a terminal obeys control characters.
+/// Replaces control characters with `?`. Names can come from any program, and a terminal would interpret
+/// control characters.
 pub fn plain(name: &str) -> String {
     name.chars()
         .map(|c| if c.is_control() { '?' } else { c })

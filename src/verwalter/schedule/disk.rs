@@ -1,4 +1,4 @@
-//! The copy of the last schedule on the disk: what a cluster begins with after all its machines were down.
+//! Stores the latest schedule on disk, so that a cluster can resume from it after all nodes were down.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,20 +8,20 @@ use std::path::{Path, PathBuf};
 use super::{Schedule, MAX_SIZE};
 use crate::sys::fs::replace;
 
-/// Name in the directory `schedule` of the storage.
+/// The name of the saved schedule in the `schedule` subdirectory of the storage directory.
 pub const NAME: &str = "schedule.json";
-/// Schedules have the variables of templates, passwords among them: no other user reads them.
+/// Owner-only permissions, because the template variables in a schedule may include passwords.
 pub(super) const MODE: u32 = 0o600;
 
-/// Where the schedule is kept below the storage directory.
+/// Returns the path of the saved schedule in the storage directory.
 pub fn path(storage: &Path) -> PathBuf {
     storage.join("schedule").join(NAME)
 }
 
-/// Replaces the copy, with the directory `schedule` made if it is missing. After a crash at any moment, or an
-/// error, the old copy or the new one is there.
+/// Saves the schedule atomically, and creates the `schedule` directory if necessary. After a crash or an
+/// error, either the old or the new file is intact.
 ///
-/// Errors, one line for the status: the disk is full or broken, the directory belongs to others.
+/// Fails with a one-line status message if the disk is full or faulty, or if the directory is not writable.
 pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
     let path = path(storage);
     let written = match path.parent().map(std::fs::create_dir) {
@@ -37,13 +37,15 @@ pub fn store(storage: &Path, schedule: &Schedule) -> Result<(), String> {
     })
 }
 
-/// Takes the schedule and its backups away from other users of the machine: former releases let them read.
+/// Makes the saved schedule and its backups unreadable for other users. Earlier releases created them
+/// readable.
 ///
-/// Errors, one line: a file belongs to another user.
+/// Fails with a one-line message if a file belongs to another user.
 pub fn close(storage: &Path) -> Result<(), String> {
     let directory = path(storage).with_file_name("");
     for entry in std::fs::read_dir(&directory).into_iter().flatten().flatten() {
-        // Of the entry itself: a link has no mode of its own, and what it leads to is not ours.
+        // Do not follow symlinks. A symlink has no mode of its own, and its target does not belong to
+        // verwalter.
         let open = entry
             .metadata()
             .is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o077 != 0);
@@ -60,9 +62,9 @@ pub fn close(storage: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the copy; `None` if there is none yet.
+/// Loads the saved schedule, or returns `None` if there is none yet.
 ///
-/// Errors, one line: it cannot be read, or is not whole ([`Schedule::read`]).
+/// Fails with a one-line message if the file is unreadable or [`Schedule::read`] rejects it.
 pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
     let path = path(storage);
     let explain = |e: &dyn std::fmt::Display| {
@@ -74,7 +76,7 @@ pub fn load(storage: &Path) -> Result<Option<Schedule>, String> {
     };
     let read = File::open(&path).and_then(|file| {
         let mut bytes = Vec::new();
-        // One more than allowed, so that it is refused.
+        // Read one byte more than the limit, so that an oversized file is rejected.
         file.take(MAX_SIZE as u64 + 1).read_to_end(&mut bytes)?;
         Ok(bytes)
     });
@@ -140,13 +142,13 @@ mod tests {
         );
     }
 
-    /// `RLIMIT_FSIZE` stands for a full disk: what is written ends with an error in the middle.
+    /// `RLIMIT_FSIZE` simulates a full disk by making the write fail partway.
     #[test]
     fn without_room_the_old_copy_stays() {
         crate::sys::fs::tests::isolated(module_path!(), "without_room_the_old_copy_stays", || {
             let t = Temp::new();
             store(&t.0, &schedule(1)).unwrap();
-            // Blocked, so that the write fails instead.
+            // Block SIGXFSZ, so that the write fails instead of killing the process.
             let _signals = crate::sys::poll::Signals::new(&[libc::SIGXFSZ]).unwrap();
             nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_FSIZE, 50, 50).unwrap();
             let error = store(&t.0, &schedule(2)).unwrap_err();

@@ -1,6 +1,6 @@
-//! A schedule: what the scheduler decided for the whole cluster, with its origin.
+//! The schedule, which is the scheduler's decision for the whole cluster, and its origin.
 //!
-//! What comes from a peer or from the disk is only used after [`Schedule::read`] has found it whole.
+//! A schedule from a peer or from disk is used only after [`Schedule::read`] has verified it.
 
 pub mod backup;
 pub mod canonical;
@@ -14,33 +14,34 @@ use serde_json::{Map, Value};
 
 use crate::cluster::MachineId;
 
-/// Largest schedule with its envelope, bytes.
+/// The maximum size of a serialized schedule, including its envelope.
 pub const MAX_SIZE: usize = 10 << 20;
-/// Most values in a schedule: each of them takes some 50 bytes of memory, whatever its text takes.
+/// The maximum number of JSON values in a schedule. Each value takes about 50 bytes of memory, regardless of
+/// its serialized size.
 pub const MAX_VALUES: usize = 1 << 20;
 
-/// What identifies a schedule in packets.
+/// The identity of a schedule, as sent in cluster packets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// When the leader began to compute it, ms since the epoch.
+    /// The time at which the leader started computing the schedule, in milliseconds since the Unix epoch.
     pub timestamp: u64,
-    /// SHA-1 of its data, 40 hexadecimal digits.
+    /// The SHA-1 hash of the schedule data, as 40 hexadecimal digits.
     pub hash: String,
-    /// The leader that computed it.
+    /// The leader that computed the schedule.
     pub origin: MachineId,
 }
 
-/// A schedule with its envelope. Its hash is that of its data.
+/// A cluster schedule with its stamp. The hash in the stamp always matches the data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule {
     stamp: Stamp,
     data: Map<String, Value>,
-    /// The data as [`canonical`] text. Writing megabytes takes longer than a heartbeat may be late, and several
-    /// need it.
+    /// The data as [`canonical`] JSON. It is cached because several callers need it, and serializing
+    /// megabytes would delay heartbeats too much.
     text: String,
 }
 
-/// The envelope as it is sent and stored.
+/// The format in which a schedule is sent and stored.
 #[derive(Deserialize)]
 struct Envelope {
     timestamp: u64,
@@ -50,7 +51,8 @@ struct Envelope {
 }
 
 impl Schedule {
-    /// What the leader `origin` has computed in the run that began at `timestamp` (ms since the epoch).
+    /// Creates a schedule from the result of a scheduler run on the leader `origin`. `timestamp` is the start
+    /// of the run, in milliseconds since the Unix epoch.
     pub fn new(data: Map<String, Value>, timestamp: u64, origin: MachineId) -> Schedule {
         let text = canonical::text(&data);
         Schedule {
@@ -64,10 +66,11 @@ impl Schedule {
         }
     }
 
-    /// Reads an envelope, of any layout, and checks that the data has the hash it claims.
+    /// Parses a schedule envelope with any JSON formatting, and verifies that the data matches the declared
+    /// hash.
     ///
-    /// Errors, one line without the name of the source: larger than [`MAX_SIZE`], more than [`MAX_VALUES`],
-    /// nested deeper than 128, no JSON of this shape, another hash.
+    /// Fails if the input exceeds `MAX_SCHEDULE_BYTES` or `MAX_SCHEDULE_VALUES`, is nested deeper than 128
+    /// levels, is malformed or has the wrong hash. The error is one line and does not name the source.
     pub fn read(bytes: &[u8]) -> Result<Schedule, String> {
         if bytes.len() > MAX_SIZE {
             return Err(format!(
@@ -94,22 +97,23 @@ impl Schedule {
         Ok(schedule)
     }
 
-    /// Its identity.
+    /// Returns the timestamp, hash and origin that identify the schedule.
     pub fn stamp(&self) -> &Stamp {
         &self.stamp
     }
 
-    /// What the scheduler has returned.
+    /// Returns the data that the scheduler produced.
     pub fn data(&self) -> &Map<String, Value> {
         &self.data
     }
 
-    /// The same as JSON.
+    /// Returns the schedule data as canonical JSON.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The envelope as it is sent to peers: compact, keys sorted.
+    /// Serializes the schedule with its envelope for sending to peers. The JSON is compact, and the keys of
+    /// the data are sorted.
     pub fn to_json(&self) -> String {
         let Stamp {
             timestamp,
@@ -121,8 +125,8 @@ impl Schedule {
     }
 }
 
-/// How many values a JSON text has at most. Each but the first of its list or object follows a comma, the first one a
-/// bracket.
+/// Returns an upper bound on the number of values in a JSON document, without parsing it. The first value of
+/// an array or object follows an opening bracket, and every other value follows a comma.
 pub fn values(text: &[u8]) -> usize {
     let (mut count, mut is_text, mut is_escaped) = (0, false, false);
     for byte in text {
@@ -137,7 +141,7 @@ pub fn values(text: &[u8]) -> usize {
     count
 }
 
-/// Enough of a text to recognize it.
+/// Truncates an untrusted hash for use in an error message.
 fn shorten(text: &str) -> String {
     text.chars().take(40).collect()
 }

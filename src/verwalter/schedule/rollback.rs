@@ -1,4 +1,4 @@
-//! The way back to an earlier schedule, which must not lead forward again at once.
+//! Adjusts an earlier schedule for a rollback, so that the scheduler does not immediately roll forward again.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,20 @@ use serde_json::{json, Map, Value};
 
 use super::rollout::{self, RolloutState};
 
-/// Where it has what must not run twice: `{"ROLE/DAEMON": {on, at, …}}`.
+/// The schedule key of the daemons that must never run twice: `{"ROLE/DAEMON": {on, at, …}}`.
 const ONCE: &str = "once";
 
 /// The key of the daemons that are pinned to the nodes with their data: `{"ROLE/DAEMON": {at, idle}}`.
 const PINNED: &str = "pinned";
 /// The key of the finished rollouts that a crash loop can still roll back.
 const WATCHED: &str = "watched";
-/// Where it has the machines that operators have drained.
+/// The schedule key of the nodes that operators have drained.
 const DRAINED: &str = "drained";
 
-/// The data of an earlier schedule as it comes into force again in place of the present one. Each role whose version
-/// changes with it has the present one as `failed`: schedulers with the toolbox try such a version only when an
-/// operator asks for it.
+/// Returns the data of the `earlier` schedule, adjusted to replace the `active` schedule.
+///
+/// For each role whose version changes, the active version is marked as `failed`. Schedulers that use the
+/// toolbox retry a failed version only at an operator's request.
 pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<String, Value> {
     let mut data = earlier.clone();
     for (role, restored) in RolloutState::all(earlier) {
@@ -36,7 +37,7 @@ pub fn data(earlier: &Map<String, Value>, present: &Map<String, Value>) -> Map<S
         }
     }
     start_nothing_twice(&mut data, present);
-    // Whoever works on a machine does so still.
+    // Drained nodes stay drained, because their maintenance may still be in progress.
     keep_present(&mut data, present, DRAINED);
     keep_present(&mut data, present, WATCHED);
     data
@@ -65,8 +66,10 @@ fn keep_present(data: &mut Map<String, Value>, present: &Map<String, Value>, key
     }
 }
 
-/// Leaves what must not run twice only where it is told to run now. The scheduler moves it, when it has ended there.
-/// A pinned daemon is treated the same way, because its earlier node does not have its current data.
+/// Keeps `once` daemons only on the nodes where the active schedule runs them. The scheduler moves such a
+/// daemon after it has exited there.
+///
+/// Pinned daemons are treated the same way, because their earlier nodes do not have the current data.
 fn start_nothing_twice(data: &mut Map<String, Value>, present: &Map<String, Value>) {
     let all = [data.get(ONCE), present.get(ONCE), present.get(PINNED)]
         .into_iter()
@@ -124,11 +127,11 @@ mod tests {
         assert_eq!(back(at("v1"), at("v2")), without("v1", "v2"));
         assert_eq!(back(at("v1"), halfway.clone()), without("v1", "v2"));
         assert_eq!(back(halfway.clone(), at("v3")), without("v1", "v3"));
-        // Another role was meant.
+        // The rollback was meant for a different role, so this role is unchanged.
         assert_eq!(back(at("v1"), at("v1")), at("v1"));
         assert_eq!(back(at("v1"), without("v1", "v2")), without("v1", "v2"));
         assert_eq!(back(halfway.clone(), halfway.clone()), halfway);
-        // And forward again.
+        // Restoring the newer schedule undoes the rollback.
         assert_eq!(back(at("v2"), without("v1", "v2")), without("v2", "v1"));
         let plain = json!({"n": 1}).as_object().cloned().unwrap();
         assert_eq!(data_of(&plain, &plain), plain);

@@ -14,7 +14,7 @@ use crate::carrier::lines::Upgrade;
 /// The schedule key of the rollout states, by role.
 pub const KEY: &str = "upgrades";
 
-/// Values by node name.
+/// A map that is keyed by node name.
 type ByNode<T> = BTreeMap<String, T>;
 
 /// The rollout state of one role. Times are milliseconds since the epoch, on the leader's clock.
@@ -31,40 +31,42 @@ pub struct RolloutState {
     /// A version that was rolled back and is not retried automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// Why `failed` was rolled back. For display only.
+    /// The reason why `failed` was rolled back. For display only.
     #[serde(rename = "why", skip_serializing_if = "Option::is_none")]
     pub failure_reason: Option<String>,
-    /// Nodes that became unreachable after receiving `failed`. It is retried once when they are all up again.
+    /// Nodes that became unreachable after receiving the `failed` version. That version is retried once when
+    /// they are all up again.
     #[serde(rename = "missing", skip_serializing_if = "Option::is_none")]
     pub unreachable_nodes: Option<Vec<String>>,
-    /// Why the rollout is not advancing. For display only.
+    /// The reason why the rollout is not advancing. For display only.
     #[serde(rename = "waits", skip_serializing_if = "Option::is_none")]
     pub wait_reason: Option<String>,
-    /// The nodes that have `to`, each with its error count from before the update.
+    /// The nodes that have received version `to`, each with its error count from before the update.
     #[serde(
         rename = "done",
         deserialize_with = "by_node",
         skip_serializing_if = "ByNode::is_empty"
     )]
     pub updated_nodes: ByNode<Number>,
-    /// When each node received `to`.
+    /// The time at which each node received version `to`.
     #[serde(
         rename = "at",
         deserialize_with = "by_node",
         skip_serializing_if = "ByNode::is_empty"
     )]
     pub updated_at: ByNode<Number>,
-    /// When the most recent node received `to`, or 0 before the first one.
+    /// The time at which the most recent node received version `to`, or 0 before the first node.
     #[serde(rename = "since", skip_serializing_if = "Option::is_none")]
     pub last_update_at: Option<Number>,
-    /// Since when all instances have been ready on each updated node.
+    /// For each updated node, the time since which all its instances have been ready.
     #[serde(
         rename = "well",
         deserialize_with = "by_node",
         skip_serializing_if = "ByNode::is_empty"
     )]
     pub ready_since: ByNode<Number>,
-    /// Since when each updated node has been unreachable or has had more errors than before.
+    /// For each failing updated node, the time since which it has been unreachable or has had more errors
+    /// than before.
     #[serde(
         rename = "failing",
         deserialize_with = "by_node",
@@ -78,10 +80,10 @@ pub struct RolloutState {
         skip_serializing_if = "ByNode::is_empty"
     )]
     pub superseded_nodes: ByNode<SupersededVersion>,
-    /// Whether this rollout is the automatic retry described at `unreachable_nodes`.
+    /// True if this rollout is the automatic retry after `unreachable_nodes` came up again.
     #[serde(rename = "again", skip_serializing_if = "std::ops::Not::not")]
     pub is_retry: bool,
-    /// The leader, if it has no runtime file for `to`.
+    /// The name of the leader, if the leader has no runtime metadata for version `to`.
     #[serde(rename = "lacking", skip_serializing_if = "Option::is_none")]
     pub leader_without_version: Option<String>,
     /// Fields of a newer release or of a custom scheduler.
@@ -89,7 +91,7 @@ pub struct RolloutState {
     pub unknown_fields: Map<String, Value>,
 }
 
-/// The version that a node received from a rollout that a newer one has superseded.
+/// The version that a node received during a rollout that was later superseded.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SupersededVersion {
     /// The name of the version.
@@ -98,7 +100,7 @@ pub struct SupersededVersion {
     pub errors: Number,
 }
 
-/// Decodes a map. Lua encodes an empty table as an empty array.
+/// Deserializes a map by node name. Also accepts an empty array, which is how Lua encodes an empty table.
 fn by_node<'de, D: Deserializer<'de>, T: DeserializeOwned>(input: D) -> Result<ByNode<T>, D::Error> {
     match Value::deserialize(input)? {
         Value::Array(items) if items.is_empty() => Ok(ByNode::new()),
@@ -130,7 +132,7 @@ impl RolloutState {
         })
     }
 
-    /// The part that image distribution needs and sends to `verwalter_ctl deploy`.
+    /// Converts the state into the summary that image distribution uses and sends to `verwalter_ctl deploy`.
     pub fn into_summary(self) -> Upgrade {
         Upgrade {
             from: self.from,

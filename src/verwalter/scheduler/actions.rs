@@ -1,43 +1,43 @@
-//! What operators have asked for and the scheduler has not seen yet, and which of it makes the scheduler
-//! fail.
+//! Queues operator actions for the scheduler, and isolates the actions that make it fail.
 //!
-//! Normally a run is given all of it. When such a run fails, the next one is given nothing: if that fails,
-//! too, the script itself is broken, and everything waits for a better one. Otherwise each action is tried
-//! alone, the oldest first, and one that fails again is set aside. So the schedule goes on for all others,
-//! and actions that only fail together (the second needs what the first has made) succeed one after the
-//! other.
+//! Normally a run receives all pending actions. If that run fails, the next run receives none. If that run
+//! also fails, the scheduler itself is broken, and all actions wait until it is fixed. Otherwise each action
+//! is tried alone, oldest first, and an action that fails again is rejected.
+//!
+//! A bad action therefore cannot block scheduling. Actions that fail only in combination, for example because
+//! the second depends on the result of the first, succeed one after the other.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
 
-/// Most actions that can wait.
+/// The maximum number of pending actions.
 pub const MAX_PENDING: usize = 1000;
-/// Actions set aside that are remembered.
+/// The maximum number of rejected actions that are retained.
 pub const MAX_ASIDE: usize = 100;
-/// Failed runs after which an action is set aside.
+/// The number of failed runs after which an action is rejected.
 const TRIES: u32 = 2;
 
-/// An action that made the scheduler fail.
+/// An operator action that was rejected because it made the scheduler fail.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Aside {
-    /// Its number.
+    /// The ID that was assigned when the action was queued.
     pub id: u64,
-    /// What was asked for.
+    /// The action as the operator submitted it.
     pub action: Value,
-    /// What the scheduler said to it.
+    /// The error with which the scheduler failed.
     pub error: String,
 }
 
-/// What the next run is given.
+/// The selection of pending actions that the next scheduler run receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Mode {
-    /// Everything.
+    /// All pending actions.
     #[default]
     Together,
-    /// Nothing.
+    /// No actions, to test whether the scheduler itself is broken.
     Without,
-    /// The oldest.
+    /// Only the oldest action.
     Alone,
 }
 
@@ -47,7 +47,7 @@ struct Pending {
     failures: u32,
 }
 
-/// The actions of a leader, by their numbers.
+/// The leader's queue of operator actions, by ID.
 #[derive(Debug, Default)]
 pub struct Actions {
     pending: BTreeMap<u64, Pending>,
@@ -56,8 +56,8 @@ pub struct Actions {
 }
 
 impl Actions {
-    /// Takes one more and gives it a number: `now` (ms since the epoch) or the next free one. `None`:
-    /// [`MAX_PENDING`] are waiting.
+    /// Queues an action and returns its ID, which is `now` (milliseconds since the Unix epoch) or the next
+    /// free number. Returns `None` if [`MAX_PENDING`] actions are already queued.
     pub fn register(&mut self, action: Value, now: u64) -> Option<u64> {
         if self.pending.len() >= MAX_PENDING {
             return None;
@@ -68,23 +68,23 @@ impl Actions {
         Some(id)
     }
 
-    /// Those that wait.
+    /// Returns the pending actions with their IDs.
     pub fn pending(&self) -> impl Iterator<Item = (u64, &Value)> {
         self.pending.iter().map(|(id, pending)| (*id, &pending.action))
     }
 
-    /// True while this one waits.
+    /// Returns true if the action with this ID is still pending.
     pub fn is_pending(&self, id: u64) -> bool {
         self.pending.contains_key(&id)
     }
 
-    /// The last [`MAX_ASIDE`] that were set aside, the oldest first.
+    /// Returns the most recent `MAX_REJECTED` rejected actions, oldest first.
     #[cfg(any(test, feature = "internals"))]
     pub fn aside(&self) -> impl Iterator<Item = &Aside> {
         self.aside.iter()
     }
 
-    /// What to give to the next run.
+    /// Returns the actions for the next scheduler run.
     pub fn next(&self) -> BTreeMap<u64, Value> {
         let count = match self.mode {
             Mode::Together => usize::MAX,
@@ -95,14 +95,15 @@ impl Actions {
         next.map(|(id, pending)| (*id, pending.action.clone())).collect()
     }
 
-    /// A run with these has succeeded; they are done. True when another run should follow at once.
+    /// Removes the actions in `batch` after a successful run. Returns true if another run should follow
+    /// immediately.
     pub fn succeeded(&mut self, given: &BTreeMap<u64, Value>) -> bool {
         self.pending.retain(|id, _| !given.contains_key(id));
         self.go_on()
     }
 
-    /// A run with these has failed. Returns what was set aside for it, and whether another run should follow
-    /// at once; otherwise the script itself is to blame.
+    /// Records that a run with `batch` failed. Returns the action that was rejected, if any, and whether
+    /// another run should follow immediately. If not, the scheduler itself is broken.
     pub fn failed(&mut self, given: &BTreeMap<u64, Value>, error: &str) -> (Option<Aside>, bool) {
         for id in given.keys() {
             if let Some(pending) = self.pending.get_mut(id) {
@@ -111,7 +112,7 @@ impl Actions {
         }
         match self.mode {
             Mode::Without => (None, false),
-            // One that was not given anything fails as one without.
+            // If the batch was empty, the failure already shows that the scheduler itself is broken.
             Mode::Together => {
                 self.mode = Mode::Without;
                 (None, !given.is_empty())
@@ -126,7 +127,7 @@ impl Actions {
         }
     }
 
-    /// Forgets everything; returns the numbers of those that were waiting.
+    /// Clears the queue and returns the IDs of the actions that were pending.
     pub fn clear(&mut self) -> Vec<u64> {
         let waiting = self.pending.keys().copied().collect();
         *self = Actions::default();
@@ -162,8 +163,8 @@ impl Actions {
 mod tests {
     use super::*;
 
-    /// Runs until nothing is to follow at once; `works` is the script. Returns what each run was given, and
-    /// what was set aside.
+    /// Simulates scheduler runs until no immediate rerun is requested. `succeeds` stands in for the
+    /// scheduler. Returns the action IDs of each run and the rejected IDs.
     fn run(actions: &mut Actions, works: impl Fn(&[u64]) -> bool) -> (Vec<Vec<u64>>, Vec<u64>) {
         let (mut runs, mut aside) = (Vec::new(), Vec::new());
         for _ in 0..100 {

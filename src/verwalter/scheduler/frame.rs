@@ -1,4 +1,5 @@
-//! Messages between the daemon and the scheduler's process: a length, a kind, and a text.
+//! The framing of messages between the daemon and the scheduler worker. Each frame has a length, a kind and a
+//! text payload.
 //!
 //! ```text
 //! u32 length of the rest, little-endian | u8 kind | text
@@ -6,29 +7,30 @@
 
 use std::io;
 
-/// Longest text, bytes: the state with the schedules of some leaders and the runtime metadata.
+/// The maximum payload size. It must fit the scheduler input, which includes the runtime metadata and the
+/// schedules of several leaders.
 pub const MAX_SIZE: usize = 128 << 20;
-/// Bytes before the text.
+/// The size of the length and kind fields that precede the payload.
 const HEAD: usize = 5;
 
-/// What a text is.
+/// The type of a message between the daemon and the scheduler worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// To the process: run with this state, JSON.
+    /// A request to run the scheduler. The payload is the JSON input.
     Run = 1,
-    /// What is missing in the runtime metadata, a line each.
+    /// Errors in the runtime metadata, one per line.
     Problems = 2,
-    /// The runtime metadata, JSON.
+    /// The runtime metadata as JSON.
     Runtime = 3,
-    /// The code is ready to run; no text.
+    /// A confirmation that the code is loaded and ready to run. The payload is empty.
     Loaded = 4,
-    /// The code cannot be used; why.
+    /// A report that the code cannot be used. The payload is the reason.
     Refused = 5,
-    /// Result of a run, JSON.
+    /// The result of a run as JSON.
     Result = 6,
-    /// To the process: tell what a run with this state would change, JSON.
+    /// A request to preview the changes that a run would make. The payload is the JSON input.
     Preview = 7,
-    /// What of the metadata was never read, for [`super::worker::unread`], JSON.
+    /// The key paths of metadata that has never been read on this node, as JSON.
     Unread = 8,
 }
 
@@ -40,17 +42,17 @@ impl Kind {
     }
 }
 
-/// One message.
+/// A message between the daemon and the scheduler worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What the text is.
+    /// The message type, which determines the meaning of `text`.
     pub kind: Kind,
-    /// UTF-8.
+    /// The payload of the message.
     pub text: String,
 }
 
 impl Frame {
-    /// Its bytes. Errors: longer than [`MAX_SIZE`].
+    /// Encodes a message as a frame. Fails if `text` is longer than `MAX_PAYLOAD_BYTES`.
     pub fn encode(kind: Kind, text: &str) -> io::Result<Vec<u8>> {
         let length = u32::try_from(text.len() + 1).ok();
         let Some(length) = length.filter(|_| text.len() <= MAX_SIZE) else {
@@ -67,9 +69,10 @@ impl Frame {
         Ok(bytes)
     }
 
-    /// Takes the first message out of what has been read; `None` while it is not complete.
+    /// Removes the first complete frame from `buffer` and decodes it. Returns `None` if the frame is still
+    /// incomplete.
     ///
-    /// Errors: what no process of ours writes.
+    /// Fails if the frame is malformed.
     pub fn take(read: &mut Vec<u8>) -> io::Result<Option<Frame>> {
         let Some((length, rest)) = read.split_first_chunk::<4>() else {
             return Ok(None);
@@ -95,7 +98,7 @@ impl Frame {
         };
         read.drain(..4 + length);
         if read.is_empty() {
-            // After a large message.
+            // Release the memory that a large message needed.
             read.shrink_to(64 << 10);
         }
         Ok(Some(frame))

@@ -1,43 +1,49 @@
-//! The operators' scheduler: a function in Lua or WebAssembly from the state of the cluster to its schedule.
+//! Runs the operator's scheduler: a Lua or WebAssembly function that computes a schedule from the state of
+//! the cluster.
 //!
-//! It runs in a process of its own ([`worker`]) with limits of time and memory, so that the worst it can do
-//! is to fail. That process reads the files, is kept as long as they stay the same, and sleeps between runs.
-//! The daemon only ever writes to a pipe and reads from one. `timing` decides when to run, [`actions`] what
-//! with.
+//! The scheduler runs in a separate process ([`worker`]) with time and memory limits, so it cannot harm the
+//! daemon. The worker reads the scheduler's files, lives until they change, and sleeps between runs. The
+//! daemon only exchanges messages with it through pipes. The `timing` module decides when to run, and
+//! [`actions`] decides which operator actions a run receives.
 //!
-//! # How a daemon drives it
+//! # Usage in the daemon
 //!
-//! One [`Scheduler`] lives as long as the daemon; until [`Scheduler::lead`]
-//! it only looks whether its files can be used, and has no process. It adds its
-//! descriptors to the loop's poller. In each turn of the loop, wait at most until its
-//! [`deadline`](Scheduler::deadline), then call [`Scheduler::turn`] until it returns `None`. It never waits,
-//! whatever woke the loop. All `now` are ms of one steady clock; the state has its own, of the day.
+//! The daemon keeps one `SchedulerRunner` for its whole lifetime. Until `become_leader` is called, the runner
+//! only checks that the files load, and keeps no worker process. The runner registers its file descriptors
+//! with the event loop's poller.
+//!
+//! In each iteration of the event loop, wait at most until `deadline`, then call `poll` until it returns
+//! `None`. `poll` never blocks, regardless of what woke the loop. All `now` arguments are milliseconds on the
+//! same monotonic clock. The scheduler input carries its own wall-clock time.
 //!
 //! ```no_run
 //! # use std::path::Path;
-//! # use orchestration::verwalter::scheduler::{Event, Limits, Scheduler, State};
-//! # fn state() -> State { todo!() }
-//! # fn wait(_: &orchestration::sys::poller::Poller, _: Option<u64>) -> u64 { 0 }
-//! # fn run(poller: orchestration::sys::poller::Poller) {
-//! let mut scheduler = Scheduler::new(Path::new("/etc/verwalter"), Path::new("/var/lib/verwalter"), Limits::default(), &poller, 3);
+//! # use orchestration::verwalter::scheduler::{SchedulerEvent, SchedulerInput, SchedulerLimits, SchedulerRunner};
+//! # fn input() -> SchedulerInput { todo!() }
+//! # fn wait<P>(_: &P, _: Option<u64>) -> u64 { 0 }
+//! # fn run() {
+//! # let poller = todo!();
+//! let (config, storage) = (Path::new("/etc/verwalter"), Path::new("/var/lib/verwalter"));
+//! let mut scheduler = SchedulerRunner::new(config, storage, SchedulerLimits::default(), &poller, 3);
 //! let mut now = 0;
-//! scheduler.lead(now); // elected, and the parents are collected; `stop` when it is over
+//! // Call this after winning the election and collecting the parent schedules.
+//! scheduler.become_leader(now);
 //! loop {
 //!     now = wait(&poller, scheduler.deadline());
-//!     while let Some(event) = scheduler.turn(now, &mut || state()) {
+//!     while let Some(event) = scheduler.poll(now, &mut || input()) {
 //!         match event {
-//!             // The only parent of the next state; `answers` go to those who wait for an action.
-//!             Event::Scheduled { schedule, answers } => println!("{:?} {answers:?}", schedule.stamp()),
-//!             Event::SetAside(action) => println!("{}: {}", action.id, action.error),
+//!             // `schedule` is the only parent of the next input. `responses` go to the senders of actions.
+//!             SchedulerEvent::Scheduled { schedule, responses } => println!("{:?} {responses:?}", schedule.stamp()),
+//!             SchedulerEvent::ActionRejected(action) => println!("{}: {}", action.id, action.error),
 //!         }
 //!     }
 //! }
 //! # }
 //! ```
 //!
-//! The daemon calls [`Scheduler::peers_changed`] when a peer stops or begins to answer, and
-//! [`Scheduler::register`] for an action. It must leave the children of others alone: the process is waited
-//! for here, by its number.
+//! The daemon calls `peers_changed` when a peer goes up or down, `submit_action` for each operator action,
+//! and `step_down` when it loses leadership. The daemon must not reap arbitrary child processes, because this
+//! module waits for the worker by its PID.
 
 pub mod actions;
 mod frame;
@@ -74,48 +80,49 @@ pub use self::one_shot::OneShot;
 pub use self::state::{Peer, State};
 pub use self::worker::Limits;
 
-/// When the process is killed, ms: this long after [`PATIENCE`] times its limit. Normally the interpreter
-/// stops before, by the processor time it has used, and says where it was.
+/// Extra time before the worker process is killed, in addition to `BUSY_NODE_SLOWDOWN` times its time limit.
+/// Normally the interpreter reaches its CPU time limit first and reports the current source line.
 const GRACE: u64 = 1_000;
-/// How many times longer something takes on a busy machine.
+/// The assumed ratio of wall-clock time to CPU time on a busy node.
 const PATIENCE: u64 = 3;
 
-/// The longest that loading or a run may take, ms.
+/// Returns the wall-clock timeout for loading the scheduler or for one run.
 fn longest(limits: Limits) -> u64 {
     PATIENCE * limits.time.as_millis() as u64 + GRACE
 }
 
-/// The same for messages.
+/// Returns the wall-clock timeout in seconds, for error messages.
 fn seconds(limits: Limits) -> f64 {
     longest(limits) as f64 / 1000.0
 }
 
-/// What the daemon has to know.
+/// An event that the scheduler runner reports to the daemon.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// A run has succeeded.
+    /// A scheduler run succeeded.
     Scheduled {
-        /// The new schedule, with the time of its state. Often its hash is that of the last one.
+        /// The new schedule, with the timestamp of its input. It often has the same hash as the previous
+        /// schedule.
         schedule: Rc<Schedule>,
-        /// The actions that are done, with what the scheduler answers to them.
+        /// The scheduler's response to each completed action, by action ID.
         answers: BTreeMap<u64, Option<Value>>,
     },
-    /// An action made the scheduler fail twice, and will not be tried again.
+    /// An action made the scheduler fail twice and will not be retried.
     SetAside(Aside),
 }
 
-/// Counts since the start, for the status.
+/// Statistics of scheduler runs since the daemon started, for the status report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Runs that gave a schedule.
+    /// The number of runs that produced a schedule.
     pub succeeded: u64,
-    /// Runs that did not.
+    /// The number of runs that failed.
     pub failed: u64,
-    /// Duration of the last run, ms.
+    /// The duration of the last run.
     pub time: u64,
 }
 
-/// A run that has begun.
+/// A scheduler run that is in progress.
 #[derive(Debug)]
 struct Run {
     given: BTreeMap<u64, Value>,
@@ -124,7 +131,7 @@ struct Run {
     begun: u64,
 }
 
-/// See the [module](self).
+/// Loads the operator's scheduler in a worker process and runs it while this node is the leader.
 #[derive(Debug)]
 pub struct Scheduler {
     command: Command,
@@ -132,26 +139,26 @@ pub struct Scheduler {
     poller: Poller,
     token: u64,
     leading: bool,
-    /// The files were read, or are, as they are now.
+    /// True if the current files have been loaded or are being loaded.
     looked: bool,
     watch: Option<Watch>,
     timing: Timing,
     actions: Actions,
-    /// Reads the files, since when.
+    /// The worker that is loading the files, and its start time.
     loading: Option<(Process, u64)>,
-    /// Waits for states or runs one.
+    /// The worker that has loaded the files. It is either idle or executing a run.
     loaded: Option<Process>,
     run: Option<Run>,
-    /// The leader has loaded code that has not finished a run yet.
+    /// True if the leader has loaded code that has not finished a run yet.
     awaits_first_run: bool,
     shown: Shown,
 }
 
 impl Scheduler {
-    /// For the files `scheduler/v1/` and `runtime/` of a configuration directory, an absolute path. Nothing
-    /// is started or read yet. `poller` tells `token` when [`Scheduler::turn`] has something to do.
+    /// Creates a runner for `scheduler/v1/` and `runtime/` in `config`, which must be an absolute path.
+    /// Nothing is started or read yet.
     ///
-    /// What was read of the metadata is remembered below `storage`.
+    /// `poller` reports `token` when `poll` has work to do. The runtime metadata is cached in `storage`.
     pub fn new(config: &Path, storage: &Path, limits: Limits, poller: &Poller, token: u64) -> Scheduler {
         let command = Command::this(config, limits).remembering(storage);
         Scheduler::with_command(command, limits, poller, token)
@@ -176,7 +183,7 @@ impl Scheduler {
         }
     }
 
-    /// From now on this machine schedules: reads the files and runs as soon as they are loaded.
+    /// Starts scheduling on this node. Loads the files and runs the scheduler as soon as they are loaded.
     pub fn lead(&mut self, now: u64) {
         if !self.leading {
             self.leading = true;
@@ -187,8 +194,10 @@ impl Scheduler {
         }
     }
 
-    /// This machine schedules no more: ends the process and forgets input and actions. From then on it only looks
-    /// whether it could. Returns the numbers of the actions that were waiting.
+    /// Stops scheduling on this node. Kills the worker and discards the input and all actions. Afterwards,
+    /// the runner only checks that the files load.
+    ///
+    /// Returns the IDs of the actions that were pending.
     pub fn stop(&mut self) -> Vec<u64> {
         let waiting = self.actions.clear();
         let looked = self.looked && self.loading.is_none() && self.timing.read_at().is_none();
@@ -201,50 +210,50 @@ impl Scheduler {
         waiting
     }
 
-    /// Takes an action of an operator and returns its number, which is `time` (ms since the epoch) or a
-    /// little more. `None`: too many are waiting ([`actions::MAX_PENDING`]).
+    /// Queues an operator action and returns its ID, which is `time` (milliseconds since the Unix epoch) or
+    /// slightly greater. Returns `None` if [`actions::MAX_PENDING`] actions are already queued.
     pub fn register(&mut self, action: Value, now: u64, time: u64) -> Option<u64> {
         let id = self.actions.register(action, time)?;
         self.timing.hurry(now);
         Some(id)
     }
 
-    /// A peer has stopped or begun to answer, or is new or forgotten.
+    /// Requests a run because a peer went up or down, or was added or removed.
     pub fn peers_changed(&mut self, now: u64) {
         if self.leading {
             self.timing.hurry(now);
         }
     }
 
-    /// A machine has put its schedule in force, or has other errors.
+    /// Requests a run because a node applied its schedule or its errors changed.
     pub fn machine_progressed(&mut self, now: u64) {
         if self.leading {
             self.timing.run_soon(now);
         }
     }
 
-    /// The code cannot be loaded, so that this machine can decide nothing.
+    /// Returns true if no scheduler code could be loaded, so that this node cannot schedule.
     pub fn is_refused(&self) -> bool {
         self.loaded.is_none() && self.shown.errors.contains_key(&ErrorSubject::SchedulerLoad)
     }
 
-    /// Whether the files have changed and the errors and the schedule do not reflect that yet.
+    /// Returns true if the files have changed and the errors and the schedule do not reflect the change yet.
     pub fn is_reloading(&self) -> bool {
         !self.looked || self.timing.has_unread_changes() || self.loading.is_some() || self.awaits_first_run
     }
 
-    /// A run has begun and not ended: its result goes on from what was given to it.
+    /// Returns true while a run is in progress. The result of that run is based on the input from its start.
     pub fn is_running(&self) -> bool {
         self.run.is_some()
     }
 
-    /// The actions that wait, and those that were set aside.
+    /// Returns the queue of pending and rejected actions.
     pub fn actions(&self) -> &Actions {
         &self.actions
     }
 
-    /// What is wrong, for the status: `scheduler_load` (the code), `scheduler` (the last run), `runtime`
-    /// (files of the metadata, a line each).
+    /// Returns the errors for the status report: `scheduler_load` for the code, `scheduler` for the last run,
+    /// and `runtime` with one line per metadata file.
     pub fn errors(&self) -> impl Iterator<Item = (ErrorSubject, &str)> {
         self.shown
             .errors
@@ -252,28 +261,29 @@ impl Scheduler {
             .map(|(name, text)| (*name, text.as_str()))
     }
 
-    /// The state that the last run was given, JSON.
+    /// Returns the JSON input of the last run.
     pub fn input(&self) -> Option<&str> {
         self.shown.input.as_deref()
     }
 
-    /// What the last run has printed, and its error.
+    /// Returns the output of the last run, followed by its error if it failed.
     pub fn log(&self) -> &str {
         &self.shown.log
     }
 
-    /// Runs so far.
+    /// Returns statistics of the runs so far.
     pub fn counts(&self) -> Counts {
         self.shown.counts
     }
 
-    /// Since when this machine leads and has not made a schedule, ms as of `now`; `None` after a run that
-    /// did. After some minutes another machine may be luckier.
+    /// Returns the monotonic time in milliseconds since which this leader has not produced a schedule, or
+    /// `None` after a successful run. After a few minutes of failure, another node may have more success as
+    /// the leader.
     pub fn failing_since(&self) -> Option<u64> {
         self.shown.failing
     }
 
-    /// When to call [`Scheduler::turn`] at the latest.
+    /// Returns the latest time at which `poll` must be called.
     pub fn deadline(&self) -> Option<u64> {
         let loading = self
             .loading
@@ -290,13 +300,13 @@ impl Scheduler {
         all.flatten().min()
     }
 
-    /// Does all that can be done now. `state` is called when a run begins. To be called again until it
-    /// returns `None`.
+    /// Performs all pending work without blocking. `state` is called to build the input when a run starts.
+    /// Call this repeatedly until it returns `None`.
     pub fn turn(&mut self, now: u64, state: &mut dyn FnMut() -> State) -> Option<Event> {
         if !self.looked {
             self.load(now);
         }
-        // An error of the watch would only delay what has changed.
+        // An inotify error is ignored, because it only delays the reload.
         if self
             .watch
             .as_mut()
@@ -316,14 +326,14 @@ impl Scheduler {
         if idle && self.timing.run_at().is_some_and(|at| at <= now) {
             match self.loaded {
                 Some(_) => self.begin(now, &state()),
-                // It has crashed or could not be started.
+                // The worker crashed or could not be started.
                 None => self.load(now),
             }
         }
         None
     }
 
-    /// Starts a process that reads the files; the old one stays until that has succeeded.
+    /// Starts a worker that loads the files. The previous worker stays in use until loading succeeds.
     fn load(&mut self, now: u64) {
         self.looked = true;
         self.timing.reading();
@@ -384,7 +394,7 @@ impl Scheduler {
                 self.shown.set(ErrorSubject::Runtime, Some(frame.text));
             }
             Kind::Runtime => self.shown.runtime = frame.text,
-            // One more field of the state, after the last one.
+            // Append an extra field to the scheduler input, directly after the runtime metadata.
             Kind::Unread => {
                 let runtime = &mut self.shown.runtime;
                 runtime.extend([",\"", worker::unread::FIELD, "\":", &frame.text]);
@@ -392,7 +402,8 @@ impl Scheduler {
             Kind::Refused => {
                 self.loading = None;
                 self.shown.set(ErrorSubject::SchedulerLoad, Some(frame.text));
-                // The old code goes on with the new metadata; without any, only other files help.
+                // If the old code is still loaded, run it with the new metadata. Otherwise, wait for the
+                // files to change.
                 match self.loaded {
                     Some(_) => self.timing.hurry(now),
                     None => self.timing.begun(),
@@ -402,10 +413,10 @@ impl Scheduler {
                 let process = self.loading.take().map(|(process, _)| process);
                 self.shown.set(ErrorSubject::SchedulerLoad, None);
                 self.timing.forget_failures();
-                // A machine that does not lead only checks that the code loads.
+                // A follower only checks that the code loads.
                 if self.leading {
                     self.loaded = process;
-                    // A run of the old code is begun again.
+                    // Abandon any run of the old code and start a new run.
                     self.run = None;
                     self.awaits_first_run = true;
                     self.timing.hurry(now);
@@ -423,9 +434,10 @@ impl Scheduler {
         }
     }
 
-    /// Loading has failed in a way that may be gone the next time.
+    /// Handles a load failure that may be transient.
     fn refused(&mut self, now: u64, why: String) {
-        // The files are not to blame, so no change of them will come; and a follower has no run that would try again.
+        // Schedule a retry. The files did not cause the failure, so they will not change, and a follower has
+        // no runs that would trigger a reload.
         self.timing.read_later(now);
         self.loading = None;
         self.shown.set(ErrorSubject::SchedulerLoad, Some(why));

@@ -1,5 +1,5 @@
-//! A process for one question, which ends with the answer: other runs neither wait for it nor fail because of
-//! it.
+//! A worker process that handles a single request and then exits, so that the request cannot delay or break
+//! regular scheduler runs.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -10,20 +10,20 @@ use super::{longest, seconds, Limits};
 use crate::sys::inotify::Watch;
 use crate::sys::poller::Poller;
 
-/// Such a process at work. Dropped, it ends.
+/// A running worker process for a single request. Dropping it kills the process.
 #[derive(Debug)]
 pub struct OneShot {
     process: Process,
-    /// What works there, for messages.
+    /// The name of the code that the worker runs, for error messages.
     name: &'static str,
     limits: Limits,
     begun: u64,
 }
 
 impl OneShot {
-    /// Begins. `poller` tells `token` when there is something to do for [`OneShot::turn`].
+    /// Starts a worker and sends it the request. `poller` reports `token` when `poll` has work to do.
     ///
-    /// Errors: there is no process to be had.
+    /// Fails if the process cannot be started.
     pub(super) fn start(
         command: &Command,
         (poller, token): (&Poller, u64),
@@ -31,7 +31,7 @@ impl OneShot {
         (kind, question): (Kind, &str),
         now: u64,
     ) -> io::Result<OneShot> {
-        // It does not live long enough to see files change.
+        // The worker requires an inotify descriptor, but exits too soon for file changes to matter.
         let watch = Watch::new()?;
         let mut process = Process::start(command, watch.as_fd(), poller, token)?;
         process.send(kind, question)?;
@@ -43,12 +43,13 @@ impl OneShot {
         })
     }
 
-    /// When to call [`OneShot::turn`] at the latest.
+    /// Returns the latest time at which `poll` must be called.
     pub fn deadline(&self) -> u64 {
         self.begun + longest(self.limits)
     }
 
-    /// Does what can be done now; `None` while there is no result. That is JSON, or why there is none.
+    /// Processes the worker's messages without blocking. Returns the JSON result or an error, or `None` if
+    /// the worker has not finished.
     pub fn turn(&mut self, now: u64) -> Option<Result<String, String>> {
         loop {
             return match self.process.next() {

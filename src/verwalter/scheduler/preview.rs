@@ -1,4 +1,4 @@
-//! What an action would change, before an operator requests it.
+//! Previews the changes that an action would cause, before an operator submits it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,11 +10,10 @@ use super::one_shot::OneShot;
 use super::{Scheduler, State};
 
 impl Scheduler {
-    /// Begins to find out what a state with this action would change. The poller of the scheduler tells when
-    /// there is something to do for [`OneShot::turn`], which returns JSON with `changes`, `notes`, `answer` and
-    /// `log`, or why the scheduler fails.
+    /// Starts a worker that computes the changes that `action` would cause in `state`.
     ///
-    /// Errors: there is no process to be had.
+    /// The worker uses the scheduler's poller. Polling the worker yields a JSON object with `changes`,
+    /// `notes`, `answer` and `log`, or the scheduler's error. Fails if the process cannot be started.
     pub fn preview(&self, action: Value, state: &State, now: u64) -> io::Result<OneShot> {
         let actions = BTreeMap::from([(state.now, action)]);
         let text = state.to_json(&actions, &self.shown.runtime);

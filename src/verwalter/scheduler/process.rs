@@ -1,4 +1,4 @@
-//! The daemon's side of the scheduler's process: starting it, messages without waiting, its end.
+//! The daemon's handle to the scheduler worker process: spawning, non-blocking messaging and termination.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,25 +14,26 @@ use crate::sys::poller::{Interest, Poller};
 use crate::sys::process::{pipe, spawn, wait, Child, Start, WaitOptions};
 use crate::verwalter::runtime::known;
 
-/// Bytes read at a time.
+/// The number of bytes requested per read from the worker.
 const PIECE: usize = 64 << 10;
-/// Makes the C library use the same code on all processors of an architecture: with fused multiplication some
-/// functions of `math` differ in the last digit. Names of glibc 2.33 and of older ones.
+/// A glibc tunable that makes math results identical on all CPUs of an architecture. With fused multiply-add,
+/// some `math` functions differ in the last digit. The value lists the feature names of both glibc 2.33 and
+/// older versions.
 const SAME_MATH: &str = "glibc.cpu.hwcaps=-FMA,-FMA4,-AVX2,-FMA_Usable,-FMA4_Usable,-AVX2_Usable";
 
-/// How to start it.
+/// The command line and environment for starting a scheduler worker.
 #[derive(Debug, Clone)]
 pub struct Command {
-    /// The executable.
+    /// The path of the executable.
     pub program: PathBuf,
-    /// With the zeroth argument.
+    /// The arguments, including `argv[0]`.
     pub argv: Vec<OsString>,
-    /// The whole environment.
+    /// The complete environment. Nothing is inherited from the daemon.
     pub env: Vec<(OsString, OsString)>,
 }
 
 impl Command {
-    /// This same executable, even if another one has taken its place on the disk.
+    /// Creates a command that runs the current executable, even if the file on disk has been replaced.
     pub fn this(config: &Path, limits: Limits) -> Command {
         let time = limits.time.as_millis().to_string();
         Command {
@@ -47,34 +48,34 @@ impl Command {
         }
     }
 
-    /// What it reads of the metadata is remembered in this storage directory.
+    /// Makes the worker cache the runtime metadata in the directory `storage`.
     pub fn remembering(mut self, storage: &Path) -> Command {
         self.env.push((KNOWN.into(), known::path(storage).into()));
         self
     }
 }
 
-/// A running process. It is killed when this is dropped.
+/// A running scheduler worker process. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
     input: File,
     output: File,
-    /// On its way to the process; what is before `written` has left.
+    /// Outgoing bytes. The first `written` bytes have already been sent.
     writing: Vec<u8>,
     written: usize,
     reading: Vec<u8>,
     poller: Poller,
     token: u64,
-    /// The poller tells when there is room in the pipe to it.
+    /// True if the worker's input pipe is registered with the poller for writability.
     awaits_room: bool,
-    /// It has been waited for: its number may belong to another.
+    /// True if the process has been reaped, so that its PID may have been reused.
     ended: bool,
 }
 
 impl Process {
-    /// Starts it; `watch` is the inotify descriptor to which it adds the directories it reads. The poller
-    /// tells `token` when [`Process::next`] has something to do.
+    /// Starts a worker. The worker adds the directories that it reads to the inotify descriptor `watch`.
+    /// `poller` reports `token` when `next_message` has work to do.
     pub fn start(
         command: &Command,
         watch: BorrowedFd<'_>,
@@ -112,26 +113,26 @@ impl Process {
         Ok(process)
     }
 
-    /// Its number.
+    /// Returns the PID of the worker.
     #[cfg(test)]
     pub fn pid(&self) -> i32 {
         self.child.pid
     }
 
-    /// Sends a message, as much of it as fits into the pipe now. Errors: it is too long.
+    /// Queues a message and writes as much as fits into the pipe. Fails if the message is too long.
     pub fn send(&mut self, kind: Kind, text: &str) -> io::Result<()> {
         self.writing.drain(..self.written);
         self.written = 0;
         self.writing.extend(Frame::encode(kind, text)?);
-        // An error comes again with the end of the process.
+        // A write error is reported later, when the exit of the worker is detected.
         let _ = self.write();
         Ok(())
     }
 
-    /// Writes and reads what is possible now, and returns the next message. Call it again until there is
-    /// none.
+    /// Performs pending I/O without blocking and returns the next message. Call this repeatedly until it
+    /// returns `None`.
     ///
-    /// Errors: how the process has ended, or that it writes what it should not.
+    /// Fails if the worker has exited or sent a malformed frame.
     pub fn next(&mut self) -> Result<Option<Frame>, String> {
         let written = self.write();
         loop {
@@ -147,7 +148,7 @@ impl Process {
                 Err(e) => return Err(e.to_string()),
             }
         }
-        // Its end is said by the other pipe.
+        // Ignore a broken pipe. The exit of the worker is detected as EOF on its output pipe.
         match written {
             Err(e) if e.kind() != ErrorKind::BrokenPipe => Err(e.to_string()),
             _ => Ok(None),
@@ -166,7 +167,7 @@ impl Process {
                 }
             }
         }
-        // A state can be large.
+        // Free the buffer, because the scheduler input can be large.
         self.writing = Vec::new();
         self.written = 0;
         self.await_room(false)
@@ -180,7 +181,8 @@ impl Process {
         }
     }
 
-    /// How it has ended: it has closed its output, which is the last thing it does.
+    /// Reaps the worker and describes its exit. Called at EOF, because the worker closes its output only when
+    /// it exits.
     fn end(&mut self) -> String {
         let code = self.kill();
         match code.checked_sub(128) {
@@ -193,7 +195,8 @@ impl Process {
         }
     }
 
-    /// Ends it, which changes nothing if it has ended already. Returns its exit code as a shell tells it.
+    /// Kills and reaps the worker, unless it has already been reaped. Returns its exit code, or 128 plus the
+    /// signal number as a shell would.
     fn kill(&mut self) -> u8 {
         if std::mem::replace(&mut self.ended, true) {
             return 0;

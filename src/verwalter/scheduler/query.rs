@@ -1,5 +1,5 @@
-//! Questions to the operators' `query.wasm`, each in a process of its own, which ends with the answer. The loop
-//! goes on meanwhile, as for the scheduler.
+//! Sends queries to the operator's `query.wasm`. Each query runs in its own worker process, so it does not
+//! block the event loop.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::sys::poller::Poller;
 
 pub use super::worker::query::Question;
 
-/// Questions at work. `T`: what each is for.
+/// The `query.wasm` queries that are in progress. `T` is the caller's context for each query.
 #[derive(Debug)]
 pub struct Queries<T> {
     command: Command,
@@ -26,8 +26,8 @@ pub struct Queries<T> {
 }
 
 impl<T> Queries<T> {
-    /// For the module of a configuration directory. `poller` tells `token` when [`Queries::next`] has something
-    /// to do.
+    /// Creates a runner for the `query.wasm` in the configuration directory `config`. `poller` reports
+    /// `token` when `next_response` has work to do.
     pub fn new(config: &Path, limits: Limits, poller: &Poller, token: u64) -> Queries<T> {
         Queries::with_command(Command::this(config, limits), config, limits, poller, token)
     }
@@ -50,12 +50,12 @@ impl<T> Queries<T> {
         }
     }
 
-    /// Whether there is a module to ask.
+    /// Returns true if `query.wasm` exists.
     pub fn is_there(&self) -> bool {
         self.module.exists()
     }
 
-    /// Begins to ask. Errors: there can be no process.
+    /// Starts a query. Fails if the worker process cannot be started.
     pub fn ask(&mut self, what: T, question: &Question, now: u64) -> Result<(), String> {
         let text = serde_json::to_string(question).map_err(|e| e.to_string())?;
         let begun = OneShot::start(
@@ -72,7 +72,7 @@ impl<T> Queries<T> {
         Ok(())
     }
 
-    /// The next answer, or why there is none. To be called until it returns `None`.
+    /// Returns the result of the next finished query. Call this repeatedly until it returns `None`.
     pub fn next(&mut self, now: u64) -> Option<(T, Result<Value, String>)> {
         let mut all = self.running.iter_mut().enumerate();
         let (index, answer) = all.find_map(|(index, (_, process))| Some((index, process.turn(now)?)))?;
@@ -80,12 +80,12 @@ impl<T> Queries<T> {
         Some((self.running.remove(index).0, value))
     }
 
-    /// What is being asked.
+    /// Returns the contexts of all queries that are in progress.
     pub fn all(&self) -> impl Iterator<Item = &T> {
         self.running.iter().map(|(what, _)| what)
     }
 
-    /// When to call [`Queries::next`] though nothing happened.
+    /// Returns the latest time at which `next_response` must be called, even without any event.
     pub fn deadline(&self) -> Option<u64> {
         self.running.iter().map(|(_, process)| process.deadline()).min()
     }

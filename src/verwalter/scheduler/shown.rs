@@ -1,11 +1,11 @@
-//! What the scheduler shows of itself.
+//! The status of the scheduler, as reported by the HTTP API.
 
 use std::collections::BTreeMap;
 
 use super::Counts;
 use crate::verwalter::error_subject::ErrorSubject;
 
-/// What the status and the API show.
+/// The scheduler's errors, statistics, and last input and output.
 #[derive(Debug, Default)]
 pub struct Shown {
     pub errors: BTreeMap<ErrorSubject, String>,
@@ -18,7 +18,7 @@ pub struct Shown {
 }
 
 impl Shown {
-    /// Replaces or removes an error.
+    /// Sets the error for `subject`. `None` or an empty message clears the error.
     pub fn set(&mut self, subject: ErrorSubject, error: Option<String>) {
         match error.filter(|text| !text.is_empty()) {
             Some(text) => drop(self.errors.insert(subject, text)),

@@ -1,15 +1,17 @@
-//! What a scheduler is given: the state of the cluster as one JSON text, which is also what
-//! `/v1/scheduler_input` answers.
+//! The scheduler input: the state of the cluster as one JSON document. `/v1/scheduler_input` returns the same
+//! document.
 //!
-//! The fields are those of the original, so that its schedulers run as they are. In addition there are
+//! It has all fields of the original verwalter, so that existing schedulers run unchanged. The additional
+//! fields are:
 //!
-//! * `parent_stamps`: for each of `parents`, in the same order, its `timestamp`, `hash` and `origin`;
-//! * `partition`: how many of the `known` machines are `reachable`, this one included; `unanswered` addresses of others, if none was heard;
-//! * `images`: by name how much of it each machine has, up to 1;
-//! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` of this machine and of each peer;
-//! * `role_errors` and `unapplied_roles` of the same nodes, see [`RoleHealth`];
-//! * `releases` and `persistent`, see [`Deployments`];
-//! * of each peer `alive`, and `since`, the moment (ms) from which on that has been so.
+//! * `parent_stamps`: the `timestamp`, `hash` and `origin` of each entry in `parents`, in the same order.
+//! * `partition`: the numbers of `known` and `reachable` nodes, including this one. If no peer has ever
+//!   responded, `unanswered` counts the configured peer addresses.
+//! * `images`: for each image, the fraction (0 to 1) that each node has received.
+//! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
+//! * `role_errors` and `unapplied_roles` for the same nodes. See [`RoleHealth`].
+//! * `releases` and `persistent`. See `Deployments`.
+//! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,36 +27,37 @@ use crate::cluster::MachineId;
 use crate::verwalter::facts::Facts;
 use crate::verwalter::instances::roles::RoleHealth;
 
-/// What the daemon knows when a run begins. All times are ms since the epoch.
+/// The state of the cluster at the start of a scheduler run. All times are in milliseconds since the Unix
+/// epoch.
 #[derive(Debug, Clone)]
 pub struct State {
-    /// Now: the only clock that schedulers have.
+    /// The current time. Schedulers have no other clock.
     pub now: u64,
-    /// Short name of this machine, the leader.
+    /// The short hostname of this node, which is the leader.
     pub current_host: String,
-    /// Its identity.
+    /// The machine ID of this node.
     pub current_id: MachineId,
-    /// Where it stands, and what it has.
+    /// The zone and the resources of this node.
     pub facts: Facts,
-    /// The schedules to go on from, in any order: normally the last one; after an election all that were
-    /// found.
+    /// The schedules to continue from, in any order. Normally this is only the latest schedule. After an
+    /// election, it is every schedule that the new leader collected.
     pub parents: Vec<Rc<Schedule>>,
-    /// All machines known but this one, dead ones included.
+    /// All other known nodes, including unreachable ones.
     pub peers: Vec<Peer>,
-    /// Addresses of others that this machine was told of, if it has never heard one.
+    /// The number of peer addresses that this node was given, if no peer has ever responded.
     pub unanswered: usize,
-    /// Measurements by peer; an empty object without any.
+    /// Metrics by peer, or an empty object if there are none.
     pub metrics: Value,
-    /// By the name of an image how much of it machines have, up to 1, if it was deployed.
+    /// For each deployed image, the fraction (0 to 1) that each node has received.
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
-    /// Variables of versions that were deployed and that some machine can run, by application and version. What is in the
-    /// runtime metadata under the same names goes before them.
+    /// The variables of deployed versions that at least one node can run, by application and version. Runtime
+    /// metadata with the same names takes precedence.
     pub versions: BTreeMap<String, Map<String, Value>>,
-    /// What is wrong on this machine, as for peers.
+    /// The number of failed roles and daemon errors on this node.
     pub errors: u64,
-    /// The newest schedule is in force here, as for peers.
+    /// True if this node has applied the newest schedule.
     pub applied: bool,
-    /// How the instances of each role fare here, as for peers.
+    /// The status of the instances of each role on this node.
     pub instances: Option<Value>,
     /// The health of each role on this node.
     pub role_health: RoleHealth,
@@ -62,43 +65,44 @@ pub struct State {
     pub deployments: Deployments,
 }
 
-/// Another machine.
+/// Another node of the cluster, as described in the scheduler input.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Peer {
-    /// Its identity.
+    /// The machine ID of the peer.
     pub id: MachineId,
-    /// Where its verwalter listens, if known.
+    /// The address of the peer's verwalter daemon, if known.
     pub addr: Option<SocketAddr>,
-    /// Its full name.
+    /// The full name of the peer.
     pub name: String,
-    /// Its short name, the key in `nodes` of a schedule.
+    /// The short hostname of the peer, which is its key in the `nodes` of a schedule.
     pub hostname: String,
-    /// Since when it is known, ms.
+    /// The time at which the peer was discovered, in milliseconds since the Unix epoch.
     pub known_since: u64,
-    /// When it was last heard directly, ms.
+    /// The time of the last packet received directly from the peer, in milliseconds since the Unix epoch.
     pub last_report_direct: Option<u64>,
-    /// It answers now.
+    /// True if the peer is reachable.
     pub alive: bool,
-    /// Since when `alive` is what it is, ms.
+    /// The time at which `alive` last changed, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// Where it stands, and what it has.
+    /// The zone and the resources of the peer.
     #[serde(flatten)]
     pub facts: Facts,
-    /// The schedule it has told of.
+    /// The stamp of the schedule that the peer last reported.
     pub schedule: Option<Stamp>,
-    /// What is wrong there: roles that failed, and errors of the daemon.
+    /// The number of failed roles and daemon errors on the peer.
     pub errors: u64,
-    /// The newest schedule is in force there, with all roles.
+    /// True if the peer has applied all roles of the newest schedule.
     pub applied: bool,
-    /// How the instances of each role fare there; `None`: nothing is known.
+    /// The status of the instances of each role on the peer, or `None` if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instances: Option<Value>,
-    /// The health of each role on that node.
+    /// The health of each role on the peer.
     #[serde(flatten)]
     pub role_health: RoleHealth,
 }
 
-/// The fields that are not JSON yet; `parents` and `runtime` follow.
+/// The fields of the scheduler input that need serializing. `parents` and `runtime` are already JSON and are
+/// appended afterwards.
 #[derive(Serialize)]
 struct Text<'a> {
     now: u64,
@@ -136,7 +140,8 @@ fn is_none(number: &usize) -> bool {
 }
 
 impl State {
-    /// The JSON text, with the actions to be looked at and the text of the runtime metadata.
+    /// Serializes the scheduler input, including the given `actions` and the JSON text of the runtime
+    /// metadata.
     pub fn to_json(&self, actions: &BTreeMap<u64, Value>, runtime: &str) -> String {
         let mut parents: Vec<&Schedule> = self.parents.iter().map(Rc::as_ref).collect();
         parents.sort_by(|a, b| newest_first(a.stamp(), b.stamp()));
@@ -173,7 +178,8 @@ impl State {
         text
     }
 
-    /// The metadata with the versions that were deployed. More fields of the state may follow it in the text.
+    /// Merges the deployed versions into the JSON text of the runtime metadata. Any input fields that follow
+    /// the metadata in `runtime` are preserved.
     fn with_versions<'a>(&self, runtime: &'a str) -> Cow<'a, str> {
         let mut values = serde_json::Deserializer::from_str(runtime).into_iter::<Map<String, Value>>();
         let (false, Some(Ok(mut tree))) = (self.versions.is_empty(), values.next()) else {

@@ -1,4 +1,4 @@
-//! The scheduler as a daemon drives it, with a real process.
+//! Tests that drive the scheduler runner as the daemon does, with a real worker process.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,15 @@ use serde_json::json;
 
 mod wasm;
 
-/// Where the process that [`process`] becomes finds its configuration.
+/// The environment variable that passes the configuration directory to the test worker.
 const CONFIG: &str = "VERWALTER_TEST_CONFIG";
 const LIMITS: Limits = Limits {
     memory: 64 << 20,
     time: Duration::from_millis(1000),
 };
 
-/// Not a test by itself: the others start this program again with this function as its only test.
+/// The entry point of the worker process in tests. Other tests re-execute the test binary with this function
+/// as the only selected test.
 #[test]
 #[ignore = "it is the process of other tests"]
 fn process() {
@@ -33,11 +34,11 @@ fn process() {
     std::process::exit(code.unwrap_or(99));
 }
 
-/// Starts this program as the process for a configuration directory.
+/// Returns a command that starts the test binary as the worker for the configuration directory `config`.
 fn command(config: &Path, env: &[(&str, &str)]) -> Command {
     let (_, module) = module_path!().split_once("::").unwrap();
     let this = std::env::current_exe().unwrap();
-    // The harness writes to its output.
+    // Discard standard output, because the test harness writes to it.
     let script = "exec \"$0\" --exact --ignored --nocapture --test-threads=1 \"$@\" >/dev/null";
     let test = format!("{module}::process");
     let argv = ["sh", "-c", script, this.to_str().unwrap(), &test];
@@ -49,7 +50,7 @@ fn command(config: &Path, env: &[(&str, &str)]) -> Command {
     }
 }
 
-/// A daemon's loop around a scheduler.
+/// A minimal daemon event loop that drives a scheduler runner in tests.
 struct Daemon {
     files: Temp,
     scheduler: Scheduler,
@@ -58,7 +59,7 @@ struct Daemon {
 }
 
 impl Daemon {
-    /// Leads with this `main.lua`.
+    /// Creates a daemon that is the leader and has `main` as its `main.lua`.
     fn new(main: &str) -> Daemon {
         Daemon::with_env(main, &[])
     }
@@ -87,7 +88,8 @@ impl Daemon {
         fs::write(self.files.0.join(path), text).unwrap();
     }
 
-    /// Turns until `done` says so of an event, or of the scheduler itself. Fails after a while.
+    /// Runs the event loop until `done` returns true for the scheduler and its latest event. Panics on
+    /// timeout.
     fn until(&mut self, done: impl Fn(&Scheduler, Option<&Event>) -> bool) -> Option<Event> {
         for _ in 0..10_000 {
             let now = self.now();
@@ -117,7 +119,7 @@ impl Daemon {
         self.scheduler.poller.wait(&mut Events::new(), end).unwrap();
     }
 
-    /// Data of the next schedule.
+    /// Waits for the next schedule and returns its data.
     fn next(&mut self) -> Value {
         match self.until(|_, event| matches!(event, Some(Event::Scheduled { .. }))) {
             Some(Event::Scheduled { schedule, .. }) => schedule.data().clone().into(),
@@ -125,7 +127,7 @@ impl Daemon {
         }
     }
 
-    /// What an action would change, as JSON.
+    /// Returns the changes that `action` would cause, as JSON.
     fn preview(&self, action: Value) -> Result<String, String> {
         let mut preview = self.scheduler.preview(action, &self.state, self.now()).unwrap();
         loop {
@@ -290,7 +292,7 @@ fn changed_files_are_read_and_broken_ones_named() {
         "{}",
         daemon.error("runtime")
     );
-    // In a directory that is new since the start.
+    // The file is in a directory that was created after startup.
     daemon.write("runtime/shop/v2.yaml", "2");
     assert_eq!(daemon.next()["v"]["shop"]["v2"], 2);
     assert_eq!(daemon.error("runtime"), "");
@@ -349,7 +351,7 @@ fn an_action_that_hurts_is_set_aside_and_the_others_are_done() {
     daemon.until(|scheduler, _| scheduler.actions().pending().count() == 0);
     assert_eq!(daemon.error("scheduler"), "");
 
-    // This one even catches the interpreter's own error, so that its process has to be killed.
+    // This action catches the interpreter's timeout error, so the worker has to be killed.
     register(&mut daemon, "loop", 10);
     register(&mut daemon, "fine", 11);
     let event = daemon.until(|_, event| matches!(event, Some(Event::SetAside(_))));
@@ -380,7 +382,8 @@ fn a_crash_is_an_error_and_the_next_run_has_a_new_process() {
     assert_ne!(daemon.pid(), first);
 }
 
-/// Texts, numbers, orders and random numbers of a run that uses all that could differ.
+/// The scheduler exercises every source of nondeterminism: string conversion, floating point, iteration order
+/// and random numbers.
 #[test]
 fn equal_states_give_equal_schedules_in_every_process() {
     let main = "
@@ -398,7 +401,7 @@ fn equal_states_give_equal_schedules_in_every_process() {
                      texts = { tostring(list), tostring(print), ('%s'):format({}) }, state = list(state.peers) }
         end }";
     let mut hashes: Vec<String> = Vec::new();
-    // Each process has its own addresses and seeds; the last one also another place of its heap.
+    // Each process has its own addresses and hash seeds. The large padding also shifts the memory layout.
     for padding in ["", "x", &"x".repeat(100_000)] {
         let mut daemon = Daemon::with_env(main, &[("PADDING", padding)]);
         daemon.next();
@@ -407,7 +410,7 @@ fn equal_states_give_equal_schedules_in_every_process() {
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
 }
 
-/// With fused multiplication the last digits are `789e28`.
+/// With fused multiply-add, the result would end in `789e28`.
 #[cfg(all(target_arch = "x86_64", target_env = "gnu"))]
 #[test]
 fn functions_of_math_do_not_depend_on_the_processor() {

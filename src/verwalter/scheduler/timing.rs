@@ -1,49 +1,52 @@
-//! When to run the scheduler and when to read its files again. All times are ms of any steady clock.
+//! Decides when to run the scheduler and when to reload its files. All times are milliseconds on a monotonic
+//! clock.
 //!
-//! A run follows at once when something has happened that schedulers look at. Otherwise the pauses grow from
-//! [`SOON`] to [`RARELY`] as long as the schedule stays the same: a script that waits for a moment to come (a
-//! step of an update) sees it late by no more than the time that it has waited already.
+//! An event that affects the scheduler input triggers a run immediately. Otherwise, while the schedule stays
+//! the same, the interval doubles from `MIN_IDLE_INTERVAL_MS` to `MAX_INTERVAL_MS`. A scheduler that waits
+//! for a point in time, such as the next step of a rollout, is therefore late by at most the time that it has
+//! already waited.
 
 use crate::verwalter::runtime::known::REMOVED;
 
-/// Pause after a run that has changed something.
+/// The interval after a run that changed the schedule.
 pub const SOON: u64 = 5_000;
-/// Longest pause.
+/// The maximum interval between two runs.
 pub const RARELY: u64 = 60_000;
-/// Shortest pause between two runs, whatever happens.
+/// The minimum interval between two runs, regardless of the trigger.
 pub const BREATH: u64 = 200;
-/// Shortest pause before a run for what machines report: after each schedule all of them do.
+/// The minimum interval before a run that node reports trigger. All nodes report after each new schedule, so
+/// their reports are batched.
 pub const REPORTS: u64 = 1_000;
-/// First pause after a failure that no action has caused; doubled from one to the next.
+/// The initial delay after a failure that no action caused. The delay doubles with each further failure.
 pub const RETRY: u64 = 1_000;
-/// Files are read when nothing has changed for this long.
+/// The time without further file changes after which the files are reloaded.
 pub const QUIET: u64 = 200;
-/// And at the latest this long after the first change.
+/// The maximum delay between the first file change and the reload.
 pub const PATIENCE: u64 = 3_000;
 
-/// While some files cannot be read, all are read again after this long: no event tells that a right was given back
-/// or a disk was mended, and missing files count as removed by then.
+/// The interval between reloads while some files are unreadable. No inotify event reports that access was
+/// restored or a disk was repaired. The interval is also long enough for missing files to count as removed.
 pub const AGAIN: u64 = REMOVED + 1_000;
 
-/// A clock that rings for two things.
+/// The deadlines for the next scheduler run and the next reload of the scheduler's files.
 #[derive(Debug, Default)]
 pub struct Timing {
     run: Option<u64>,
-    /// End of the last run.
+    /// The time at which the last run finished.
     ended: Option<u64>,
     pause: u64,
-    /// First and last change of the files since they were read.
+    /// The times of the first and the last file change since the last reload.
     changed: Option<(u64, u64)>,
     again: Option<u64>,
 }
 
 impl Timing {
-    /// Something has happened: run as soon as possible.
+    /// Requests a run as soon as the minimum gap between runs allows.
     pub fn hurry(&mut self, now: u64) {
         self.run_after(BREATH, now);
     }
 
-    /// Machines have reported something.
+    /// Requests a run after a node report. Reports that arrive close together share one run.
     pub fn run_soon(&mut self, now: u64) {
         self.run_after(REPORTS, now);
     }
@@ -53,7 +56,7 @@ impl Timing {
         self.run = Some(self.run.map_or(soonest, |run| run.min(soonest)));
     }
 
-    /// A run has ended well.
+    /// Schedules the next run after a successful run.
     pub fn succeeded(&mut self, now: u64, changed: bool) {
         self.pause = match changed {
             true => SOON,
@@ -62,7 +65,7 @@ impl Timing {
         self.ended(now);
     }
 
-    /// A run, or the reading of the files, has failed for no reason that would go away by itself.
+    /// Schedules a retry with exponential backoff after a run or a reload has failed.
     pub fn failed(&mut self, now: u64) {
         self.pause = (self.pause * 2).clamp(RETRY, RARELY);
         self.ended(now);
@@ -73,43 +76,43 @@ impl Timing {
         self.run = Some(now + self.pause);
     }
 
-    /// A failure is over, or something new has come: its pauses begin anew.
+    /// Resets the backoff, for example after new code was loaded.
     pub fn forget_failures(&mut self) {
         self.pause = 0;
     }
 
-    /// A run begins now.
+    /// Clears the pending run request, for example because a run is starting.
     pub fn begun(&mut self) {
         self.run = None;
     }
 
-    /// A file has changed.
+    /// Records that a watched file has changed.
     pub fn files_changed(&mut self, now: u64) {
         let first = self.changed.map_or(now, |(first, _)| first);
         self.changed = Some((first, now));
     }
 
-    /// The files are read now.
+    /// Records that a reload is starting, which clears any pending reload.
     pub fn reading(&mut self) {
         (self.changed, self.again) = (None, None);
     }
 
-    /// Some of them could not be read.
+    /// Schedules another reload because some files could not be read.
     pub fn read_later(&mut self, now: u64) {
         self.again = Some(now + AGAIN);
     }
 
-    /// Whether a file has changed since the files were last read.
+    /// Returns true if a file has changed since the last reload.
     pub fn has_unread_changes(&self) -> bool {
         self.changed.is_some()
     }
 
-    /// When to run.
+    /// Returns the time of the next run, if one is scheduled.
     pub fn run_at(&self) -> Option<u64> {
         self.run
     }
 
-    /// When to read the files.
+    /// Returns the time of the next reload, if one is scheduled.
     pub fn read_at(&self) -> Option<u64> {
         let changed = self
             .changed

@@ -1,4 +1,5 @@
-//! `verwalter --try-scheduler`: one run with a saved state, for those who write schedulers.
+//! Runs a scheduler outside the daemon. `verwalter --try-scheduler` uses this to let scheduler authors test
+//! against a saved input.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,9 +17,10 @@ use crate::sys::inotify::Watch;
 use crate::sys::monotonic::millis;
 use crate::sys::poller::{Events, Poller};
 
-/// Runs the scheduler of the configuration directory with the state in `file` (`-`: standard input). The
-/// schedule goes to standard output, what the scheduler prints to standard error. Returns the exit code: 1
-/// after an error.
+/// Runs the scheduler in `config` with the input in `file`, or with standard input if `file` is `-`.
+///
+/// The schedule is printed to standard output, and the scheduler's own output to standard error. Returns the
+/// exit code, which is 1 on error.
 pub fn main(config: &Path, file: &Path) -> i32 {
     let limits = Limits::default();
     let state = read(file).map_err(|e| format!("{}: {e}", file.display()));
@@ -38,7 +40,8 @@ pub fn main(config: &Path, file: &Path) -> i32 {
     i32::from(print(&format!("{schedule:#}\n")).is_err())
 }
 
-/// A saved state; `-` is standard input. Errors: it cannot be read, or is something else.
+/// Reads a saved scheduler input from `file`, or from standard input if `file` is `-`. Fails if the file is
+/// unreadable or is not a scheduler input.
 pub fn read(file: &Path) -> Result<Value, String> {
     let mut text = String::new();
     let read = match file.to_str() {
@@ -55,7 +58,7 @@ pub fn read(file: &Path) -> Result<Value, String> {
 }
 
 fn state(text: &str) -> Result<Value, String> {
-    // Editors and shells of other systems begin with a mark.
+    // Editors and shells on some systems start files with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     match serde_json::from_str(text) {
         Ok(Value::Object(fields)) if fields.contains_key("hash") && fields.contains_key("data") => {
@@ -67,19 +70,20 @@ fn state(text: &str) -> Result<Value, String> {
     }
 }
 
-/// The same process, limits and results as in the daemon, for any number of runs.
+/// A blocking scheduler runner for use outside the daemon. It uses the same worker process and limits as the
+/// daemon, and supports any number of runs.
 pub struct Trial {
     poller: Poller,
     process: Process,
     limits: Limits,
-    /// The metadata below `runtime/`, JSON.
+    /// The metadata under `runtime/`, as JSON.
     pub runtime: String,
-    /// What of it cannot be read, a line each.
+    /// The errors from reading the metadata, one per line.
     pub problems: String,
 }
 
 impl Trial {
-    /// With the scheduler of a configuration directory. Errors: the code cannot be used.
+    /// Loads the scheduler from the configuration directory `config`. Fails if the code cannot be loaded.
     pub fn new(config: &Path, limits: Limits) -> Result<Trial, String> {
         Trial::start(&Command::this(config, limits), limits)
     }
@@ -102,14 +106,14 @@ impl Trial {
         Ok(trial)
     }
 
-    /// Runs it with a state. Errors: the process has ended, or it had to be; that the script failed is part
-    /// of the report.
+    /// Runs the scheduler with the JSON input `state`. Fails if the worker exits or times out. Errors of the
+    /// scheduler code itself are part of the returned report.
     pub fn run(&mut self, state: &str) -> Result<Report, String> {
         self.process.send(Kind::Run, state).map_err(|e| e.to_string())?;
         serde_json::from_str(&self.wait(Kind::Result)?).map_err(|e| e.to_string())
     }
 
-    /// The text of the next message of a kind.
+    /// Waits for the next message of the given `kind` and returns its payload.
     fn wait(&mut self, kind: Kind) -> Result<String, String> {
         let limit = longest(self.limits);
         let end = millis() + limit;

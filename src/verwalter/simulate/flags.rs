@@ -1,24 +1,24 @@
-//! The command line of `verwalter_simulate`.
+//! The command line definition of `verwalter_simulate`.
 
 use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 
-/// Exit code when something is not as expected.
+/// The exit code for a failed expectation or a scheduler error.
 pub const FAILED: i32 = 10;
 
-/// What an option means.
+/// A command line option of `verwalter_simulate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
-    /// `--config-dir`
+    /// The `--config-dir` option.
     Config,
-    /// `--quiet`
+    /// The `--quiet` option.
     Quiet,
-    /// `--json`
+    /// The `--json` option.
     Json,
-    /// `--seed`
+    /// The `--seed` option.
     Seed,
 }
 
-/// The tool.
+/// The options and manual page of `verwalter_simulate`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(

@@ -1,5 +1,5 @@
-//! Random histories: what happens to a cluster by chance, and the shortest one after which something is not as
-//! it always has to be.
+//! Generates random scenarios for a simulated cluster, and shrinks a scenario that violates an invariant to a
+//! minimal one.
 
 use std::collections::BTreeSet;
 
@@ -8,37 +8,38 @@ use super::world::{Run, World};
 use crate::cluster::Random;
 use crate::sys::monotonic::millis;
 
-/// Lines of a history.
+/// The number of events in a random scenario.
 const LINES: usize = 20;
-/// Longest time that passes at once, s.
+/// The maximum duration of a random `wait` event.
 const LONGEST_WAIT: u64 = 60;
-/// So long a history is made shorter, ms: with thousands of machines each try takes a while.
+/// The time limit for shrinking a failing scenario. With thousands of nodes, each attempt is slow.
 const PATIENCE: u64 = 60_000;
 
-/// What may happen, and what always has to be so.
+/// The invariants that random scenarios must preserve, and the additional events that they may contain.
 pub struct Rules<'a> {
     pub always: &'a [Condition],
     pub perhaps: &'a [Step],
 }
 
-/// A history that ends badly.
+/// A random scenario that violates an invariant or makes the scheduler fail.
 #[derive(Debug, PartialEq)]
 pub struct Broken {
-    /// Of this history alone.
+    /// The seed that reproduces this scenario on its own.
     pub seed: u64,
     pub why: String,
     pub lines: Vec<Step>,
 }
 
 impl Rules<'_> {
-    /// Errors: one condition does not hold.
+    /// Checks all invariants, and fails on the first one that does not hold.
     pub fn check(&self, world: &World) -> Result<(), String> {
         self.always
             .iter()
             .try_for_each(|condition| check(world, condition))
     }
 
-    /// Plays one history after another, all from the same beginning. `progress` is told how many are done.
+    /// Runs random scenarios, each starting from `start`. `progress` is called with the number of completed
+    /// scenarios.
     pub fn play(
         &self,
         start: &World,
@@ -48,7 +49,7 @@ impl Rules<'_> {
     ) -> Result<(), Broken> {
         let down = histories.down.unwrap_or(start.spare());
         for number in 0..histories.count {
-            // Each has a seed of its own, so that one can be repeated alone.
+            // Each scenario has its own seed, so that it can be reproduced on its own.
             let seed = histories.seed.unwrap_or(1).wrapping_add(number);
             let mut random = Random::new(seed);
             let (mut world, mut lines) = (start.clone(), Vec::new());
@@ -58,7 +59,7 @@ impl Rules<'_> {
                 if let Err(why) = self.go_on(&mut world, &lines[lines.len() - 1..], run) {
                     let end = millis() + PATIENCE;
                     let (lines, why) = shorten(lines, why, &mut |lines| {
-                        // In time, the rest counts as needed.
+                        // After the deadline, all remaining events are treated as necessary.
                         let in_time = millis() < end;
                         in_time
                             .then(|| self.go_on(&mut start.clone(), lines, run).err())
@@ -79,7 +80,7 @@ impl Rules<'_> {
         })
     }
 
-    /// The next line. At most `down` machines are off or cut off after it.
+    /// Picks the next random event. After that event, at most `max_down` nodes are stopped or partitioned.
     fn draw(&self, world: &World, down: usize, random: &mut Random) -> Step {
         let line = match random.between(0, if self.perhaps.is_empty() { 2 } else { 3 }) {
             0 => None,
@@ -106,7 +107,8 @@ impl Rules<'_> {
         };
         let wait = Step::Wait(random.between(1, LONGEST_WAIT + 1));
         let line = line.filter(is_possible).unwrap_or(wait);
-        // In the middle of what the last line has begun.
+        // Sometimes do not wait for the schedule to converge, so that the next event interrupts a change in
+        // progress.
         match world.is_watched() && random.between(0, 2) == 0 {
             true => Step::Quick(line.into()),
             false => line,
@@ -114,7 +116,7 @@ impl Rules<'_> {
     }
 }
 
-/// Errors: it does not hold.
+/// Returns an error if `condition` does not hold in `world`.
 pub fn check(world: &World, condition: &Condition) -> Result<(), String> {
     let is = world.count(&condition.what);
     if condition.holds(is) {
@@ -128,7 +130,7 @@ pub fn check(world: &World, condition: &Condition) -> Result<(), String> {
     ))
 }
 
-/// Names of at most half of the machines.
+/// Returns the names of a random subset of at most half of the nodes.
 fn some(world: &World, random: &mut Random) -> Vec<String> {
     let all = world.machines.len() as u64;
     let count = random.between(1, all / 2 + 1);
@@ -139,8 +141,8 @@ fn some(world: &World, random: &mut Random) -> Vec<String> {
     machines.map(|machine| machine.name.clone()).collect()
 }
 
-/// Leaves out what is not needed for the failure: first halves, in the end single lines. `fails` tells how a
-/// history ends badly, if it does.
+/// Removes the events that the failure does not need, first in halves and finally one at a time. `fails`
+/// returns the error of a scenario, or `None` if it passes.
 fn shorten<T: Clone>(
     mut lines: Vec<T>,
     mut why: String,
@@ -157,7 +159,7 @@ fn shorten<T: Clone>(
                 None => at += size,
             }
         }
-        // One that was needed may not be any more, without others.
+        // Repeat with single events, because removing one event can make another unnecessary.
         size = if size == 1 && lines.len() < before {
             1
         } else {
@@ -174,7 +176,7 @@ mod tests {
     #[test]
     fn only_what_is_needed_stays() {
         let mut tries = 0;
-        // The fourth needs the tenth, until the ninth is gone.
+        // The failure needs events 4 and 17. It also needs event 10 as long as event 9 is present.
         let mut fails = |lines: &[u32]| {
             tries += 1;
             let has = |n| lines.contains(&n);

@@ -1,11 +1,12 @@
-//! The line `machines`: names, in groups with what their machines have in common.
+//! Parses the `machines` statement, which declares nodes in groups that share a zone and resources.
 
 use std::collections::BTreeSet;
 
 use super::script::expand;
 use crate::verwalter::facts::Facts;
 
-/// The machines of `alpha beta zone=east | rack{1..3} zone=west memory=4096 cpus=2`. Errors: a name is there twice, or a fact is none.
+/// Parses a node list such as `alpha beta zone=east | rack{1..3} zone=west memory=4096 cpus=2`. Fails on a
+/// duplicate name or an invalid attribute.
 pub fn read(words: &[String]) -> Result<Vec<(String, Facts)>, String> {
     let mut machines = Vec::new();
     let mut known = BTreeSet::new();

@@ -1,6 +1,8 @@
-//! `verwalter_simulate`: a scheduler on a simulated cluster, with machines that die and return.
+//! The `verwalter_simulate` command, which runs a scheduler against a simulated cluster whose nodes fail and
+//! recover.
 //!
-//! `script` reads the events, `world` applies them and runs the scheduler, `histories` makes random ones.
+//! The `script` module parses the events, `world` applies them and runs the scheduler, and `scenarios`
+//! generates random event sequences.
 
 pub mod flags;
 mod histories;
@@ -25,7 +27,7 @@ use super::scheduler::worker::Report;
 use super::scheduler::Limits;
 use crate::cli::output::{complain, print, replace_line};
 
-/// How what happens is told.
+/// The output format of the simulator.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Output {
     Text,
@@ -33,16 +35,16 @@ enum Output {
     Json,
 }
 
-/// What is not as expected.
+/// A failed expectation or a scheduler error in a simulation.
 #[derive(Default)]
 struct Failure {
     line: usize,
     why: String,
-    /// Of a random history: its seed, and the script that repeats it.
+    /// For a random scenario, its seed and a script that reproduces the failure.
     history: Option<(u64, String)>,
 }
 
-/// Entry point; returns the exit code.
+/// Runs `verwalter_simulate` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| -> Result<i32, String> {
         let config = Path::new(parsed.last(Opt::Config).unwrap_or("/etc/verwalter"));
@@ -73,7 +75,7 @@ pub fn main() -> i32 {
     })
 }
 
-/// Gives a seed to the random histories that have none.
+/// Sets the seed of every `random` statement that does not specify one.
 fn plant(steps: &mut [(usize, Step)], number: u64) {
     for (_, step) in steps {
         if let Step::Random(Histories {
@@ -116,7 +118,7 @@ impl Failure {
     }
 }
 
-/// Runs the scheduler. After an error its process has ended, and another one takes its place.
+/// Runs the scheduler. An error means that the worker is unusable, so a new worker replaces it.
 fn run(trial: &mut Trial, config: &Path, state: &str) -> Result<Report, String> {
     let report = trial.run(state);
     if report.is_err() {
@@ -125,17 +127,17 @@ fn run(trial: &mut Trial, config: &Path, state: &str) -> Result<Report, String> 
     report
 }
 
-/// A script at work.
+/// The state of a simulation script while it runs.
 struct Story<'a> {
     config: &'a Path,
     output: Output,
-    /// The cluster, with its scheduler.
+    /// The scheduler and the simulated cluster. `None` before the first `machines` statement.
     place: Option<(Trial, World)>,
     always: Vec<Condition>,
     perhaps: Vec<Step>,
-    /// What has made the cluster what it is.
+    /// The events that led to the current state of the cluster.
     past: Vec<Step>,
-    /// For `--json`.
+    /// The results of the executed statements, for `--json` output.
     lines: Vec<Value>,
     printed_warnings: BTreeSet<String>,
 }
@@ -199,7 +201,7 @@ impl Story<'_> {
         Ok(world.map_or(Ok(()), |world| rules.check(world))?)
     }
 
-    /// Plays random histories from here on; the cluster stays as it is.
+    /// Runs random scenarios that start from the current state. The simulated cluster itself is not modified.
     fn random(&mut self, line: usize, histories: &Histories) -> Result<(), Failure> {
         let Some((trial, world)) = &mut self.place else {
             return Ok(());
@@ -241,7 +243,7 @@ impl Story<'_> {
         world.map(|(_, world)| world.in_force()).unwrap_or_default()
     }
 
-    /// Tells what a line has changed.
+    /// Reports the changes that a statement caused.
     fn show(&mut self, line: usize, step: &Step, before: &Map<String, Value>) -> Result<(), String> {
         let changes = changes(before, &self.in_force());
         match self.output {

@@ -1,13 +1,13 @@
-//! What happens to a simulated cluster, a line each.
+//! Parses simulator scripts, which have one statement per line.
 
 use std::fmt;
 
 use serde_json::Value;
 
-/// A condition: `shop/web >= 2`.
+/// A condition on the number of running instances, such as `shop/web >= 2`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Condition {
-    /// `ROLE` or `ROLE/DAEMON`.
+    /// The role or daemon to count, as `ROLE` or `ROLE/DAEMON`.
     pub what: String,
     pub relation: Relation,
     pub number: u64,
@@ -20,52 +20,55 @@ pub enum Relation {
     AtMost,
 }
 
-/// Random histories.
+/// The parameters of a `random` statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Histories {
     pub count: u64,
-    /// Of the first one; the next has the next number.
+    /// The seed of the first scenario. Each further scenario uses the next number.
     pub seed: Option<u64>,
-    /// Most machines that are off or cut off at a time; `None`: as many as leave the others able to decide.
+    /// The maximum number of nodes that are stopped or partitioned at a time. `None` allows as many as
+    /// possible without losing quorum.
     pub down: Option<usize>,
 }
 
-/// A line. Names of machines stand as they are written: `rack{1..9}` is one of them.
+/// A statement of a simulator script. Node names are stored as written, so a range such as `rack{1..9}` is a
+/// single entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// The cluster.
+    /// Declares the nodes of the cluster.
     Machines(Vec<String>),
-    /// Each side of a cut network decides, not only one with a majority.
+    /// Lets every partition schedule, even without a quorum.
     AllowMinority,
-    /// They are switched off, or on.
+    /// Starts (true) or stops (false) the named nodes.
     Switch(Vec<String>, bool),
-    /// The network is cut into these sides and all others.
+    /// Partitions the network into the listed groups and one group of all other nodes.
     Split(Vec<Vec<String>>),
-    /// It is whole again.
+    /// Ends the network partition.
     Heal,
-    /// A button is pressed.
+    /// Submits an operator action.
     Action(Value),
-    /// More metadata, merged into that of the configuration.
+    /// Merges additional runtime metadata into the metadata of the configuration.
     Runtime(Value),
-    /// So many seconds pass.
+    /// Advances the simulated time by this number of seconds.
     Wait(u64),
-    /// What has to be so now.
+    /// Asserts that a condition holds now.
     Expect(Condition),
-    /// What has to be so after each line from here on.
+    /// Asserts that a condition holds after every following statement.
     Always(Condition),
-    /// What must not be so at any moment from here on. Machines take their time to stop what they are told to.
+    /// Asserts that a condition never holds from here on, not even temporarily. With this statement,
+    /// simulated nodes take time to stop instances.
     Never(Condition),
-    /// It happens, the scheduler runs once, and the next line follows, whichever machines have got the
-    /// result.
+    /// Applies an event and runs the scheduler only once. The script continues even if some nodes have not
+    /// received the new schedule.
     Quick(Box<Step>),
-    /// This may happen in a random history. A split without names is any one.
+    /// Allows an event in random scenarios. A `split` without names partitions random nodes.
     Perhaps(Box<Step>),
-    /// Histories made by chance, each from here on.
+    /// Runs random scenarios, each starting from the current state.
     Random(Histories),
 }
 
 impl Condition {
-    /// Whether a number is right.
+    /// Returns true if the count `actual` satisfies the condition.
     pub fn holds(&self, is: u64) -> bool {
         match self.relation {
             Relation::AtLeast => is >= self.number,
@@ -86,7 +89,7 @@ impl fmt::Display for Condition {
     }
 }
 
-/// As a line of a script.
+/// Formats the statement in script syntax.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = |word: &str, names: &[String]| {
@@ -117,12 +120,12 @@ impl fmt::Display for Step {
     }
 }
 
-/// All lines with their numbers. Errors name the line and what would be right.
+/// Parses a script into statements with their line numbers. An error names the line and the expected syntax.
 pub fn parse(text: &str) -> Result<Vec<(usize, Step)>, String> {
     let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
     let mut steps = Vec::new();
     for (index, line) in lines {
-        // In JSON it may be anything.
+        // A `#` inside JSON does not start a comment.
         let is_json = line
             .split_whitespace()
             .take(2)
@@ -184,7 +187,8 @@ fn step(line: &str) -> Result<Step, String> {
     })
 }
 
-/// What `word` says more about. Errors: it is nothing that happens.
+/// Parses the event that follows the modifier `word` (`quick` or `perhaps`). Fails if the statement is not an
+/// event.
 fn event(word: &str, text: &str) -> Result<Step, String> {
     match step(text)? {
         Step::Machines(_)
@@ -244,10 +248,11 @@ fn condition(text: &str) -> Result<Condition, String> {
     })
 }
 
-/// Most machines of a range.
+/// The maximum number of nodes in a name range.
 const MOST: usize = 100_000;
 
-/// `rack{1..3}` is rack1, rack2 and rack3, as in a shell. Errors: what stands in the braces is no range.
+/// Expands a name range as a shell does, so `rack{1..3}` becomes `rack1`, `rack2` and `rack3`. Fails if the
+/// braces do not contain a valid range.
 pub fn expand(name: &str) -> Result<Vec<String>, String> {
     let Some((before, rest)) = name.split_once('{') else {
         return Ok(vec![name.into()]);

@@ -1,4 +1,5 @@
-//! Clusters with schedulers in Rust: what these are given, and what is found out about bad ones.
+//! Tests of the simulator with schedulers written in Rust. They check the scheduler input and the detection
+//! of faulty schedulers.
 
 use serde_json::{json, Map, Value};
 
@@ -16,7 +17,7 @@ fn schedule(nodes: Value) -> Result<Report, String> {
     })
 }
 
-/// The role `a` on the leader and as many others as `count` says, each time the first ones that answer.
+/// Places the role `a` on `count` nodes: the leader, followed by the first reachable peers.
 fn first(state: &Value, count: usize) -> Value {
     let leader = state["current_host"].as_str();
     let peers = state["peers"].as_object().into_iter().flat_map(Map::values);
@@ -76,7 +77,8 @@ fn a_machine_that_is_cut_off_goes_on_with_what_it_has() {
     assert_eq!(counts, [3, 3, 2, 3, 3, 1, 2]);
 }
 
-/// The machines that decide after the last line of a script; also why no side does.
+/// Returns the nodes that ran the scheduler for the last statement of `script`, and the quorum error if there
+/// is one.
 fn deciders(script: &str) -> (String, Option<String>) {
     let steps = steps(script);
     let Step::Machines(names) = &steps[0] else {
@@ -105,7 +107,8 @@ fn more_than_half_of_all_machines_decide() {
         ("machines m{1..4}\nsplit m3 m4", ""),
         ("machines m{1..5}\nsplit m1 m2", "m3"),
         ("machines m{1..5}\nsplit m3 m4 m5", "m3"),
-        // Those that are off count, too: two of five are larger than one, and no majority.
+        // Stopped nodes count towards the total. The partition with two of five nodes is the largest, but has
+        // no quorum.
         ("machines m{1..5}\nstop m1 m2\nsplit m3", ""),
         ("machines m{1..5}\nstop m1 m2 m3", ""),
         ("machines m{1..5}\nstop m1 m2 m3\nstart m2", "m2"),
@@ -162,7 +165,8 @@ fn mistakes_are_named() {
     assert_eq!(twice, "duplicate node name \"m2\"");
 }
 
-/// It forgets to count a second instance when a certain button was pressed while a machine was off.
+/// The test scheduler has a bug: it drops the second instance if an action arrives while a node is
+/// unreachable.
 #[test]
 fn a_random_history_is_found_shortened_and_repeated() {
     let world = cluster("a b c d");
@@ -203,7 +207,7 @@ fn a_random_history_is_found_shortened_and_repeated() {
     };
     let again = rules.play(&world, &histories(1, broken.seed, Some(1)), &mut run, &mut |_| {});
     assert_eq!(again, Err(broken));
-    // Without machines that are off it never happens.
+    // The bug never occurs if no node goes down.
     let mut done = 0;
     let all = rules.play(&world, &histories(5, 3, Some(0)), &mut run, &mut |number| {
         done = number

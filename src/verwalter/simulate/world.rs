@@ -1,6 +1,7 @@
-//! A simulated cluster: machines that are on or off, a network that may be cut, a clock, and what the scheduler
-//! makes of them. Schedules move as in a real cluster: a side of a cut network that may decide has its own
-//! leader and schedule, and who leads when it has healed is given those of all sides.
+//! A simulated cluster with nodes that can be stopped, a network that can be partitioned, and a clock.
+//!
+//! Schedules propagate as in a real cluster. Each partition that may schedule has its own leader and its own
+//! schedule. After the partition heals, the leader receives the schedules of all former partitions.
 
 mod running;
 
@@ -20,76 +21,80 @@ use crate::verwalter::schedule::Schedule;
 use crate::verwalter::scheduler::worker::Report;
 use crate::verwalter::scheduler::{Peer, State};
 
-/// When all of it begins: 2030, in ms.
+/// The time at which a simulation starts: 1 January 2030, in milliseconds since the Unix epoch.
 const START: u64 = 1_893_456_000_000;
-/// Between two runs while something changes, ms; doubled as long as nothing does.
+/// The interval between scheduler runs while the schedule changes. It doubles after each run without a
+/// change.
 const PAUSE: u64 = 5000;
-/// What a `quick` line takes, ms.
+/// The simulated duration of a `quick` statement.
 const MOMENT: u64 = 1000;
-/// Longest pause.
+/// The maximum interval between scheduler runs.
 const LONGEST_PAUSE: u64 = 60_000;
-/// A scheduler that changes its mind in each of so many runs does not settle.
+/// The number of runs after which a schedule that keeps changing counts as not converging.
 const RUNS: u64 = 100;
 
-/// Runs the scheduler with a state.
+/// A callback that runs the scheduler with a JSON input.
 pub type Run<'a> = dyn FnMut(&str) -> Result<Report, String> + 'a;
 
-/// A schedule and the one that takes its place.
+/// A previous schedule, if any, and the schedule that replaced it.
 type Change = (Option<Rc<Schedule>>, Rc<Schedule>);
 
-/// A machine.
+/// A node of the simulated cluster.
 #[derive(Debug, Clone)]
 pub struct Machine {
     pub name: String,
     facts: Facts,
     pub is_on: bool,
-    /// The network is cut between machines of different sides. Without a cut all have 0.
+    /// The network partition that contains this node. All nodes are in partition 0 while the network is
+    /// intact.
     pub side: usize,
     id: MachineId,
-    /// When it was switched last.
+    /// The time at which the node was last started or stopped.
     switched: u64,
-    /// When it came to the side where it is.
+    /// The time at which the node entered its current partition.
     moved: u64,
-    /// The last schedule it knows, which is in force there.
+    /// The last schedule that the node received, which is its active schedule.
     schedule: Option<Rc<Schedule>>,
-    /// Those before it, of which something may run there still.
+    /// Earlier schedules whose instances may still be running on this node.
     ending: Vec<Rc<Schedule>>,
-    /// It has ended what it was to end.
+    /// True if the node has stopped all instances of earlier schedules.
     is_settled: bool,
-    /// A leader has told it what to do since it was switched on.
+    /// True if the node has received a schedule from a leader since it was started.
     is_told: bool,
 }
 
-/// The leader of a side.
+/// The leader of one partition of the simulated cluster.
 #[derive(Debug, Clone)]
 struct Leader {
     machine: usize,
-    /// The number of its election.
+    /// The epoch in which this leader was elected.
     epoch: u64,
-    /// More than half of the machines answered it in its last run.
+    /// True if more than half of all nodes were reachable during this leader's last run.
     has_majority: bool,
     parents: Parents,
 }
 
-/// See the module.
+/// A simulated cluster with its nodes, network partitions, leaders and clock.
 #[derive(Debug, Clone)]
 pub struct World {
     pub machines: Vec<Machine>,
-    /// Sides without a majority decide, too.
+    /// True if partitions without a quorum also schedule.
     allow_minority: bool,
-    /// What must not be so at any moment. With such conditions machines take their time.
+    /// Conditions that must never hold, not even temporarily. If there are any, nodes take time to stop
+    /// instances.
     never: Vec<Condition>,
     now: u64,
-    /// The metadata, with what a script has added.
+    /// The runtime metadata, including additions made by the script.
     runtime: Value,
     actions: BTreeMap<u64, Value>,
     leaders: Vec<Leader>,
-    /// The number of the last election.
+    /// The epoch of the most recent election.
     epoch: u64,
 }
 
 impl World {
-    /// All machines are on; nothing has run yet. `runtime`: the metadata of the configuration.
+    /// Creates a cluster in which all nodes are up and the scheduler has not run yet. `runtime` is the
+    /// runtime metadata as JSON.
     pub fn new(names: &[String], runtime: &str) -> Result<World, String> {
         let mut machines = Vec::new();
         for (number, (name, facts)) in (1u128..).zip(machines::read(names)?) {
@@ -119,8 +124,8 @@ impl World {
         })
     }
 
-    /// Does what a line says, and lets the scheduler answer. Errors: there is no such machine, the scheduler
-    /// fails or does not settle.
+    /// Applies a statement and runs the scheduler. Fails if the statement names an unknown node, if the
+    /// scheduler fails, or if the schedule does not converge.
     pub fn happen(&mut self, step: &Step, run: &mut Run<'_>) -> Result<(), String> {
         self.begin(step)?;
         if let Step::Quick(_) = step {
@@ -134,7 +139,7 @@ impl World {
         self.settle(seconds.saturating_mul(1000), run)
     }
 
-    /// The same as long as no scheduler has answered.
+    /// Applies a statement without running the scheduler.
     pub fn begin(&mut self, step: &Step) -> Result<(), String> {
         match step {
             Step::Switch(names, is_on) => {
@@ -160,7 +165,7 @@ impl World {
         Ok(())
     }
 
-    /// The machines with these names. Errors: there is none.
+    /// Returns the indexes of the named nodes. Fails on an unknown name.
     fn find(&self, names: &[String]) -> Result<Vec<usize>, String> {
         let mut found = Vec::new();
         for name in names {
@@ -180,8 +185,8 @@ impl World {
         }
     }
 
-    /// Cuts the network between these sides and all other machines; without any it is whole.
-    /// Errors: a machine is on two of them.
+    /// Splits the network into the given partitions and one partition of all other nodes. An empty list heals
+    /// the network. Fails if a node is in two partitions.
     fn split(&mut self, sides: &[Vec<usize>]) -> Result<(), String> {
         let mut moved = vec![0; self.machines.len()];
         for (number, names) in sides.iter().enumerate() {
@@ -203,7 +208,7 @@ impl World {
         Ok(())
     }
 
-    /// Machines that are on, on the side that has most of them.
+    /// Returns the number of running nodes in the largest partition.
     fn together(&self) -> usize {
         self.sides().map(|side| self.reached(side)).max().unwrap_or(0)
     }
@@ -218,12 +223,12 @@ impl World {
         self.machines.iter().filter(here).count()
     }
 
-    /// More than half of the machines, as in an election: those that are off count, too.
+    /// Returns the quorum size: more than half of all nodes, including stopped ones, as in a real election.
     fn majority(&self) -> usize {
         majority(self.machines.len() as u32) as usize
     }
 
-    /// How many machines have to be together for a leader.
+    /// Returns the number of connected nodes that are required to elect a leader.
     fn needed(&self) -> usize {
         if self.allow_minority {
             1
@@ -232,35 +237,36 @@ impl World {
         }
     }
 
-    /// Whether a side has a leader.
+    /// Returns true if `partition` has enough running nodes to elect a leader.
     fn decides(&self, side: usize) -> bool {
         self.reached(side) >= self.needed()
     }
 
-    /// Why the scheduler runs nowhere, if it does not.
+    /// Returns an explanation if no partition can elect a leader.
     pub fn undecided(&self) -> Option<String> {
         let (together, needed, all) = (self.together(), self.needed(), self.machines.len());
         (together < needed)
             .then(|| format!("no quorum: {together} of {all} nodes are connected, {needed} are needed"))
     }
 
-    /// How many machines may be missing while the others decide.
+    /// Returns the number of nodes that can fail while the others can still elect a leader.
     pub fn spare(&self) -> usize {
         self.machines.len().saturating_sub(self.needed())
     }
 
-    /// Machines that are off or on a side without a leader.
+    /// Returns the number of nodes that are stopped or in a partition without a leader.
     pub fn down(&self) -> usize {
         let deciding = self.sides().filter(|side| self.decides(*side));
         self.machines.len() - deciding.map(|side| self.reached(side)).sum::<usize>()
     }
 
-    /// Whether moments count, not only what comes of them.
+    /// Returns true if transient states are checked, and not only the converged result.
     pub fn is_watched(&self) -> bool {
         !self.never.is_empty()
     }
 
-    /// Lets each scheduler run once. In every other second its result reaches the leader and the machine after it, and no others.
+    /// Runs the scheduler once in each partition. In odd seconds, the result reaches only the leader and the
+    /// node after it.
     fn run_once(&mut self, run: &mut Run<'_>) -> Result<(), String> {
         let is_cut_short = self.now / MOMENT % 2 == 1;
         for side in self.sides() {
@@ -271,13 +277,14 @@ impl World {
         Ok(())
     }
 
-    /// Lets the schedulers run until they change nothing more, and for at least so many ms. Errors: one fails,
-    /// or does not settle.
+    /// Runs the schedulers until the schedules stop changing and at least `min_duration_ms` have passed.
+    /// Fails if a scheduler fails or the schedule does not converge.
     fn settle(&mut self, time: u64, run: &mut Run<'_>) -> Result<(), String> {
         let end = self.now.saturating_add(time);
         let (mut pause, mut last) = (PAUSE, None);
         for _ in 0..RUNS.saturating_add(time / PAUSE) {
-            // The scheduler has not seen yet that all is done.
+            // Run again while nodes are still stopping instances, because the scheduler has not seen them
+            // finish.
             let mut is_changed = self.is_watched() && self.is_busy();
             for side in self.sides() {
                 if let Some(change) = self.decide(side, false, run)? {
@@ -307,7 +314,7 @@ impl World {
         ))
     }
 
-    /// Whether machines with a leader have something to end.
+    /// Returns true if a node that has a leader is still stopping instances.
     fn is_busy(&self) -> bool {
         let led = |machine: &&Machine| machine.is_on && self.decides(machine.side);
         self.machines
@@ -316,7 +323,7 @@ impl World {
             .any(|machine| !machine.is_settled)
     }
 
-    /// The scheduler runs once on this side. Returns the schedules before and after it, if they differ.
+    /// Runs the scheduler once in `partition`. Returns the previous and the new schedule if they differ.
     fn decide(
         &mut self,
         side: usize,
@@ -358,8 +365,10 @@ impl World {
         Ok((!is_same).then_some((before, schedule)))
     }
 
-    /// The leader of a side, if it may decide. The leader goes on as long as it can; then the first machine that
-    /// is on takes over. Of leaders that meet, one with a majority stays, then the newest.
+    /// Removes and returns the leader of `partition`, or `None` if the partition cannot have one.
+    ///
+    /// A leader stays in office as long as it can. Otherwise the first running node is elected. When
+    /// partitions merge, a leader with a quorum wins, and then the most recently elected one.
     fn leader(&mut self, side: usize) -> Option<Leader> {
         let leaders = std::mem::take(&mut self.leaders);
         let place = |leader: &Leader| &self.machines[leader.machine];
@@ -393,7 +402,7 @@ impl World {
         })
     }
 
-    /// What a leader knows.
+    /// Builds the scheduler input as the node at index `leader` sees the cluster.
     fn state(&self, leader: usize, parents: Vec<Rc<Schedule>>) -> State {
         let me = &self.machines[leader];
         let newest = parents.first().map(|parent| parent.stamp().hash.clone());
@@ -440,7 +449,8 @@ impl World {
 }
 
 impl Machine {
-    /// Takes over what a leader says. It has ended what it was to end when it is told the same again.
+    /// Makes `schedule` the node's active schedule. The node counts as having stopped its old instances when
+    /// it receives the same schedule again.
     fn adopt(&mut self, schedule: &Rc<Schedule>) {
         let before = self.schedule.replace(Rc::clone(schedule));
         let is_same = before
@@ -459,7 +469,7 @@ fn answers(leader: &Machine, machine: &Machine) -> bool {
     machine.is_on && machine.side == leader.side
 }
 
-/// Since when a leader hears a machine, or no longer does.
+/// Returns the time at which `node` last became reachable or unreachable for `leader`.
 fn since(leader: &Machine, machine: &Machine) -> u64 {
     match (leader.side, leader.moved) == (machine.side, machine.moved) {
         true => machine.switched,
@@ -467,7 +477,7 @@ fn since(leader: &Machine, machine: &Machine) -> u64 {
     }
 }
 
-/// Objects are merged, everything else is replaced.
+/// Merges `overlay` into `target` recursively. Objects are merged, and all other values are replaced.
 fn merge(into: &mut Value, more: &Value) {
     match (into, more) {
         (Value::Object(into), Value::Object(more)) => {

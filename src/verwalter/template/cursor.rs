@@ -1,15 +1,15 @@
-//! Reading a template character by character: words, blanks, positions.
+//! A cursor for scanning the source of a Trimmer template.
 
-/// What is wrong and where, as a byte offset in the template.
+/// An error in a Trimmer template, with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// Byte offset.
+    /// The byte offset of the error in the template source.
     pub at: usize,
-    /// One line.
+    /// A one-line description of the error.
     pub text: String,
 }
 
-/// A fault at a place.
+/// Returns an `Err` with `message` at the byte `offset`.
 pub fn fault<T>(at: usize, text: impl Into<String>) -> Result<T, Fault> {
     Err(Fault {
         at,
@@ -17,18 +17,18 @@ pub fn fault<T>(at: usize, text: impl Into<String>) -> Result<T, Fault> {
     })
 }
 
-/// A place in a template.
+/// A scanning position in the source of a Trimmer template.
 #[derive(Debug, Clone)]
 pub struct Cursor<'a> {
     text: &'a str,
-    /// Byte offset of what comes next, on the border of a character.
+    /// The byte offset of the next character. It is always on a character boundary.
     pub at: usize,
-    /// Line breaks are blanks: between the braces of an output, and inside of brackets.
+    /// True if newlines count as whitespace, which is the case inside `{{ }}` and inside brackets.
     pub spans_lines: bool,
 }
 
 impl<'a> Cursor<'a> {
-    /// At the start of a text.
+    /// Creates a cursor at the start of `text`.
     pub fn new(text: &'a str) -> Cursor<'a> {
         Cursor {
             text,
@@ -37,22 +37,22 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// All that comes.
+    /// Returns the remaining input.
     pub fn rest(&self) -> &'a str {
         self.text.get(self.at..).unwrap_or_default()
     }
 
-    /// Nothing comes.
+    /// Returns true if the cursor is at the end of the input.
     pub fn is_over(&self) -> bool {
         self.rest().is_empty()
     }
 
-    /// Goes on by so many bytes.
+    /// Advances the cursor by `bytes` bytes.
     pub fn skip(&mut self, bytes: usize) {
         self.at += bytes;
     }
 
-    /// Goes behind this text if it comes next.
+    /// Consumes `expected` and returns true if the remaining input starts with it.
     pub fn take(&mut self, expected: &str) -> bool {
         let is_next = self.rest().starts_with(expected);
         if is_next {
@@ -61,7 +61,7 @@ impl<'a> Cursor<'a> {
         is_next
     }
 
-    /// Goes behind blanks, and line breaks where they are blanks.
+    /// Skips whitespace. Newlines are skipped only if `spans_lines` is set.
     pub fn skip_blanks(&mut self) {
         let spans_lines = self.spans_lines;
         let rest = self.rest();
@@ -69,7 +69,8 @@ impl<'a> Cursor<'a> {
         self.skip(rest.len() - after.len());
     }
 
-    /// The word that comes next: letters, digits and underscores, no digit first.
+    /// Returns the identifier at the cursor without consuming it. An identifier consists of letters, digits
+    /// and underscores, and does not start with a digit.
     pub fn word(&self) -> Option<&'a str> {
         let rest = self.rest();
         let end = rest.find(|c: char| !is_of_word(c)).unwrap_or(rest.len());
@@ -78,19 +79,19 @@ impl<'a> Cursor<'a> {
         (is_word && !word.is_empty()).then_some(word)
     }
 
-    /// Goes behind blanks and this whole word if it comes next.
+    /// Skips whitespace, then consumes `expected` if it follows as a whole word.
     pub fn take_word(&mut self, expected: &str) -> bool {
         self.skip_blanks();
         self.word() == Some(expected) && self.take(expected)
     }
 
-    /// Goes behind blanks and this sign if it comes next.
+    /// Skips whitespace, then consumes the punctuation `expected` if it follows.
     pub fn take_sign(&mut self, expected: &str) -> bool {
         self.skip_blanks();
         self.take(expected)
     }
 
-    /// What comes next, for messages.
+    /// Describes the next token for use in an error message.
     pub fn next(&self) -> String {
         match (self.word(), self.rest().chars().next()) {
             (Some(word), _) => format!("{word:?}"),
@@ -101,7 +102,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// May be part of a word.
+/// Returns true if `c` can be part of an identifier.
 pub fn is_of_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }

@@ -1,4 +1,4 @@
-//! All templates of a folder, each in the language that the end of its name says.
+//! Loads all templates in a directory, and selects the engine for each by its file extension.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::jinja::Jinja;
 use super::{Template, Variables};
 use crate::config::document::read_limited;
 
-/// Templates with the variables that they are rendered with.
+/// The Trimmer and Jinja templates of a directory, with the variables for rendering them.
 pub struct Templates {
     trimmer: BTreeMap<String, Template>,
     trimmer_variables: Variables,
@@ -17,8 +17,8 @@ pub struct Templates {
 }
 
 impl Templates {
-    /// Reads the templates among the files of a folder, used or not. The second value: what is wrong with
-    /// them.
+    /// Loads every template among the files `names` in `dir`, whether or not it is used. Also returns the
+    /// errors of the templates that could not be loaded.
     pub fn read(folder: &Path, names: &[String], variables: &Map<String, Value>) -> (Templates, Vec<String>) {
         let mut templates = Templates {
             trimmer: BTreeMap::new(),
@@ -42,7 +42,7 @@ impl Templates {
         (templates, problems)
     }
 
-    /// The text of a template. `None`: there is no such template.
+    /// Renders the template called `name`. Returns `None` if there is no such template.
     pub fn render(&self, name: &str) -> Option<Result<String, String>> {
         let trimmer = self.trimmer.get(name);
         let rendered = trimmer.map(|template| {
@@ -53,7 +53,7 @@ impl Templates {
         rendered.or_else(|| self.jinja.render(name))
     }
 
-    /// Why there is no such template.
+    /// Returns an error message that explains why no template called `name` was loaded.
     pub fn missing(name: &str) -> String {
         match end(name) {
             "hbs" | "handlebars" => {
@@ -80,7 +80,8 @@ fn text(folder: &Path, name: &str) -> Result<String, String> {
             path.display()
         ));
     }
-    // The mark of an editor on Windows would be printed, and hide a header.
+    // Strip the byte order mark that some Windows editors add. It would appear in the output and hide a
+    // header line.
     if bytes.starts_with(b"\xef\xbb\xbf") {
         bytes.drain(..3);
     }

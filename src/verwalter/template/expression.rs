@@ -1,41 +1,42 @@
-//! Expressions: from text to a tree. Only brackets nest, so that long chains are no deep trees.
+//! Parses Trimmer expressions into a syntax tree. Only brackets add nesting, which keeps the tree shallow
+//! even for long operator chains.
 
 use super::cursor::{fault, is_of_word, Cursor, Fault};
 use super::value::Value;
 
-/// Most brackets in one another.
+/// The maximum nesting depth of brackets.
 const MAX_DEPTH: usize = 40;
-/// Words that cannot be names.
+/// Keywords that cannot be used as names.
 const RESERVED: [&str; 13] = [
     "for", "in", "endfor", "skip", "if", "elif", "else", "endif", "let", "syntax", "validate", "and", "or",
 ];
-/// Another one, which begins an operand.
+/// The `not` keyword. It is also reserved, but unlike the others it can start an operand.
 const NOT: &str = "not";
 
-/// Signs between operands.
+/// A binary operator in a Trimmer expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
-    /// `==`
+    /// The `==` operator.
     Equal,
-    /// `!=`
+    /// The `!=` operator.
     Unequal,
-    /// `<=`
+    /// The `<=` operator.
     AtMost,
-    /// `>=`
+    /// The `>=` operator.
     AtLeast,
-    /// `<`
+    /// The `<` operator.
     Less,
-    /// `>`
+    /// The `>` operator.
     Greater,
-    /// `+`
+    /// The `+` operator.
     Add,
-    /// `-`
+    /// The `-` operator.
     Subtract,
-    /// `*`
+    /// The `*` operator.
     Multiply,
-    /// `/`
+    /// The `/` operator.
     Divide,
-    /// `%`
+    /// The `%` operator.
     Remainder,
 }
 
@@ -54,49 +55,49 @@ const PRODUCTS: [(&str, Operator); 3] = [
     ("%", Operator::Remainder),
 ];
 
-/// An operator, where it stands, and its right side.
+/// One element of an operator chain: the operator, its byte offset and its right operand.
 pub type Link = (Operator, usize, Expression);
 
-/// An expression. Numbers are byte offsets for messages.
+/// A parsed Trimmer expression. The `usize` fields are byte offsets for error messages.
 #[derive(Debug, Clone)]
 pub enum Expression {
-    /// A constant.
+    /// A string or number literal.
     Constant(Value),
-    /// A variable.
+    /// A reference to a variable.
     Name(String, usize),
-    /// Attributes and items of something.
+    /// A value followed by attribute and index accesses, such as `a.b[0]`.
     Path(Box<Expression>, Vec<(Step, usize)>),
-    /// `not x`
+    /// A logical negation, such as `not x`.
     Not(Box<Expression>),
-    /// `a + b - c`, `a * b / c`
+    /// A chain of arithmetic operators, such as `a + b - c` or `a * b / c`.
     Calculation(Box<Expression>, Vec<Link>),
-    /// `a < b < c`
+    /// A chain of comparisons, such as `a < b < c`.
     Comparison(Box<Expression>, Vec<Link>),
-    /// `a and b and c`
+    /// A conjunction, such as `a and b and c`.
     All(Vec<Expression>),
-    /// `a or b or c`
+    /// A disjunction, such as `a or b or c`.
     Any(Vec<Expression>),
-    /// `[a, b]`
+    /// A list literal, such as `[a, b]`.
     List(Vec<Expression>, usize),
-    /// `{a: b}`
+    /// An object literal, such as `{a: b}`.
     Object(Vec<(Expression, Expression)>, usize),
 }
 
-/// From a value to a part of it.
+/// An attribute or index access in a Trimmer expression.
 #[derive(Debug, Clone)]
 pub enum Step {
-    /// `.name`
+    /// An attribute access, written as `.name`.
     Attribute(String),
-    /// `[key]`
+    /// An index access, written as `[key]`.
     Item(Expression),
 }
 
-/// Reads an expression.
+/// Parses an expression at the cursor.
 pub fn expression(cursor: &mut Cursor<'_>) -> Result<Expression, Fault> {
     any(cursor, 0)
 }
 
-/// Reads a name.
+/// Parses a variable or attribute name. Fails on a reserved word.
 pub fn name(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
     cursor.skip_blanks();
     match cursor.word() {
@@ -124,7 +125,7 @@ fn any(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
     })
 }
 
-/// Operands with a word between them; a single one is itself.
+/// Parses operands that are separated by the keyword `word`. A single operand is returned unchanged.
 fn words(
     cursor: &mut Cursor<'_>,
     word: &str,
@@ -152,7 +153,7 @@ fn comparison(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault
     })
 }
 
-/// Operands with signs between them; a single one is itself.
+/// Parses operands that are separated by any of `operators`. A single operand is returned unchanged.
 fn signs(
     cursor: &mut Cursor<'_>,
     known: &[(&str, Operator)],
@@ -164,7 +165,7 @@ fn signs(
     loop {
         cursor.skip_blanks();
         let at = cursor.at;
-        // The sign may belong to the end of the output.
+        // In `-}}` and `+}}`, the sign belongs to the closing delimiter and is not an operator.
         let ends = cursor.rest().starts_with("-}}") || cursor.rest().starts_with("+}}");
         let Some((_, operator)) = known.iter().find(|(sign, _)| !ends && cursor.take(sign)) else {
             break;
@@ -230,7 +231,8 @@ fn atom(cursor: &mut Cursor<'_>, depth: usize) -> Result<Expression, Fault> {
     }
 }
 
-/// What is between brackets, whose first has been read; line breaks are blanks there.
+/// Parses `content` and the closing bracket `end`, after the opening bracket has been consumed. Newlines
+/// count as whitespace inside brackets.
 fn bracketed<T>(
     cursor: &mut Cursor<'_>,
     end: &str,
@@ -245,7 +247,7 @@ fn bracketed<T>(
     Ok(content)
 }
 
-/// Any number of items with commas between them, perhaps one at the end.
+/// Parses a comma-separated list of items, with an optional trailing comma.
 fn items<T>(
     cursor: &mut Cursor<'_>,
     end: &str,
@@ -272,7 +274,7 @@ fn entry(cursor: &mut Cursor<'_>, depth: usize) -> Result<(Expression, Expressio
     Ok((key, any(cursor, depth)?))
 }
 
-/// Digits with at most one dot between them.
+/// Parses a number literal, which consists of digits with at most one decimal point.
 fn number(cursor: &mut Cursor<'_>) -> Result<Value, Fault> {
     let rest = cursor.rest();
     let end = rest.find(|c: char| !is_of_word(c)).unwrap_or(rest.len());
@@ -300,7 +302,7 @@ fn number(cursor: &mut Cursor<'_>) -> Result<Value, Fault> {
     }
 }
 
-/// A text in quotes of one kind or the other.
+/// Parses a string literal in single or double quotes.
 fn text(cursor: &mut Cursor<'_>) -> Result<String, Fault> {
     let start = cursor.at;
     let mut signs = cursor.rest().char_indices();

@@ -1,4 +1,4 @@
-//! Filters of Jinja and Tera that minijinja lacks, and the names of their arguments.
+//! Jinja and Tera filters that minijinja lacks, and support for their keyword arguments.
 
 use minijinja::value::{from_args, Rest, Value, ValueKind};
 use minijinja::{filters, Environment, Error, ErrorKind, State};
@@ -6,10 +6,11 @@ use serde::Serialize;
 
 use super::methods::WIDEST;
 
-/// For each argument of a filter its names, in Jinja and in Tera.
+/// The keyword names of a filter's arguments. Each entry lists the Jinja and Tera names of one argument,
+/// separated by a space.
 type Names = &'static [&'static str];
 
-/// Adds them.
+/// Registers the filters in `environment`.
 pub fn add(environment: &mut Environment<'static>) {
     let default: Names = &["default_value value", "boolean"];
     let all: [(&str, Names, Value); 14] = [
@@ -36,7 +37,7 @@ pub fn add(environment: &mut Environment<'static>) {
         ("center", &["width"], Value::from_function(center)),
         ("wordcount", &[], Value::from_function(wordcount)),
         ("urlencode", &[], Value::from_function(urlencode)),
-        // As Jinja, Ansible and Tera call it.
+        // The names of the JSON filter in Jinja, Ansible and Tera, respectively.
         ("tojson", &["indent"], Value::from_function(to_json)),
         ("to_json", &["indent"], Value::from_function(to_json)),
         ("json_encode", &["pretty"], Value::from_function(json_encode)),
@@ -48,7 +49,7 @@ pub fn add(environment: &mut Environment<'static>) {
     }
 }
 
-/// Whether the template that is at work was written for Tera.
+/// Returns true if the template that is being rendered is a Tera template.
 pub fn is_tera(state: &State<'_, '_>) -> bool {
     state.name().ends_with(".tera")
 }
@@ -57,7 +58,8 @@ fn wrong(why: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, why)
 }
 
-/// Puts named arguments in their places, behind the value. minijinja would take them for one more argument, an object.
+/// Converts keyword arguments to positional arguments, which follow the filtered value. minijinja would
+/// otherwise pass them as one extra object argument.
 fn in_order(filter: &str, names: Names, given: &[Value]) -> Result<Vec<Value>, Error> {
     let Some((named, plain)) = given.split_last().filter(|(last, _)| last.is_kwargs()) else {
         return Ok(given.to_vec());
@@ -103,7 +105,8 @@ fn json_encode(value: &Value, pretty: Option<bool>) -> Result<String, Error> {
     to_json(value, (pretty == Some(true)).then_some(2))
 }
 
-/// Jinja counts the end, spares a text that is only a little too long, and cuts between words. Tera does none of this.
+/// Truncates a string. Jinja counts the `end` marker towards the length, keeps strings that are only slightly
+/// too long, and cuts at a word boundary. Tera does none of these.
 fn truncate(state: &State<'_, '_>, value: &Value, rest: Rest<Value>) -> Result<String, Error> {
     let (length, cuts_words, end, leeway): (Option<usize>, Option<bool>, Option<&str>, Option<usize>) =
         from_args(&rest)?;
@@ -131,7 +134,7 @@ fn center(value: &Value, width: Option<usize>) -> Result<String, Error> {
         )));
     }
     let blanks = width.saturating_sub(text.chars().count());
-    // Where Python puts the odd one.
+    // Place an odd padding space on the same side as Python's `str.center` does.
     let left = blanks / 2 + (blanks & width & 1);
     Ok([" ".repeat(left), text, " ".repeat(blanks - left)].concat())
 }
@@ -142,7 +145,7 @@ fn wordcount(value: &Value) -> Result<usize, Error> {
     Ok(words.filter(|word| !word.is_empty()).count())
 }
 
-/// A text as a path; an object, or a list of pairs, as a query.
+/// Percent-encodes a string as a URL path, or an object or a list of pairs as a query string.
 fn urlencode(value: &Value) -> Result<String, Error> {
     let quoted = |value: &Value, in_query: bool| {
         let one = |byte: u8| match byte {

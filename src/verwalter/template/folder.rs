@@ -1,22 +1,24 @@
-//! Folders of the configuration: which of their files count.
+//! Lists the files in a configuration directory, skipping hidden files and editor backups.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Deepest folder below the one asked for.
+/// Maximum nesting depth of subdirectories.
 const MAX_DEPTH: usize = 50;
 
-/// The files below a folder, as paths relative to it in the order of names. Left out are names that are
-/// hidden (`.x`) or those of backups (`x~`, `x.bak`, `#x#`) and names that are not UTF-8; links to files are
-/// followed, those to folders are not.
+/// Lists the files under `dir` recursively, as sorted relative paths.
 ///
-/// Errors: a folder cannot be read, or there are more than 50 levels.
+/// Skips hidden files (`.x`), editor backups (`x~`, `x.bak`, `#x#`) and names that are not UTF-8. Follows
+/// symlinks to files, but not symlinks to directories.
+///
+/// Fails if a directory cannot be read or is nested more than 50 levels deep.
 pub fn files(folder: &Path) -> io::Result<Vec<String>> {
     entries(folder).map(|(files, _)| files)
 }
 
-/// The folders below a folder that [`files`] looks into, in the order of names. Errors: the same.
+/// Lists the subdirectories that [`list_files`] visits, as sorted relative paths. Fails in the same cases as
+/// `list_files`.
 pub fn folders(folder: &Path) -> io::Result<Vec<String>> {
     entries(folder).map(|(_, folders)| folders)
 }

@@ -1,46 +1,46 @@
-//! The first lines of a template: how blanks are treated, and what printed values have to pass.
+//! Parses the header of a Trimmer template, which declares the whitespace mode, validators and filters.
 
 use regex::Regex;
 
 use super::cursor::{fault, is_of_word, Cursor, Fault};
 
-/// How the blanks of a template are printed.
+/// The whitespace mode of a template, declared with `## syntax:`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Syntax {
-    /// As they stand.
+    /// Whitespace is printed unchanged.
     #[default]
     Plain,
-    /// Without the indentation of blocks.
+    /// The extra indentation inside `## if` and `## for` blocks is removed.
     Indent,
-    /// All of it in one line, with single blanks.
+    /// The output is a single line, with each run of whitespace collapsed to one space.
     Oneline,
 }
 
-/// What a printed value passes.
+/// A validator or escaping filter that is applied to a value before it is printed.
 #[derive(Debug, Clone)]
 pub enum Check {
-    /// All of it has to match.
+    /// A validator that requires the whole value to match the regular expression.
     Matches(Regex),
-    /// `builtin.html_entities`
+    /// The `builtin.html_entities` filter, which escapes HTML special characters.
     HtmlEntities,
-    /// `builtin.quoted_shell_argument`
+    /// The `builtin.quoted_shell_argument` filter, which quotes the value for a POSIX shell.
     ShellArgument,
 }
 
-/// The header.
+/// The `## syntax`, `## validate` and `## filter` declarations at the top of a template.
 #[derive(Debug, Clone, Default)]
 pub struct Header {
-    /// How blanks are treated.
     pub syntax: Syntax,
-    /// By name; `default` is for expressions that name none.
+    /// The named validators and filters. The entry named `default` applies to expressions without an explicit
+    /// filter.
     pub checks: Vec<(String, Check)>,
 }
 
-/// What is for expressions without a name.
+/// Name of the validator or filter that applies to expressions without an explicit filter.
 pub const DEFAULT: &str = "default";
 
 impl Header {
-    /// Reads the header, if there is one. The cursor is behind it then.
+    /// Parses the template header, which may be empty, and advances `cursor` past it.
     pub fn read(cursor: &mut Cursor<'_>) -> Result<Header, Fault> {
         let mut header = Header::default();
         let mut has_syntax = false;
@@ -50,7 +50,7 @@ impl Header {
                 return Ok(header);
             };
             let content = line.trim_start_matches("## ");
-            // To the end of the line, or to a note.
+            // The value extends to the end of the line or to a trailing comment.
             let content = content.split(" #").next().unwrap_or_default();
             let value = content.split_once(':').map(|(_, value)| value.trim());
             let Some(value) = value.filter(|v| !v.is_empty()) else {
@@ -89,7 +89,7 @@ impl Header {
         Ok(())
     }
 
-    /// The check of this name.
+    /// Returns the validator or filter called `name`.
     pub fn check(&self, name: &str) -> Option<&Check> {
         self.checks
             .iter()
@@ -98,7 +98,7 @@ impl Header {
     }
 }
 
-/// The word that makes a line one of the header.
+/// Returns the keyword of `line` if the line is a header declaration.
 fn keyword(line: &str) -> Option<&'static str> {
     let rest = line.strip_prefix("## ")?;
     let known = ["syntax", "validate", "filter"].into_iter();
@@ -114,9 +114,9 @@ fn syntax(at: usize, value: &str) -> Result<Syntax, Fault> {
     }
 }
 
-/// An expression that the whole text has to match, each alternative too.
+/// Compiles `pattern` with anchors, so that every alternative has to match the whole string.
 fn whole(at: usize, pattern: &str) -> Result<Regex, Fault> {
-    // By itself first: a stray bracket must not be closed by ours.
+    // Compile the bare pattern first, because the anchoring group could hide unbalanced parentheses.
     let compiled = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
     compiled.or_else(|e| {
         let why = e.to_string();
@@ -131,7 +131,7 @@ fn whole(at: usize, pattern: &str) -> Result<Regex, Fault> {
 }
 
 impl Check {
-    /// What is printed in place of the text. Errors: it may not be printed.
+    /// Returns the filtered form of `text`. Fails if a validator rejects `text`.
     pub fn apply(&self, text: &str) -> Result<String, String> {
         match self {
             Check::Matches(pattern) if pattern.is_match(text) => Ok(text.to_string()),

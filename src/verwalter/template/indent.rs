@@ -1,16 +1,17 @@
-//! `## syntax: indent`: blocks are printed without the indentation that they add.
+//! Implements `## syntax: indent`, which removes the extra indentation inside blocks from the output.
 
 use super::cursor::{fault, Fault};
 use super::parser::{Kind, Node};
 
-/// Removes from each line what the blocks around it have in addition to their statements.
+/// Dedents the body of every block to the level of the statement that opens the block.
 ///
-/// Errors: a line is indented less than the statement of its block.
+/// Fails if a line is indented less than the statement that opens its block.
 pub fn remove(nodes: &mut [Node]) -> Result<(), Fault> {
     strip(nodes, 0)
 }
 
-/// `surplus`: bytes that every line here has too much.
+/// Removes `surplus` bytes of indentation from every line in `nodes`. Nested blocks also lose their own extra
+/// indentation.
 fn strip(nodes: &mut [Node], surplus: usize) -> Result<(), Fault> {
     for node in nodes {
         match node {
@@ -31,7 +32,7 @@ fn strip(nodes: &mut [Node], surplus: usize) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The least that the lines of a block have in addition to its statement, bytes. Empty lines do not count.
+/// Returns the smallest indentation in `body` beyond `indent`, in bytes. Empty lines are ignored.
 fn added(body: &[Node], indent: usize) -> Result<usize, Fault> {
     let mut least = None;
     for node in body {

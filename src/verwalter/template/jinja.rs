@@ -1,6 +1,6 @@
-//! Templates in the language of Jinja, by minijinja.
+//! Renders Jinja templates with minijinja.
 //!
-//! What is written for Tera or for Ansible works where it means the same: `for key, value in object`,
+//! Common Tera and Ansible idioms are also supported, such as `for key, value in object` and
 //! `object.items()`.
 
 use std::path::{Path, PathBuf};
@@ -14,12 +14,13 @@ use serde_json::{Map, Value};
 
 use super::{filters, methods};
 
-/// Steps of one rendering; a template can neither run for ever nor fill the memory.
+/// Maximum number of instructions per render, which stops a template from running forever or exhausting
+/// memory.
 const FUEL: u64 = 10_000_000;
-/// Bytes that a template may print.
 const LONGEST: usize = 16 << 20;
 
-/// The templates of a folder, which may include one another by their names relative to it.
+/// The Jinja templates of one directory. Templates can include each other by their path relative to the
+/// directory.
 pub struct Jinja {
     folder: PathBuf,
     environment: Environment<'static>,
@@ -27,12 +28,12 @@ pub struct Jinja {
 }
 
 impl Jinja {
-    /// Without templates yet.
+    /// Creates an engine with no templates.
     pub fn new(folder: &Path, variables: &Map<String, Value>) -> Jinja {
         let mut environment = Environment::new();
-        // Configuration files are no HTML, whatever their names are.
+        // Configuration files are not HTML, so never auto-escape based on the file extension.
         environment.set_auto_escape_callback(|_| AutoEscape::None);
-        // A slip of the pen does not become an empty configuration.
+        // A mistyped variable name must fail instead of producing an empty configuration value.
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_keep_trailing_newline(true);
         environment.set_fuel(Some(FUEL));
@@ -47,7 +48,7 @@ impl Jinja {
         }
     }
 
-    /// Errors: a mistake, with its place.
+    /// Compiles a template and registers it as `name`. A syntax error includes the file and line.
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
         let added = self
             .environment
@@ -55,7 +56,7 @@ impl Jinja {
         added.map_err(|e| self.explain(name, &e))
     }
 
-    /// The text of a template. `None`: there is no such template.
+    /// Renders the template called `name`. Returns `None` if there is no such template.
     pub fn render(&self, name: &str) -> Option<Result<String, String>> {
         let template = self.environment.get_template(name).ok()?;
         let rendered = template.render(&self.variables);
@@ -92,7 +93,10 @@ impl Jinja {
     }
 }
 
-/// As in Tera `for key, value in object` visits keys and values. Lines stay where they are, and so does all that is `raw`.
+/// Rewrites `for key, value in object` to use the `pairs` filter, so that the loop yields keys and values as
+/// in Tera.
+///
+/// Line numbers and `raw` blocks are preserved.
 fn with_pairs(text: &str) -> String {
     let raw = r"\{%[-+]?\s*raw\s*[-+]?%\}(?s:.*?)\{%[-+]?\s*endraw";
     let two_names = r"(\{%[-+]?\s*for\s+\w+\s*,\s*\w+\s+in\s+)([^%]+?)((?:\s+if\s[^%]*)?\s*[-+]?%\})";
@@ -105,7 +109,8 @@ fn with_pairs(text: &str) -> String {
         .map_or(text.into(), |all| all.replace_all(text, one).into_owned())
 }
 
-/// Jinja prints `True` and `None`, as Python does; Tera `true` and nothing.
+/// Writes `value` to the template output. Jinja templates print `True` and `None`, like Python. Tera
+/// templates print `true` and an empty string.
 fn print(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
     match value.kind() {
         ValueKind::Bool if filters::is_tera(state) => Ok(write!(out, "{}", value.is_true())?),
@@ -114,7 +119,7 @@ fn print(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Res
     }
 }
 
-/// The keys of an object with their values; what is none stays.
+/// Converts a map to a list of `[key, value]` pairs. Other values are returned unchanged.
 fn pairs(value: JinjaValue) -> Result<JinjaValue, Error> {
     if value.kind() != ValueKind::Map {
         return Ok(value);
@@ -127,7 +132,7 @@ fn pairs(value: JinjaValue) -> Result<JinjaValue, Error> {
     Ok(pairs.into())
 }
 
-/// The methods of Python's objects that templates for Ansible use.
+/// Implements the Python dict and string methods that Ansible templates commonly call.
 fn method(
     state: &State<'_, '_>,
     value: &JinjaValue,
@@ -190,7 +195,7 @@ mod tests {
         jinja.render(name).unwrap()
     }
 
-    /// The second column is what jinja2 3.1 prints, as JSON.
+    /// The second column of `jinja.tsv` is the output of jinja2 3.1, encoded as JSON.
     #[test]
     fn expressions_have_the_values_of_jinja() {
         for line in include_str!("jinja.tsv").lines() {

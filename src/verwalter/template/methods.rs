@@ -1,11 +1,12 @@
-//! The methods of Python's texts, which templates for Jinja use.
+//! Implements Python's string methods for use in Jinja templates.
 
 use minijinja::value::{Value, ValueKind};
 
-/// Most signs that a text is filled up to.
+/// Maximum width to which a string can be padded, in characters.
 pub const WIDEST: usize = 1 << 16;
 
-/// `None`: there is no such method, or it has other arguments.
+/// Calls the Python string method `name` on `text`. Returns `None` if the method is unknown or the arguments
+/// do not match.
 pub fn of_text(text: &str, name: &str, arguments: &[Value]) -> Option<Value> {
     let words: Option<Vec<&str>> = arguments.iter().map(Value::as_str).collect();
     match words {

@@ -1,20 +1,20 @@
-//! The Trimmer dialect: text with `{{ values }}`, lines `## statement`, and `### comments` or
-//! `{# comments #}`.
+//! The Trimmer template language: text with `{{ values }}`, `## statement` lines, and `### comments` or `{#
+//! comments #}`.
 //!
-//! | written | meaning |
+//! | syntax | meaning |
 //! | --- | --- |
-//! | `{{ a.b["c"][0] or "none" }}` | a value; `x \| name` sends it through a validator or filter |
-//! | `{{- x -}}`, `{{+ x +}}` | without the blanks beside it; with a single one |
-//! | `## if x`, `## elif y`, `## else`, `## endif` | conditions; null, 0, and what is empty or undefined do not hold |
-//! | `## for x in list`, `## for k, v in object`, `## endfor` | loops, objects in the order of keys; `## skip if x` may follow |
-//! | `## let x = y` | a name until the end of the block |
-//! | `a, ##` | joins the line with the next one by a single blank |
-//! | `## syntax: indent`, `## syntax: oneline` | first lines: no indentation of blocks; all in one line |
-//! | `## validate NAME: REGEX`, `## filter NAME: builtin.…` | first lines: checks by name; `default` for values without one |
+//! | `{{ a.b["c"][0] or "none" }}` | prints a value; `x \| name` applies a validator or filter |
+//! | `{{- x -}}`, `{{+ x +}}` | removes the adjacent whitespace, or collapses it to one space |
+//! | `## if x`, `## elif y`, `## else`, `## endif` | conditions; null, 0, empty and undefined values are false |
+//! | `## for x in list`, `## for k, v in object`, `## endfor` | loops; objects iterate in key order; `## skip if x` may follow |
+//! | `## let x = y` | defines a variable until the end of the block |
+//! | `a, ##` | joins the line and the next one with a single space |
+//! | `## syntax: indent`, `## syntax: oneline` | header: removes block indentation, or prints everything on one line |
+//! | `## validate NAME: REGEX`, `## filter NAME: builtin.…` | header: defines a named validator or filter; `default` applies to values without one |
 //!
-//! A missing attribute is undefined, and prints nothing; a missing variable is an error, so that a slip of
-//! the pen does not become an empty configuration. A template can neither read files nor run for ever: it
-//! prints at most 16 MiB and a million pieces.
+//! A missing attribute is undefined and prints nothing. A missing variable is an error, so that a typo does
+//! not produce an empty configuration. A template cannot read files or run forever: its output is limited to
+//! 16 MiB and one million fragments.
 
 mod cursor;
 mod engines;
@@ -42,19 +42,19 @@ use crate::config::{Problem, Problems};
 
 pub use self::engines::Templates;
 
-/// Variables of templates, by name.
+/// The variables of a Trimmer template, by name.
 #[derive(Debug, Clone, Default)]
 pub struct Variables(Object);
 
 impl Variables {
-    /// From an object of JSON.
+    /// Converts a JSON object to template variables.
     pub fn new(json: &serde_json::Map<String, serde_json::Value>) -> Variables {
         let own = |(name, value): (&String, &serde_json::Value)| (name.clone(), Value::from_json(value));
         Variables(json.iter().map(own).collect())
     }
 }
 
-/// A template that has been read.
+/// A parsed Trimmer template.
 #[derive(Debug)]
 pub struct Template {
     name: String,
@@ -64,9 +64,9 @@ pub struct Template {
 }
 
 impl Template {
-    /// Reads a template. `name` stands for it in messages.
+    /// Parses a template. `name` identifies the template in error messages.
     ///
-    /// Errors: the first mistake, with its place.
+    /// Fails with the first syntax error and its position.
     pub fn parse(name: &str, text: &str) -> Result<Template, Problems> {
         let parsed = parser::parse(text).and_then(|(header, mut nodes)| {
             if header.syntax == Syntax::Indent {
@@ -83,17 +83,17 @@ impl Template {
         })
     }
 
-    /// Prints the template with these variables.
+    /// Renders the template with `variables`.
     ///
-    /// Errors, with their place: a variable is missing, a value is of the wrong kind or does not pass its
-    /// validator, the text exceeds 16 MiB.
+    /// Fails with a source position if a variable is missing, if a value has the wrong type or fails its
+    /// validator, or if the output exceeds 16 MiB.
     pub fn render(&self, variables: &Variables) -> Result<String, Problems> {
         let rendered = renderer::render(&self.header, &self.nodes, &variables.0);
         rendered.map_err(|fault| problem(&self.name, &self.text, fault))
     }
 }
 
-/// As mistakes in configuration files are shown.
+/// Converts a template error to the diagnostic format that is used for configuration files.
 fn problem(name: &str, text: &str, fault: Fault) -> Problems {
     let source = Source {
         name: name.to_string(),

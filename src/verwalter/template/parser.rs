@@ -1,73 +1,72 @@
-//! From the text of a template to a tree of blocks.
+//! Parses the source of a Trimmer template into a syntax tree.
 
 use super::cursor::{fault, Cursor, Fault};
 use super::expression::{expression, name, Expression};
 use super::header::{Header, DEFAULT};
 
-/// Most blocks in one another.
+/// Maximum nesting depth of `## if` and `## for` blocks.
 const MAX_BLOCKS: usize = 50;
 
-/// Marks at the braces of an output: what becomes of the blanks beside it.
+/// A whitespace control marker on one side of a `{{ value }}` expression.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trim {
-    /// Nothing.
+    /// No marker: the adjacent whitespace is kept.
     #[default]
     Keep,
-    /// `+`: they become a single one.
+    /// `+`: the adjacent whitespace is replaced with a single space.
     One,
-    /// `-`: they go.
+    /// `-`: the adjacent whitespace is removed.
     All,
 }
 
-/// What a template consists of.
+/// A node in the syntax tree of a template.
 #[derive(Debug, Clone)]
 pub enum Node {
-    /// Blanks at the beginning of a line that has more than that, and where they are.
+    /// The leading whitespace of a non-blank line, and its byte offset in the source.
     Indent(String, usize),
-    /// Any other text.
+    /// Literal text other than indentation.
     Text(String),
-    /// `{{ value }}`
+    /// A `{{ value }}` expression whose result is printed.
     Output {
         value: Expression,
-        /// Number of the check in the header.
+        /// Index of the validator or filter in `TemplateHeader::filters`.
         check: Option<usize>,
         before: Trim,
         after: Trim,
         at: usize,
     },
-    /// `## let name = value`
+    /// A `## let name = value` statement.
     Let(String, Expression),
-    /// A block with others in it.
+    /// An `## if` or `## for` block with nested nodes.
     Block(Block),
 }
 
-/// `## if` or `## for`.
+/// An `## if` or `## for` block in a template.
 #[derive(Debug, Clone)]
 pub struct Block {
-    /// What it is.
     pub kind: Kind,
-    /// Blanks before its first line.
+    /// Indentation of the opening statement, in bytes.
     pub indent: usize,
-    /// Where it begins.
+    /// Byte offset of the opening statement's line in the source.
     pub at: usize,
 }
 
-/// Kinds of blocks.
+/// The contents of a conditional block or a loop.
 #[derive(Debug, Clone)]
 pub enum Kind {
-    /// Conditions with what is printed if they are the first that holds; `## else` has none.
+    /// The branches of an `## if`, each with its condition and body. The `## else` branch has no condition.
     If(Vec<(Option<Expression>, Vec<Node>)>),
-    /// A loop.
+    /// A `## for` loop.
     For {
         names: Vec<String>,
         over: Expression,
-        /// Turns for which one of these holds are left out.
+        /// The `## skip if` conditions. An iteration is skipped if any condition is true.
         skips: Vec<Expression>,
         body: Vec<Node>,
     },
 }
 
-/// Reads a template.
+/// Parses template source into its header and top-level nodes.
 pub fn parse(text: &str) -> Result<(Header, Vec<Node>), Fault> {
     let mut cursor = Cursor::new(text);
     let header = Header::read(&mut cursor)?;
@@ -90,11 +89,12 @@ pub fn parse(text: &str) -> Result<(Header, Vec<Node>), Fault> {
 struct Parser<'a> {
     cursor: Cursor<'a>,
     header: Header,
-    /// Of the innermost block.
+    /// The nodes parsed so far in the innermost open block.
     nodes: Vec<Node>,
-    /// Blocks around, the innermost last, with what stood before each.
+    /// The stack of unclosed blocks, innermost last. Each block is paired with the sibling nodes that precede
+    /// it.
     open: Vec<(Block, Vec<Node>)>,
-    /// The line before ended in `##`.
+    /// True if the previous line ended with the line continuation marker `##`.
     is_joined: bool,
 }
 
@@ -106,7 +106,7 @@ impl Block {
         }
     }
 
-    /// Takes what was read since its last statement.
+    /// Stores `nodes` as the body of the loop, or of the last branch of the conditional.
     fn fill(&mut self, nodes: Vec<Node>) {
         match &mut self.kind {
             Kind::If(branches) => {
@@ -145,7 +145,7 @@ impl Parser<'_> {
         self.content()
     }
 
-    /// The rest of a line of text, with its end.
+    /// Parses the rest of a text line, including its newline.
     fn content(&mut self) -> Result<(), Fault> {
         loop {
             let rest = self.cursor.rest();
@@ -181,7 +181,8 @@ impl Parser<'_> {
         }
     }
 
-    /// `##` at the end of a line: with the blanks around the line break it becomes a single one.
+    /// Handles a trailing `##`, which replaces the line break and the surrounding whitespace with a single
+    /// space.
     fn join(&mut self, at: usize) -> Result<(), Fault> {
         if !is_joiner(self.cursor.rest()) {
             let hint = "followed by a space; to print these characters, write {{ \"##\" }}";
@@ -250,7 +251,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What follows `##`.
+    /// Parses the statement that follows `##` at the start of a line.
     fn statement(&mut self, indent: usize, start: usize) -> Result<(), Fault> {
         self.cursor.skip_blanks();
         let at = self.cursor.at;
@@ -388,7 +389,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Adds text to the one before, if there is one.
+    /// Appends literal text, merging it into the previous node if that node is also text.
     fn text(&mut self, text: &str) {
         match self.nodes.last_mut() {
             _ if text.is_empty() => {}
@@ -397,7 +398,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Removes the blanks before what ends the line.
+    /// Removes trailing spaces and tabs from the last text node.
     fn drop_blanks(&mut self) {
         if let Some(Node::Text(text)) = self.nodes.last_mut() {
             text.truncate(text.trim_end_matches([' ', '\t']).len());
@@ -416,14 +417,14 @@ impl Parser<'_> {
         rest.find('\n').unwrap_or(rest.len())
     }
 
-    /// Goes behind the end of the line.
+    /// Advances the cursor to the start of the next line.
     fn skip_line(&mut self) {
         self.cursor.skip(self.rest_of_line());
         self.cursor.take("\n");
     }
 }
 
-/// Nothing but blanks follows on this line.
+/// Returns true if only whitespace follows a `##` on its line, which makes the `##` a line continuation.
 fn is_joiner(after: &str) -> bool {
     let line = after.split('\n').next().unwrap_or_default();
     line.trim().is_empty()

@@ -1,4 +1,4 @@
-//! From the tree of a template and variables to text.
+//! Renders a parsed Trimmer template with a set of variables.
 
 use super::cursor::{fault, Fault};
 use super::expression::{Expression, Link, Step};
@@ -8,12 +8,11 @@ use super::value::{Object, Value};
 use super::writer::Writer;
 use crate::config::suggest;
 
-/// Longest text, bytes.
 const MAX_TEXT: usize = 16 << 20;
-/// Most nodes printed, loops unrolled.
+/// Maximum number of nodes and loop iterations that one render may evaluate.
 const MAX_NODES: u32 = 1_000_000;
 
-/// Prints a template. Errors: see [`super::Template::render`].
+/// Renders a parsed template. See [`super::Template::render`] for the possible errors.
 pub fn render(header: &Header, nodes: &[Node], variables: &Object) -> Result<String, Fault> {
     let mut renderer = Renderer {
         header,
@@ -29,14 +28,14 @@ pub fn render(header: &Header, nodes: &[Node], variables: &Object) -> Result<Str
 struct Renderer<'a> {
     header: &'a Header,
     variables: &'a Object,
-    /// Names of loops and `## let`, the innermost last.
+    /// The variables bound by loops and `## let`, innermost last.
     names: Vec<(&'a str, Value)>,
     writer: Writer,
     printed: u32,
 }
 
 impl<'a> Renderer<'a> {
-    /// Names that are given here end here.
+    /// Renders `nodes` in a new scope. Variables bound by these nodes are dropped afterwards.
     fn nodes(&mut self, nodes: &'a [Node]) -> Result<(), Fault> {
         let outer = self.names.len();
         nodes.iter().try_for_each(|node| self.node(node))?;
@@ -114,7 +113,8 @@ impl<'a> Renderer<'a> {
         }
     }
 
-    /// Calls `turn` for each item, under its names.
+    /// Calls `render_body` for each element of `iterable`, with the element bound to the loop variables in
+    /// `names`.
     fn turns(
         &mut self,
         at: usize,
@@ -125,7 +125,7 @@ impl<'a> Renderer<'a> {
         let outer = self.names.len();
         match (names, over) {
             (_, Value::Undefined | Value::Null) => {}
-            // Lua cannot tell the two apart when they are empty.
+            // Lua cannot distinguish an empty list from an empty object, so either loop form accepts both.
             (_, empty @ (Value::List(..) | Value::Object(..))) if !empty.is_true() => {}
             ([item], Value::List(items, _)) => {
                 for value in items.iter() {
@@ -232,7 +232,8 @@ impl<'a> Renderer<'a> {
         Ok(value)
     }
 
-    /// Each neighbours' comparison has to hold.
+    /// Evaluates a chained comparison such as `a < b < c`, which is true if every adjacent pair compares
+    /// true.
     fn comparison(&self, first: &Expression, links: &[Link]) -> Result<Value, Fault> {
         let mut left = self.value(first)?;
         for (operator, at, operand) in links {
@@ -245,7 +246,8 @@ impl<'a> Renderer<'a> {
         Ok(Value::Bool(true))
     }
 
-    /// The first operand with this truth, or the last one.
+    /// Evaluates `and` or `or`. Returns the first operand whose truthiness equals `stop_on`, or else the last
+    /// operand.
     fn decisive(&self, operands: &[Expression], truth: bool) -> Result<Value, Fault> {
         let mut last = Value::Undefined;
         for operand in operands {

@@ -1,4 +1,4 @@
-//! The dialect, case by case.
+//! Table-driven tests of the Trimmer template language.
 
 use serde_json::json;
 
@@ -21,14 +21,15 @@ fn render(text: &str) -> Result<String, String> {
     template.render(&variables()).map_err(|e| e.to_string())
 }
 
-/// Templates and what they print.
+/// Asserts that each template renders to the expected output.
 fn check(cases: &[(&str, &str)]) {
     for (text, expected) in cases {
         assert_eq!(render(text).as_deref(), Ok(*expected), "{text:?}");
     }
 }
 
-/// Templates, where their mistake is, and a part of the message.
+/// Asserts that each template fails. A case consists of the template, the `line:column` of the error, and
+/// part of the message.
 fn refuse(cases: &[(&str, &str, &str)]) {
     for (text, place, expected) in cases {
         let error = render(text).expect_err(text);

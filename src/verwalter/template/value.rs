@@ -1,4 +1,4 @@
-//! Values of templates: what variables and expressions can be.
+//! The runtime values of variables and expressions in Trimmer templates.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -7,35 +7,30 @@ use std::rc::Rc;
 
 use super::expression::Operator;
 
-/// Most levels of lists and objects in one another.
+/// Maximum nesting depth of lists and objects.
 const MAX_DEPTH: u16 = 300;
 
-/// An object.
+/// A map from string keys to template values.
 pub type Object = BTreeMap<String, Value>;
 
-/// A value; copies share lists, objects and texts.
+/// A dynamically typed template value. Clones share the underlying strings, lists and objects.
 #[derive(Debug, Clone)]
 pub enum Value {
-    /// An attribute or item that is not there.
+    /// The result of accessing a missing attribute or index.
     Undefined,
-    /// Null.
     Null,
-    /// True or false.
     Bool(bool),
-    /// A whole number.
     Integer(i128),
-    /// Any other number.
     Float(f64),
-    /// A text.
     Text(Rc<str>),
-    /// A list and how deep it is.
+    /// A list and its nesting depth.
     List(Rc<Vec<Value>>, u16),
-    /// An object and how deep it is.
+    /// An object and its nesting depth.
     Object(Rc<Object>, u16),
 }
 
 impl Value {
-    /// From JSON. Its reader has limited the depth.
+    /// Converts a JSON value. The depth is not checked, because the JSON parser has already limited it.
     pub fn from_json(json: &serde_json::Value) -> Value {
         match json {
             serde_json::Value::Null => Value::Null,
@@ -61,13 +56,13 @@ impl Value {
         }
     }
 
-    /// A list. Errors: it is too deep.
+    /// Creates a list. Fails if the nesting depth would exceed `MAX_DEPTH`.
     pub fn list(items: Vec<Value>) -> Result<Value, String> {
         let depth = deeper(items.iter())?;
         Ok(Value::List(Rc::new(items), depth))
     }
 
-    /// An object. Errors: it is too deep.
+    /// Creates an object. Fails if the nesting depth would exceed `MAX_DEPTH`.
     pub fn object(entries: Object) -> Result<Value, String> {
         let depth = deeper(entries.values())?;
         Ok(Value::Object(Rc::new(entries), depth))
@@ -80,7 +75,7 @@ impl Value {
         }
     }
 
-    /// Whether a condition with this value holds.
+    /// Returns true if the value counts as true in a condition.
     pub fn is_true(&self) -> bool {
         match self {
             Value::Undefined | Value::Null => false,
@@ -93,7 +88,7 @@ impl Value {
         }
     }
 
-    /// What it is, for messages.
+    /// Returns the name of the value's type, for error messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Value::Undefined => "an undefined value",
@@ -106,7 +101,7 @@ impl Value {
         }
     }
 
-    /// The value as it is printed. Errors: lists and objects are not.
+    /// Formats the value for template output. Fails for lists and objects.
     pub fn print(&self) -> Result<Rc<str>, String> {
         Ok(match self {
             Value::Undefined | Value::Null => "".into(),
@@ -118,12 +113,12 @@ impl Value {
         })
     }
 
-    /// An attribute, `self.name`; of nothing it is undefined.
+    /// Evaluates `self.name`. Any attribute of null or of an undefined value is undefined.
     pub fn attribute(&self, name: &str) -> Result<Value, String> {
         match self {
             Value::Undefined | Value::Null => Ok(Value::Undefined),
             Value::Object(entries, _) => Ok(entries.get(name).cloned().unwrap_or(Value::Undefined)),
-            // An empty object, as Lua writes it.
+            // Lua serializes an empty object as an empty list.
             Value::List(items, _) if items.is_empty() => Ok(Value::Undefined),
             other => Err(format!(
                 "{} has no attribute {name:?}; only objects have attributes",
@@ -132,7 +127,7 @@ impl Value {
         }
     }
 
-    /// An item, `self[key]`.
+    /// Evaluates the index expression `self[key]`.
     pub fn item(&self, key: &Value) -> Result<Value, String> {
         match (self, key) {
             (Value::Undefined | Value::Null, _) => Ok(Value::Undefined),
@@ -149,7 +144,7 @@ impl Value {
         }
     }
 
-    /// Whether a comparison holds. Errors: the two cannot be compared.
+    /// Applies a comparison operator. Fails if the types of the operands cannot be compared.
     pub fn compare(&self, operator: Operator, other: &Value) -> Result<bool, String> {
         let order = match (self, other) {
             (Value::Integer(a), Value::Integer(b)) => Some(a.cmp(b)),
@@ -176,8 +171,10 @@ impl Value {
         })
     }
 
-    /// The result of a calculation: whole numbers stay whole where the result is. Errors: these are no
-    /// numbers.
+    /// Applies an arithmetic operator. Integer operands give an integer if the result is exact and does not
+    /// overflow.
+    ///
+    /// Fails if an operand is not a number.
     pub fn calculate(&self, operator: Operator, other: &Value) -> Result<Value, String> {
         let numbers = |value: &Value| matches!(value, Value::Integer(_) | Value::Float(_));
         if !numbers(self) || !numbers(other) {

@@ -1,22 +1,24 @@
-//! The printed text. Blanks of the template wait until something follows, since marks on either side may
-//! change them; printed values stay as they are.
+//! Collects the output of a template and applies whitespace control.
+//!
+//! Template whitespace is buffered until more output follows, because a `-` or `+` marker on either side may
+//! still change it. The values of expressions are never modified.
 
 use super::header::Syntax;
 use super::parser::Trim;
 
-/// What was printed so far.
+/// The output buffer of a template that is being rendered.
 #[derive(Debug, Default)]
 pub struct Writer {
     text: String,
-    /// Blanks since then.
+    /// Template whitespace that follows `text` and has not been written yet.
     waiting: String,
-    /// What the mark before them wants.
+    /// The whitespace control marker that precedes `pending_whitespace`.
     trim: Trim,
     is_oneline: bool,
 }
 
 impl Writer {
-    /// An empty text.
+    /// Creates an empty writer for the given whitespace mode.
     pub fn new(syntax: Syntax) -> Writer {
         Writer {
             is_oneline: syntax == Syntax::Oneline,
@@ -24,12 +26,12 @@ impl Writer {
         }
     }
 
-    /// Bytes so far.
+    /// Returns the size of the output in bytes, including pending whitespace.
     pub fn len(&self) -> usize {
         self.text.len() + self.waiting.len()
     }
 
-    /// Adds text of the template.
+    /// Appends literal text from the template.
     pub fn template(&mut self, text: &str) {
         let content = text.trim();
         if content.is_empty() {
@@ -49,7 +51,7 @@ impl Writer {
         self.waiting.push_str(text.get(end..).unwrap_or_default());
     }
 
-    /// Adds a printed value with the marks on its sides.
+    /// Appends the value of an expression and applies the whitespace control markers on both sides.
     pub fn value(&mut self, before: Trim, value: &str, after: Trim) {
         match self.trim.max(before) {
             Trim::Keep => {}
@@ -67,7 +69,8 @@ impl Writer {
         self.trim = after;
     }
 
-    /// All of it. At the end marks leave nothing.
+    /// Returns the complete output. A `-` or `+` marker at the end of the output removes the trailing
+    /// whitespace.
     pub fn finish(mut self) -> String {
         if self.trim == Trim::Keep && !self.is_oneline {
             self.text.push_str(&self.waiting);

@@ -7,7 +7,7 @@ fn follower(wait: u64) -> Follower {
     Follower::new(&said("v2"), wait, 0)
 }
 
-/// alpha and beta have the image, and run what they are to run.
+/// Returns a status in which alpha and beta have the image and run their scheduled `versions`.
 fn course(versions: [&str; 2]) -> Course {
     let machine = |version: &str| Machine {
         part: 1.0,
@@ -57,7 +57,7 @@ fn a_version_runs_when_it_has_been_ready_everywhere_for_a_while() {
         (&lines[1..], code),
         (&["v2 is running on alpha".to_string()][..], None)
     );
-    // An upgrade with long pauses is no fault.
+    // Long pauses during a rollout are not a failure.
     assert_eq!(follower.step(&course(["v2", "v1"]), 300_000), (vec![], None));
     let mut all = course(["v2", "v2"]);
     assert_eq!(follower.step(&all, 301_000).1, None);

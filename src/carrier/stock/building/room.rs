@@ -1,4 +1,4 @@
-//! Whether a disk has room for an image, above what is to stay free.
+//! Checks that an image fits on a disk without using the reserved free space.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -10,7 +10,9 @@ use crate::image::description::Attributes;
 use crate::image::layout::{Entry, Layout, What};
 use crate::sys::fs::space;
 
-/// Whether an image fits into a directory: those of its files that no other image has, unless it is begun. Errors: it does not.
+/// Checks that there is space in `images` for the files that cannot be hard-linked from `base_images`.
+///
+/// The check is skipped if the download has already started.
 pub fn room_for(
     images: &Path,
     name: &str,
@@ -36,7 +38,7 @@ pub fn room_for(
     )
 }
 
-/// Whether so many bytes of an image fit. Errors: how much is missing.
+/// Checks that `needed` bytes fit into `images` without using the reserve.
 pub fn room(images: &Path, name: &str, needed: u64, free: Reserve) -> Result<(), String> {
     let there = images.ancestors().find(|dir| dir.exists()).unwrap_or(images);
     let disk = space(there).map_err(|e| format!("{}: {e}", there.display()))?;
@@ -54,10 +56,10 @@ pub fn room(images: &Path, name: &str, needed: u64, free: Reserve) -> Result<(),
     }
 }
 
-/// All that is said of a file: two that are alike in it can be one.
+/// The size, content digest and attributes of a file. Files that are equal in all three can be hard-linked.
 pub type Likeness = (u64, [u8; 32], Attributes);
 
-/// None: it is no file.
+/// Returns the deduplication key of `entry`, or `None` if it is not a regular file.
 pub fn likeness(entry: &Entry) -> Option<Likeness> {
     match entry.what {
         What::File { size, content, .. } => Some((size, content, entry.attributes.clone())),

@@ -4,7 +4,8 @@ use crate::image::scan::{describe, describe_file};
 use crate::sys::fs::tests::Temp;
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
-/// An image with several blocks, and the directory where others will be.
+/// Creates a sample image with several blocks. Returns the temporary directory, the image's path and the
+/// destination directory.
 fn sample() -> (Temp, PathBuf, PathBuf) {
     let t = Temp::new();
     let (image, images) = (t.0.join("image"), t.0.join("images/shop"));
@@ -48,7 +49,7 @@ fn body(layout: &Layout, from: &Path, wanted: &[usize]) -> Vec<u8> {
     body
 }
 
-/// Sends what is missing; returns the numbers.
+/// Writes all missing blocks to `assembly` and returns their numbers.
 fn complete(building: &mut Building, from: &Path) -> Vec<usize> {
     let missing: Vec<usize> = building.missing().collect();
     assert_eq!(building.take(&body(&building.layout(), from, &missing)), Ok(true));
@@ -95,7 +96,7 @@ fn what_another_image_has_is_not_sent_again_and_damage_does_not_spread() {
         name: "shop.1".into(),
         layout: old,
     };
-    // One of four blocks changes, and the owner's mode of another file.
+    // Change one of the four blocks of `bin/data`, and add a copy of `bin/tool` with a different mode.
     let mut data = fs::read(image.join("bin/data")).unwrap();
     data[40_000] ^= 1;
     fs::write(image.join("bin/data"), data).unwrap();
@@ -109,7 +110,7 @@ fn what_another_image_has_is_not_sent_again_and_damage_does_not_spread() {
     assert_ne!(inode("shop.1/bin/data"), inode("shop.2/bin/data"));
     assert_eq!(layout(&images.join("shop.2")).id, new.id);
 
-    // Somebody has written to the old image.
+    // Corrupt a file in the old image.
     let tool = images.join("shop.1/bin/tool");
     fs::set_permissions(images.join("shop.2/bin"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::remove_file(images.join("shop.2/bin/tool")).unwrap();

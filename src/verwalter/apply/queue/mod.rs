@@ -1,39 +1,39 @@
-//! Which role is rendered when: states of roles and what happens to them, without I/O. Times are ms of one
-//! clock that never goes back.
+//! The state machine that decides which role is rendered when. It performs no I/O. All times are in
+//! milliseconds of a monotonic clock.
 
 use std::collections::BTreeMap;
 
-/// What a role of this machine shall be, or is.
+/// The desired or actual state of a role on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
-    /// Rendered from what has this fingerprint.
+    /// The role is rendered from the inputs that have this fingerprint.
     Rendered(String),
-    /// Gone from this machine.
+    /// The role is removed from this node.
     Removed,
 }
 
-/// Why a role is not what it shall be.
+/// A failed render or removal of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// For the operator.
+    /// The error message for the operator.
     pub message: String,
-    /// Commands may have been run.
+    /// Whether the role's commands may have run before the failure.
     pub is_touched: bool,
 }
 
-/// How much is done at a time, and how soon again.
+/// The concurrency limit and the retry backoff for rendering roles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// Roles at work at a time, at least 1.
+    /// Maximum number of roles that are rendered at the same time. At least 1.
     pub parallel: usize,
-    /// Wait after the first failure, ms; doubled with each further one.
+    /// Delay after the first failure. It doubles with each further failure.
     pub first_wait: u64,
-    /// Longest wait, ms.
+    /// Upper limit for the retry delay.
     pub longest_wait: u64,
 }
 
 impl Default for Pace {
-    /// 4 roles, 5 s to 5 min.
+    /// Allows 4 parallel renders, with a backoff from 5 s to 5 min.
     fn default() -> Pace {
         Pace {
             parallel: 4,
@@ -43,43 +43,43 @@ impl Default for Pace {
     }
 }
 
-/// A role that takes longer keeps no other one waiting, ms.
+/// A render that takes longer than this no longer counts against the concurrency limit.
 const SLOW: u64 = 60_000;
 
-/// What the operator sees of a role.
+/// The render state of a role, as shown to the operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde_derive::Serialize, serde_derive::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Has its turn soon.
+    /// The role is waiting to be rendered.
     Waiting,
-    /// Is being rendered, or removed.
+    /// The role is being rendered or removed.
     Working,
-    /// Is what it shall be.
+    /// The role matches the schedule.
     Applied,
-    /// Is not, and will be tried again.
+    /// The last attempt failed and will be retried.
     Failed,
 }
 
-/// One role.
+/// The render queue's bookkeeping for one role.
 #[derive(Debug, Clone, Default)]
 pub struct Role {
-    /// `None`: no schedule has come since the start.
+    /// The desired state, or `None` if no schedule has arrived since the daemon started.
     goal: Option<Goal>,
     reached: Option<Goal>,
     working: Option<Goal>,
-    /// Something of it may be on this machine.
+    /// Whether files or processes of the role may exist on this node.
     is_touched: bool,
     is_forced: bool,
-    /// Belongs to its deployment, which has not had a place for it yet.
+    /// Whether the role belongs to a deployment and is waiting for a free render slot.
     is_queued: bool,
     not_before: u64,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// What went wrong the last time.
+    /// The error of the last attempt.
     pub error: Option<String>,
-    /// Begin of the state, ms.
+    /// The time at which the role entered its current state, in milliseconds.
     pub since: u64,
-    /// The last deployment that it belonged to.
+    /// The ID of the last deployment that included the role.
     pub deployment: Option<String>,
 }
 
@@ -92,7 +92,6 @@ impl Role {
         self.needs_work() && self.not_before <= now
     }
 
-    /// Its state.
     pub fn state(&self) -> State {
         match self {
             role if role.working.is_some() => State::Working,
@@ -102,18 +101,18 @@ impl Role {
         }
     }
 
-    /// It is gone from the schedule, and not yet from this machine.
+    /// Returns whether the role has left the schedule but has not been removed from this node yet.
     pub fn is_leaving(&self) -> bool {
         self.goal == Some(Goal::Removed)
     }
 
-    /// When it is tried again, ms.
+    /// Returns the time of the next retry in milliseconds, if the last attempt failed.
     pub fn retry_at(&self) -> Option<u64> {
         (self.needs_work() && self.failures > 0).then_some(self.not_before)
     }
 
     fn set_goal(&mut self, goal: Goal, now: u64) {
-        // The new deployment takes over what an older one had no place for.
+        // A role that is still queued in an older deployment moves to the new deployment.
         self.is_queued = false;
         if self.goal.as_ref() != Some(&goal) {
             self.goal = Some(goal);
@@ -130,7 +129,7 @@ impl Role {
     }
 }
 
-/// All roles of this machine.
+/// The render queue, which tracks all roles on this node.
 #[derive(Debug, Clone, Default)]
 pub struct Queue {
     pace: Pace,
@@ -138,7 +137,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// With the roles that may have left files on this machine.
+    /// Creates a queue. `known` lists the roles that may have left files on this node.
     pub fn new(pace: Pace, known: impl IntoIterator<Item = String>) -> Queue {
         let role = |name| {
             let role = Role {
@@ -153,12 +152,13 @@ impl Queue {
         }
     }
 
-    /// All roles by name.
+    /// Returns all roles by name.
     pub fn roles(&self) -> &BTreeMap<String, Role> {
         &self.roles
     }
 
-    /// A schedule has come: fingerprints by role. Roles that are not among them are removed.
+    /// Sets the desired fingerprint of each role from a new schedule. Roles that are not in `fingerprints`
+    /// will be removed.
     pub fn want(&mut self, wanted: BTreeMap<String, String>, now: u64) {
         for (name, role) in &mut self.roles {
             if !wanted.contains_key(name) {
@@ -172,13 +172,13 @@ impl Queue {
         self.drop_gone();
     }
 
-    /// Renders everything once more, and tries again what has failed.
+    /// Marks all roles for another render, and retries failed roles immediately.
     pub fn force(&mut self, now: u64) {
         let names: Vec<String> = self.roles.keys().cloned().collect();
         names.iter().for_each(|name| self.force_role(name, now));
     }
 
-    /// The same for one role.
+    /// Marks the role `name` for another render, without any retry delay.
     pub fn force_role(&mut self, name: &str, now: u64) {
         if let Some(role) = self.roles.get_mut(name).filter(|role| role.goal.is_some()) {
             role.is_forced = true;
@@ -187,14 +187,14 @@ impl Queue {
         }
     }
 
-    /// Something is to be done that belongs to no deployment yet.
+    /// Returns whether any role is due but does not belong to a deployment yet.
     pub fn has_new(&self, now: u64) -> bool {
         self.roles
             .values()
             .any(|role| role.is_due(now) && !role.is_queued)
     }
 
-    /// Puts everything that is to be done now into a deployment.
+    /// Assigns all roles that are due to `deployment`.
     pub fn open(&mut self, deployment: &str, now: u64) {
         for role in self.roles.values_mut().filter(|role| role.is_due(now)) {
             role.is_queued = true;
@@ -202,7 +202,7 @@ impl Queue {
         }
     }
 
-    /// Whether a deployment has roles that are at work or have their turn.
+    /// Returns whether `deployment` still has queued or running roles.
     pub fn is_open(&self, deployment: &str) -> bool {
         let mut members = self
             .roles
@@ -211,7 +211,7 @@ impl Queue {
         members.any(|role| role.is_queued || role.working.is_some())
     }
 
-    /// The next role to be worked on, if there is a place for it.
+    /// Marks the next queued role as running and returns it, if a render slot is free.
     pub fn start(&mut self, now: u64) -> Option<(String, Goal)> {
         let quick = self.quick().filter(|end| now < *end).count();
         if quick >= self.pace.parallel.max(1) {
@@ -229,13 +229,14 @@ impl Queue {
         Some((name.clone(), goal))
     }
 
-    /// Of each role at work the moment from which on it is slow, ms.
+    /// Returns, for each running role, the time at which the role counts as slow and releases its render
+    /// slot.
     fn quick(&self) -> impl Iterator<Item = u64> + '_ {
         let working = self.roles.values().filter(|role| role.working.is_some());
         working.map(|role| role.since.saturating_add(SLOW))
     }
 
-    /// The work on a role has ended.
+    /// Records the result of a render or removal.
     pub fn ended(&mut self, name: &str, result: Result<(), Failure>, now: u64) {
         let Some(role) = self.roles.get_mut(name) else {
             return;
@@ -253,7 +254,7 @@ impl Queue {
             Err(failure) => {
                 role.is_touched |= failure.is_touched;
                 role.error = Some(failure.message);
-                // Whatever it was before, it need not be that now.
+                // After a failure, the previously reached state may no longer be intact.
                 role.reached = None;
                 role.failures = role.failures.saturating_add(1);
                 role.not_before = now.saturating_add(wait(self.pace, role.failures));
@@ -262,7 +263,7 @@ impl Queue {
         self.drop_gone();
     }
 
-    /// When something has to be done even if nothing happens, ms.
+    /// Returns the next time in milliseconds at which a retry is due or a render slot is released.
     pub fn deadline(&self, now: u64) -> Option<u64> {
         let waiting = self.roles.values().filter(|r| r.needs_work() && !r.is_queued);
         let is_queued = self.roles.values().any(|role| role.is_queued);
@@ -270,7 +271,7 @@ impl Queue {
         waiting.map(|role| role.not_before).chain(places).min()
     }
 
-    /// Forgets roles that are to be gone, and are.
+    /// Drops the roles whose removal is complete.
     fn drop_gone(&mut self) {
         self.roles
             .retain(|_, role| !role.is_leaving() || role.is_touched || role.working.is_some());

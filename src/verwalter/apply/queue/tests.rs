@@ -1,4 +1,4 @@
-//! Every order of events up to a length, and waits.
+//! Tests the render queue with all event sequences up to a fixed length, and tests its backoff.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ const EVENTS: [Event; 10] = [
     Event::Later,
 ];
 
-/// The machine beside what is really there.
+/// The queue under test, together with a model of the roles that are really present on the node.
 #[derive(Clone, Default)]
 struct World {
     queue: Queue,
@@ -89,7 +89,7 @@ impl World {
         }
     }
 
-    /// From here on all goes well: in the end only `a` is there, and nothing is left to do.
+    /// Lets every further render succeed, then checks that only role `a` remains and the queue is idle.
     fn settle(mut self) {
         self.happen(Event::Want(&[("a", "9")]));
         self.queue.force(self.now);
@@ -148,7 +148,7 @@ fn failed_roles_wait_longer_each_time_and_others_go_on() {
         now += wait;
     }
     assert_eq!(queue.roles["a"].state(), State::Failed);
-    // A new schedule does not wait.
+    // A new schedule resets the backoff.
     queue.want(wanted(&[("a", "2"), ("b", "1")]), now - 1);
     assert!(queue.has_new(now - 1));
 }

@@ -10,7 +10,8 @@ const HOST_ONLY_INTERFACES: [&str; 8] = [
     "docker", "br-", "podman", "cni", "lxcbr", "lxdbr", "incusbr", "virbr",
 ];
 
-/// Returns the address at which other nodes should reach this one, if it has any. Fails if it has none in `networks`.
+/// Returns the address at which other nodes should reach this node, if there is one. Fails if this node has
+/// no address in `networks`.
 pub fn own_address(networks: &[Subnet]) -> Result<Option<IpAddr>, String> {
     let all = interfaces::named_addresses().map_err(|e| {
         format!(
@@ -40,7 +41,7 @@ fn preferred_address(all: &[(String, IpAddr)], networks: &[Subnet]) -> Option<Ip
         .map(|(_, ip)| *ip)
 }
 
-/// Returns a warning if the cluster is going to communicate at `address` and that is public.
+/// Returns a warning if the cluster's traffic would use the public IP address `address`.
 pub fn public_address_warning(address: IpAddr) -> Option<String> {
     is_public(address).then(|| {
         format!("Warning: {address} is a public address, and cluster traffic is not encrypted. Use a private network or a VPN, with --network CIDR")

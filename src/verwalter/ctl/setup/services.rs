@@ -15,7 +15,7 @@ const LITHOS_DEVICES: &str = "/var/lib/lithos/dev";
 /// systemd reports a unit as active as soon as it has forked. A daemon that rejects its configuration exits within this time.
 const STARTUP_TIME: Duration = Duration::from_millis(500);
 
-/// Creates what the Debian package installs for lithos, and what other installation methods leave out.
+/// Creates the lithos files that the Debian package installs but other installation methods do not.
 pub fn prepare_lithos() -> Result<(), String> {
     for directory in LITHOS_DIRECTORIES {
         fs::create_dir_all(directory).map_err(|e| format!("cannot create {directory}: {e}"))?;

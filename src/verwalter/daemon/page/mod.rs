@@ -1,12 +1,12 @@
-//! The pages for people: frames from `http::page` with scripts that draw what the API answers.
+//! The web UI: page layouts from `http::page`, with scripts that render the API's responses.
 //!
-//! | script | draws |
+//! | Script | Renders |
 //! |---|---|
-//! | `cluster`, `role`, `logs`, `events` | the page of that name |
-//! | `groups`, `charts`, `follow`, `images`, `instances` | parts of them: groups of services, curves, logs that go on, deployed images, how services fare |
-//! | `act` | what a button would change, and presses it |
-//! | `placing` | buttons that drain a machine, and balance the work |
-//! | `schedule`, `view` | nothing by themselves: they read schedules, and show what several pages have |
+//! | `cluster`, `role`, `logs`, `events` | the page with that name |
+//! | `groups`, `charts`, `follow`, `images`, `instances` | page sections: service groups, charts, live logs, deployed images, instance health |
+//! | `act` | the preview of an action, which it then submits |
+//! | `placing` | the buttons that drain a node and rebalance instances |
+//! | `schedule`, `view` | nothing: these are helpers for reading schedules and for shared page elements |
 
 use std::sync::OnceLock;
 
@@ -24,7 +24,7 @@ const FRAME: Frame<'_> = Frame {
     ],
 };
 
-/// Their own files by their paths.
+/// The static assets of the web UI, as URL path, content type and content.
 const FILES: [(&str, &str, &str); 14] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
@@ -42,7 +42,7 @@ const FILES: [(&str, &str, &str); 14] = [
     ("/view.js", "text/javascript", include_str!("view.js")),
 ];
 
-/// A style or a script. `None`: another path.
+/// Returns the requested stylesheet or script, or `None` if the path is not an asset.
 pub fn asset(request: &Request) -> Option<Response> {
     static READY: [OnceLock<Ready>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
     let mut all = FILES.iter().zip(&READY);
@@ -53,7 +53,7 @@ pub fn asset(request: &Request) -> Option<Response> {
     Some(Response::ready(ready))
 }
 
-/// The page at a path.
+/// Returns the HTML page for the URL path `path`.
 pub fn at(path: &str) -> Response {
     static READY: OnceLock<[Ready; 5]> = OnceLock::new();
     let [cluster, role, events, logs, api] = READY.get_or_init(|| {
@@ -99,7 +99,7 @@ mod tests {
         }
     }
 
-    /// With node, where there is one; nothing else here needs it.
+    /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else needs it.
     #[test]
     fn the_scripts_do_what_they_say() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/verwalter/daemon/page");

@@ -1,5 +1,5 @@
-//! A cluster in one process: machines with their clocks and disks, and a network that loses, delays and
-//! repeats.
+//! A cluster simulator: nodes with their own clocks and disks, and a network that drops, delays and
+//! duplicates packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,21 +14,21 @@ use crate::cluster::{MachineId, Random};
 use crate::verwalter::exchange::{self, Exchange};
 use crate::verwalter::schedule::Schedule;
 
-/// From one list of peers to the next, ms.
+/// Interval at which each node receives its peer list.
 const GOSSIP: u64 = 1000;
-/// A run of the scheduler, ms.
+/// Duration of one scheduler run.
 const RUN: u64 = 100;
-/// A request to a machine that is gone, ms.
+/// Timeout of a request to an unreachable node.
 const TIMEOUT: u64 = 3000;
 
-/// The network between machines.
+/// The packet loss, duplication and latency of the simulated network.
 #[derive(Clone, Copy)]
 pub struct Network {
-    /// Of 1000 packets so many are lost.
+    /// The number of packets per 1000 that are dropped.
     pub loss: u64,
-    /// Of 1000 packets so many come twice.
+    /// The number of packets per 1000 that are delivered twice.
     pub repeated: u64,
-    /// Milliseconds on the way.
+    /// The minimum and maximum latency, in milliseconds.
     pub delay: (u64, u64),
 }
 
@@ -39,14 +39,15 @@ pub struct Node {
     pub up: bool,
     pub hears: bool,
     pub speaks: bool,
-    /// Its cantal answers.
+    /// Whether the node's cantal agent delivers peer lists.
     pub gossips: bool,
-    /// Machines of different parts do not reach each other.
+    /// The node's network partition. Nodes in different partitions cannot reach each other.
     pub part: usize,
-    /// Which machines its list of peers has.
+    /// The nodes in this node's peer list.
     pub view: Vec<MachineId>,
-    /// Its clock is that of the cluster plus this, and gains so many thousandths.
+    /// The offset of the node's clock from the simulation clock, in milliseconds.
     pub ahead: u64,
+    /// The rate at which the node's clock runs fast, in parts per thousand.
     pub drift: u64,
     durable: Durable,
     disk: Option<Rc<Schedule>>,
@@ -54,16 +55,16 @@ pub struct Node {
     gate: Gate,
     gossip: u64,
     wakes: u64,
-    /// Its state in the log.
+    /// The last state that was written to the log for this node.
     said: String,
 }
 
 enum Happening {
     Packet(usize, usize, Rc<Packet>),
-    /// A machine asks another for its schedule.
+    /// The first node requests the schedule of the second node.
     Request(usize, usize),
     Response(usize, usize, Option<Rc<Schedule>>),
-    /// The scheduler of a leader ends, in this epoch.
+    /// The scheduler run of a leader finishes. The fields are the node, its epoch and the schedule.
     Computed(usize, u64, Rc<Schedule>),
 }
 
@@ -72,25 +73,25 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub random: Random,
-    /// Packets that were sent.
+    /// The number of packets sent so far.
     pub sent: u64,
-    /// What has happened; not for large clusters.
+    /// The event log. It is only written for clusters of up to 26 nodes.
     pub log: Vec<String>,
-    /// Something that a condition could depend on has happened.
+    /// Whether the state has changed in a way that could affect the condition of `run_until`.
     changed: bool,
     queue: BTreeMap<(u64, u64), Happening>,
     timers: BTreeSet<(u64, usize)>,
     order: u64,
 }
 
-/// The id of the n-th machine.
+/// Returns the machine ID of node `n`.
 pub fn id(n: usize) -> MachineId {
     let mut bytes = [0x11; 16];
     bytes[..8].copy_from_slice(&(n as u64 + 1).to_be_bytes());
     MachineId::from_bytes(&bytes).unwrap()
 }
 
-/// The n-th machine, as scenarios call it.
+/// Returns the letter that names node `n` in scenarios.
 pub fn letter(n: usize) -> char {
     char::from(b'a' + n as u8)
 }
@@ -129,7 +130,7 @@ impl Node {
         self.ahead + now + now * self.drift / 1000
     }
 
-    /// When the cluster's clock shows that something is due here.
+    /// Returns the simulation time at which this node's next timer fires.
     fn due(&self) -> u64 {
         let deadline = self.election.deadline().min(self.exchange.deadline());
         let local = deadline.saturating_sub(self.ahead);
@@ -168,7 +169,8 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until it is over or the condition holds; whether that happened.
+    /// Advances the simulation until `done` returns `true` or the time `end` is reached. Returns whether
+    /// `done` was satisfied.
     pub fn run_until(&mut self, end: u64, mut done: impl FnMut(&Cluster) -> bool) -> bool {
         self.changed = true;
         loop {
@@ -303,7 +305,8 @@ impl Cluster {
         self.reschedule(n);
     }
 
-    /// Runs the scheduler: its result holds what all parents hold, and one thing more.
+    /// Simulates a scheduler run on node `n`. The result has all keys of its parent schedules and one new
+    /// key.
     pub fn decide(&mut self, n: usize) {
         let parents = self.nodes[n].exchange.parents();
         let mut data = Map::new();
@@ -321,7 +324,7 @@ impl Cluster {
         self.later(RUN, Happening::Computed(n, epoch, Rc::new(schedule)));
     }
 
-    /// The daemon finds that this machine's scheduler fails.
+    /// Simulates the daemon on node `n` detecting that its scheduler keeps failing.
     pub fn resign(&mut self, n: usize) {
         self.elect(n, Event::Resign);
     }
@@ -346,7 +349,8 @@ impl Cluster {
         self.queue.insert((self.now + ms, self.order), happening);
     }
 
-    /// Machines with the same id are reached by turns.
+    /// Sends `message` to the nodes `to`. If two nodes share an ID, the parity of `from` decides which of
+    /// them receives it.
     fn send(&mut self, from: usize, to: &[MachineId], message: Message) {
         let packet = Rc::new(Packet {
             id: self.nodes[from].id,
@@ -379,7 +383,7 @@ impl Cluster {
         self.reschedule(n);
     }
 
-    /// Starts a machine again with what is on its disk.
+    /// Restarts node `n` from its persisted state.
     pub fn restart(&mut self, n: usize) {
         let random = Random::new(self.random.number());
         let node = &mut self.nodes[n];
@@ -390,26 +394,26 @@ impl Cluster {
         self.reschedule(n);
     }
 
-    /// A machine's clock jumps ahead.
+    /// Moves the clock of node `n` forward by `ms` milliseconds.
     pub fn jump(&mut self, n: usize, ms: u64) {
         self.nodes[n].ahead += ms;
         self.reschedule(n);
     }
 
-    /// Starts a machine again with the identity of another.
+    /// Restarts node `n` with the machine ID of node `other`.
     pub fn impersonate(&mut self, n: usize, other: usize) {
         self.nodes[n].settings.id = self.nodes[other].id;
         self.nodes[n].id = self.nodes[other].id;
         self.restart(n);
     }
 
-    /// Machines that lead with a majority behind them.
+    /// Returns the nodes that are leaders with a quorum.
     pub fn leaders(&self) -> Vec<usize> {
         let leads = |n: &Node| n.up && matches!(n.election.role, Role::Leader { minority: false, .. });
         (0..self.nodes.len()).filter(|n| leads(&self.nodes[*n])).collect()
     }
 
-    /// The leader, when all machines that are up agree on it.
+    /// Returns the leader if all running nodes agree on it.
     pub fn agreed(&self) -> Option<usize> {
         let [leader] = self.leaders()[..] else {
             return None;
@@ -419,7 +423,7 @@ impl Cluster {
         self.nodes.iter().all(agrees).then_some(leader)
     }
 
-    /// Whether all machines that are up have a schedule that the present leader has made.
+    /// Returns whether all running nodes have the current leader's schedule.
     pub fn scheduled(&self) -> bool {
         let Some(leader) = self.agreed() else {
             return false;
@@ -457,7 +461,7 @@ fn facts(schedule: &Schedule) -> String {
     facts.join(" ")
 }
 
-/// The state of a machine in a few words.
+/// Describes a node's election state for the scenario log.
 pub fn describe(election: &Election) -> String {
     let epoch = election.epoch;
     match &election.role {

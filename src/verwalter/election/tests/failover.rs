@@ -1,9 +1,10 @@
-//! How long a cluster is without a leader, and without a schedule of a living one. All times are ms.
+//! Measures how long a cluster has no leader, and no schedule from a live leader, after the leader crashes.
+//! All times are in milliseconds.
 
 use super::cluster::{Cluster, Network};
 
-/// Times from the death of the leader until all that are left follow a new one, and until they have a
-/// schedule of that one; both sorted.
+/// Crashes the leader in `tries` clusters. Returns two sorted lists: the times until all remaining nodes
+/// follow a new leader, and the times until they have that leader's schedule.
 fn failovers(count: usize, tries: u64, network: Network) -> [Vec<u64>; 2] {
     let (mut led, mut scheduled) = (Vec::new(), Vec::new());
     for seed in 0..tries {
@@ -27,13 +28,13 @@ fn failovers(count: usize, tries: u64, network: Network) -> [Vec<u64>; 2] {
     [led, scheduled]
 }
 
-/// A network in one building.
+/// A local network without packet loss.
 const GOOD: Network = Network {
     loss: 0,
     repeated: 0,
     delay: (1, 3),
 };
-/// One packet in twenty is lost, and the way takes up to 60 ms.
+/// A network with 5% packet loss and up to 60 ms of latency.
 const BAD: Network = Network {
     loss: 50,
     repeated: 10,
@@ -65,7 +66,7 @@ fn five_hundred_machines_have_a_new_leader_as_soon() {
     assert!(led[0] < 2000 && scheduled[0] < 5000, "{led:?} {scheduled:?}");
 }
 
-/// How often another machine leads in a day, though none dies.
+/// Returns the number of leader changes in one simulated day without any node failure.
 fn changes_a_day(loss: u64) -> u64 {
     let mut cluster = Cluster::new(3, 1, false, false);
     cluster.network = Network { loss, ..BAD };
@@ -78,7 +79,8 @@ fn changes_a_day(loss: u64) -> u64 {
     cluster.nodes[0].election.epoch - epoch
 }
 
-/// The figures by which `timing` was chosen: `cargo test --release timing_table -- --ignored --nocapture`.
+/// Prints the measurements on which the `timing` constants are based. Run it with `cargo test --release
+/// timing_table -- --ignored --nocapture`.
 #[test]
 #[ignore = "prints a table"]
 fn timing_table() {

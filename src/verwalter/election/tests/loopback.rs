@@ -1,5 +1,4 @@
-//! Three machines that really send packets, on loopback, to see what the election costs while nothing
-//! happens.
+//! Measures the CPU cost of an idle election, with three nodes that exchange real UDP packets over loopback.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -12,7 +11,7 @@ use super::cluster::id;
 use crate::cluster::{Key, Keys, MachineId, Random};
 use crate::verwalter::schedule::Stamp;
 
-/// Time on a processor of this thread, ns (proc_pid_schedstat(5)).
+/// Returns the CPU time of the current thread in nanoseconds. See proc_pid_schedstat(5).
 fn processor_time() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse().unwrap()
@@ -47,8 +46,8 @@ impl Machine {
         }
     }
 
-    /// Takes part for some seconds. The status then, and the processor time of the last `measured` ones in ns
-    /// a second.
+    /// Runs the election for `seconds`. Returns the final status and the CPU usage during the last `measured`
+    /// seconds, in nanoseconds per second.
     fn run(&self, seconds: u64, measured: u64) -> (Status, u64) {
         let start = Instant::now();
         let clock = || start.elapsed().as_millis() as u64 + 1;
@@ -89,7 +88,7 @@ impl Machine {
     }
 }
 
-/// `cargo test --release idle -- --ignored --nocapture`
+/// Run with `cargo test --release idle -- --ignored --nocapture`.
 #[test]
 #[ignore = "takes 20 s"]
 fn three_idle_machines_take_less_than_half_a_millisecond_a_second() {

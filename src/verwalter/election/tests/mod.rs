@@ -1,4 +1,4 @@
-//! The election in clusters that exist in memory only.
+//! Tests of the leader election in simulated clusters.
 
 pub mod cluster;
 mod failover;

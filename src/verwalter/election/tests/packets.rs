@@ -1,4 +1,4 @@
-//! Packets: the recorded ones of the protocol, what the codec writes, and what has to be refused.
+//! Tests of the election packet codec: recorded packets, round trips and invalid input.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -22,7 +22,7 @@ fn keyed() -> Codec {
     }
 }
 
-/// One packet of every kind, the last one as long as packets get.
+/// Returns one packet of every type, with field values up to their maximum sizes.
 fn packets() -> Vec<Packet> {
     let known = u32::MAX;
     let bodies = [
@@ -164,24 +164,24 @@ fn a_machine_may_move_but_not_be_two() {
     let mut gate = Gate::default();
     let [one, two]: [IpAddr; 2] = ["127.0.0.1", "127.0.0.2"].map(|a| a.parse().unwrap());
     assert_eq!(gate.know(id(1), one, 0), Ok(()));
-    // It has got another address, after a boot or, as cantal knows, while it runs.
+    // The node changes its address after a reboot, and again at run time, which cantal reports.
     assert_eq!(gate.know(id(1), two, 6000), Ok(()));
     gate.set_listed([(id(1), one)].into());
     assert_eq!(gate.know(id(1), one, 6100), Ok(()));
     assert_eq!(gate.know(id(1), one, 6500), Ok(()));
     assert_eq!(gate.twins(6500).count(), 0);
-    // A copy is started. The one that was there goes on.
+    // A clone starts. The original node remains the accepted one.
     for now in (7000..70_000).step_by(1000) {
         assert_eq!(gate.know(id(1), two, now), Err(Refusal::Twins));
         assert_eq!(gate.know(id(1), one, now + 1), Ok(()));
     }
     let found: Vec<_> = gate.twins(70_000).map(|t| (t.id, t.resident, t.copy)).collect();
     assert_eq!(found, [(id(1), one, two)]);
-    // It has an id of its own now.
+    // The clone now has its own machine ID.
     assert_eq!(gate.know(id(2), two, 70_000), Ok(()));
     assert_eq!(gate.know(id(1), one, 85_000), Ok(()));
     assert_eq!(gate.twins(85_000).count(), 0);
-    // A follower may hear the copy first.
+    // A follower may receive the clone's packets first.
     let mut gate = Gate::default();
     gate.set_listed([(id(1), one)].into());
     assert_eq!(gate.know(id(1), two, 0), Ok(()));
@@ -213,7 +213,7 @@ fn corpus_of_the_fuzzer() {
     assert!(count >= 15, "only {count} files");
 }
 
-/// Files of the corpus. `UPDATE_CORPUS=1` writes them.
+/// Writes the fuzz corpus. This only runs with `UPDATE_CORPUS=1`.
 fn write_corpus(dir: &Path) {
     std::fs::create_dir_all(dir).unwrap();
     let write = |name: &str, bytes: &[u8]| std::fs::write(dir.join(name), bytes).unwrap();
@@ -236,7 +236,7 @@ fn write_corpus(dir: &Path) {
     write("sealed", &keyed().encode(&packets()[0]));
     write("cut", &all[0][..60]);
     write("trailing", &[&all[0][..], &[0]].concat());
-    // An unknown key "x" with a list in a map, which is skipped.
+    // An unknown key "x", whose value is a map that contains a list. The decoder skips it.
     write("more-keys", &change("bf", "bf6178a16179820102"));
     write("nested", &[&[0xbf, 0x61, 0x78][..], &[0x81; 400]].concat());
     write("endless", &[&[0xbf, 0x61, 0x78][..], &[0x9f; 400]].concat());
@@ -265,7 +265,7 @@ proptest::proptest! {
         at in 0..300usize,
     ) {
         let _ = Codec::default().decode(&bytes);
-        // A good packet with a piece of them inside.
+        // Splice some of the random bytes into a valid packet.
         let mut packet = Codec::default().encode(&packets()[kind]);
         bytes.truncate(8);
         let at = at % packet.len();

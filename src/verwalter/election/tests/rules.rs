@@ -1,4 +1,4 @@
-//! One machine, and packets made by hand.
+//! Tests of a single election state machine with handcrafted messages.
 
 use super::super::role::Role;
 use super::super::timing::{HEARTBEAT, PATIENCE, PROMISE, RESIGNED, SILENT};
@@ -14,7 +14,7 @@ fn settings() -> Settings {
     }
 }
 
-/// Machine 0 of three that started at time 1, with what it had persisted.
+/// Returns node 0 of a three-node cluster, started at time 1 with the persisted state `durable`.
 fn machine(durable: Durable) -> Election {
     let mut election = Election::new(settings(), durable, Random::new(1), 1);
     election.step(Event::Peers(&[id(1), id(2)]), 1, &mut Vec::new());
@@ -55,7 +55,7 @@ fn a_vote_is_persisted_before_it_is_told_and_given_once_in_an_epoch() {
     };
     assert_eq!(actions, [Action::Persist(durable), Action::Send(id(1), answer)]);
     assert_eq!(step(&mut voter, 2, 1, 8, candidate(2), now), []);
-    // The candidate may not have heard the answer, or the disk was full.
+    // The vote is repeated, because the reply may have been lost or the disk may have been full.
     let repeated = step(&mut voter, 1, 1, 7, candidate(1), now);
     assert_eq!(repeated, actions);
     let mut restarted = machine(durable);
@@ -87,13 +87,13 @@ fn a_follower_answers_what_it_should() {
         let body = Body::Pong;
         Message { epoch, sent, body }
     };
-    // An older leader is told of the newer epoch.
+    // A leader from an older epoch receives the newer epoch in the reply.
     assert_eq!(
         step(&mut follower, 2, 4, 9, PING, 11),
         [Action::Send(id(2), pong(5, 9))]
     );
     assert_eq!(follower.status().leader, Some(id(1)));
-    // No machine wins a vote while the leader lives, and the epoch stays.
+    // While the leader is up, no other node gets a vote and the epoch does not change.
     let refusal = Body::PreVoteReply {
         granted: false,
         known: 3,
@@ -106,7 +106,7 @@ fn a_follower_answers_what_it_should() {
     };
     assert_eq!(actions, [Action::Send(id(2), message)]);
     assert_eq!(step(&mut follower, 2, 6, 9, candidate(2), 13), []);
-    // A pong is for leaders, and the leader of a minority is not preferred.
+    // A follower ignores pongs and the pings of a minority leader.
     assert_eq!(step(&mut follower, 2, 9, 9, Body::Pong, 14), []);
     assert_eq!(
         step(&mut follower, 2, 9, 9, Body::Ping { minority: true }, 15),
@@ -137,7 +137,7 @@ fn a_leader_knows_within_seconds_who_answers() {
     step(&mut leader, 1, 1, now, vote, now);
     let elected = now;
     while now < elected + 5000 {
-        // Only machine 1 answers.
+        // Only node 1 replies.
         assert!(matches!(leader.role, Role::Leader { minority: false, .. }));
         let last = leader.deadline() - HEARTBEAT;
         step(&mut leader, 1, 1, last, Body::Pong, now);
@@ -149,7 +149,7 @@ fn a_leader_knows_within_seconds_who_answers() {
     };
     assert_eq!((one.answers, one.since), (true, elected));
     assert_eq!((two.answers, two.since), (false, elected + SILENT));
-    // It is back, and an old answer would not have done.
+    // Node 2 comes back. A stale pong does not count, but a current pong does.
     step(&mut leader, 2, 1, 1, Body::Pong, now);
     assert!(!leader.members()[1].answers);
     let last = leader.deadline() - HEARTBEAT;
@@ -169,7 +169,7 @@ fn a_machine_that_cannot_lead_lets_the_others_try_first() {
     let mut now = 100 + PATIENCE.1;
     machine.step(Event::Timer, now, &mut actions);
     assert_eq!((machine.deadline(), &actions[..]), (100 + RESIGNED, &[][..]));
-    // It votes for those who can.
+    // An ineligible node still votes for other nodes.
     assert_eq!(step(&mut machine, 2, 2, 8, candidate(2), now).len(), 2);
     while actions.is_empty() {
         now = machine.deadline();

@@ -1,31 +1,31 @@
-//! Replays the stories of `scenarios/*.txt` and compares what happens, as etcd's raft does with its
-//! `testdata`.
+//! Replays the scenarios in `scenarios/*.txt` and compares the output, like the `testdata` of etcd's raft
+//! library.
 //!
-//! A file has blocks: commands, a line `----`, and what they bring about until the next empty line. With
-//! `UPDATE_SCENARIOS=1` the files are written anew; read the difference before you commit it.
+//! A file consists of blocks. Each block has commands, a `----` line, and the expected output up to the next
+//! empty line. `UPDATE_SCENARIOS=1` rewrites the files; review the diff before you commit it.
 //!
-//! | command | |
+//! | Command | Effect |
 //! |---|---|
-//! | `cluster N [minority] [force]` | N machines a, b, c… start; with `--allow-minority-cluster`, `--debug-force-leader` |
-//! | `run MS` | time passes |
-//! | `crash X`, `restart X` | a machine dies, or comes back with what is on its disk |
-//! | `split AB CDE`, `heal` | the network falls apart, or is whole again |
-//! | `deaf X`, `dumb X`, `well X` | a machine does not hear, is not heard, does both again |
-//! | `cantal X off`, `cantal X on` | its list of peers comes no more, or again |
-//! | `clock X MS`, `drift X N` | its clock jumps ahead; gains N thousandths |
-//! | `know X ABC` | its list of peers |
-//! | `twin X Y` | X starts again with the machine id of Y |
-//! | `decide X` | the scheduler runs again |
-//! | `resign X` | its scheduler has failed for too long |
-//! | `loss N` | of 1000 packets N are lost |
-//! | `show` | the state of every machine |
+//! | `cluster N [minority] [force]` | starts N nodes a, b, c…, optionally with `--allow-minority-cluster` or `--debug-force-leader` |
+//! | `run MS` | advances the time |
+//! | `crash X`, `restart X` | crashes X, or restarts it from its persisted state |
+//! | `split AB CDE`, `heal` | creates or removes a network partition |
+//! | `deaf X`, `dumb X`, `well X` | drops the incoming packets of X, drops its outgoing packets, or restores both |
+//! | `cantal X off`, `cantal X on` | stops or resumes the peer lists of X |
+//! | `clock X MS`, `drift X N` | moves the clock of X forward, or makes it run N parts per thousand fast |
+//! | `know X ABC` | sets the peer list of X |
+//! | `twin X Y` | restarts X with the machine ID of Y |
+//! | `decide X` | runs the scheduler on X again |
+//! | `resign X` | makes X step down, as if its scheduler had failed for too long |
+//! | `loss N` | drops N of every 1000 packets |
+//! | `show` | prints the state of every node |
 
 use std::fmt::Write;
 use std::path::Path;
 
 use super::cluster::{describe, id, letter, Cluster};
 
-/// The number of a machine.
+/// Returns the index of the node that `letter` names.
 fn number(letter: char) -> usize {
     (letter as usize).saturating_sub('a' as usize)
 }
@@ -84,7 +84,7 @@ fn show(cluster: &mut Cluster) {
     }
 }
 
-/// The file with what really happens.
+/// Runs the scenario `text` and returns it with the actual output in place of the expected output.
 fn replay(text: &str) -> String {
     let mut cluster = Cluster::new(1, 1, false, false);
     let mut result = String::new();

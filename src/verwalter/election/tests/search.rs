@@ -1,17 +1,18 @@
-//! Visits every state that a small cluster can reach, and looks for two leaders of a majority in one epoch.
+//! A model checker that visits every state a small cluster can reach, and looks for two quorum leaders in one
+//! epoch.
 //!
-//! The network is the set of all messages ever sent: any of them may arrive at any time, never, or again,
-//! which is loss, delay, reordering and repetition at once. Every machine has its own time, which passes only
-//! when its timer fires; so the clocks may drift as they like. A machine may die between any two of its
-//! actions and starts again with what it had persisted.
+//! The network is the set of all messages ever sent. Any message may arrive at any time, never, or
+//! repeatedly, which models loss, delay, reordering and duplication. Each node has its own clock, which only
+//! advances when the node's timer fires, so clocks can drift arbitrarily. A node may crash between any two
+//! actions, and it restarts from its persisted state.
 //!
-//! A pre-vote can only prevent that a machine stands for an epoch. Here it may always stand when its timer
-//! fires, which is more than it can do in truth, and saves most of the messages. Pongs that only confirm a
-//! leader are left out, too.
+//! A pre-vote can only prevent a node from becoming a candidate. The model lets a node become a candidate
+//! whenever its timer fires, which over-approximates the real behaviour and avoids most messages. Pongs that
+//! only acknowledge the current leader are omitted too.
 //!
-//! States of machines and messages are numbered, and what an event does to a machine is computed once. So a
-//! state of the cluster is a few numbers, and millions of them are visited in seconds. Epochs, timers and
-//! restarts are bounded: [`Bounds`].
+//! Node states and messages are interned as integers, and the effect of an event on a node state is computed
+//! only once. A cluster state is therefore a few integers, and millions of states can be visited in seconds.
+//! `ModelCheckBounds` limits the epochs, timers and restarts.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -22,41 +23,39 @@ use super::super::{Action, Body, Durable, Election, Event, Message, Settings};
 use super::cluster::id;
 use crate::cluster::Random;
 
-/// Most machines.
 const MOST: usize = 4;
-/// Most epochs.
 const EPOCHS: usize = 6;
-/// Most messages, in words of 64.
+/// Size of the bit set of sent messages, in 64-bit words.
 const WORDS: usize = 8;
-/// All clocks begin here.
+/// The initial value of every node's clock.
 const START: u64 = 1_000_000;
 
-/// What is searched.
+/// The limits of the state space that the model checker explores.
 #[derive(Clone, Copy)]
 struct Bounds {
     machines: usize,
-    /// The last epoch that is looked at.
+    /// The last epoch that is explored.
     epochs: u64,
-    /// How often each timer may fire.
+    /// The maximum number of times that each node's timer fires.
     timers: u8,
-    /// Restarts in the whole cluster.
+    /// The maximum number of restarts in the whole cluster.
     restarts: u8,
-    /// Minority leaders are allowed, and timers fire so late that there are some.
+    /// Whether minority leaders are allowed. Timers then fire late enough for such leaders to appear.
     minority: bool,
     fault: Fault,
 }
 
-/// Mistakes that the search has to find.
+/// A deliberate bug that the model checker must detect.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
     None,
-    /// Votes are not written to the disk.
+    /// Votes are never written to disk.
     Forgets,
-    /// They are written after the answer was sent.
+    /// Votes are written to disk only after the reply has been sent.
     WritesLate,
 }
 
-/// One machine with its disk and its clock.
+/// One node of the model, with its persisted state and its clock.
 #[derive(Clone, Debug)]
 struct Machine {
     election: Election,
@@ -72,15 +71,16 @@ enum Cause {
     Message(u16),
 }
 
-/// What an event does: the machine after it, and the messages sent. More than one when the machine may die
-/// meanwhile.
+/// One possible outcome of an event: the node's new state, the messages it sent, and whether it crashed. An
+/// event has several outcomes if the node can crash while handling it.
 type Effect = (u32, Vec<u16>, bool);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct State {
     machines: [u32; MOST],
     sent: [u64; WORDS],
-    /// The machine that has led each epoch with a majority, from 1.
+    /// The quorum leader of each epoch, as the node index plus 1. 0 means that the epoch has had no such
+    /// leader.
     leaders: [u8; EPOCHS],
     restarts: u8,
 }
@@ -93,14 +93,14 @@ struct Search {
     effects: HashMap<(u32, Cause), Vec<Effect>>,
 }
 
-/// The result: how many states there are, or an epoch with two leaders.
+/// The number of visited states, or as the error an epoch that has two leaders.
 type Outcome = Result<usize, u64>;
 
 fn search(bounds: Bounds) -> Outcome {
     search_after(bounds, [None; MOST])
 }
 
-/// As [`search`], but there was an epoch before, in which the machines voted for these.
+/// Like `search`, but starts after an earlier epoch in which the nodes cast `votes`.
 fn search_after(bounds: Bounds, votes: [Option<usize>; MOST]) -> Outcome {
     let mut search = Search {
         bounds,
@@ -124,7 +124,7 @@ fn search_after(bounds: Bounds, votes: [Option<usize>; MOST]) -> Outcome {
         let mut machine = search.start(n, disk, START);
         machine.election.promise = 0;
         state.machines[n] = search.number(machine);
-        // Answers of that epoch may still be on their way.
+        // Replies from the earlier epoch may still be in flight.
         if let (Some(target), Some(vote)) = (vote.filter(|to| *to != n), disk.vote) {
             let known = disk.known;
             let body = Body::Vote { target: vote, known };
@@ -171,7 +171,7 @@ impl Search {
         }
     }
 
-    /// The number of a machine's state. What has no influence on votes is made equal first.
+    /// Returns the index of a node state. Fields that cannot affect votes are normalized first.
     fn number(&mut self, mut machine: Machine) -> u32 {
         machine.election.random = Random::new(0);
         machine.election.attempts = 1;
@@ -201,7 +201,8 @@ impl Search {
         Ok(next)
     }
 
-    /// Adds what can follow when something happens to a machine. The error is an epoch with two leaders.
+    /// Appends to `next` all states that can result from `cause` on node `n`. Fails with the epoch number if
+    /// an epoch gets two leaders.
     fn apply(&mut self, state: &State, n: usize, cause: Cause, next: &mut Vec<State>) -> Result<(), u64> {
         let key = (state.machines[n], cause);
         if !self.effects.contains_key(&key) {
@@ -266,7 +267,7 @@ impl Search {
         self.perform(n, machine, actions)
     }
 
-    /// All others would vote for this machine.
+    /// Simulates that all peers grant the node's pre-vote.
     fn promote(&self, machine: &mut Machine, asked: u64) -> Vec<Action> {
         let mut actions = Vec::new();
         let yes = Message {
@@ -285,7 +286,7 @@ impl Search {
         actions
     }
 
-    /// Does the actions one after the other. After each of them the machine may die.
+    /// Performs `actions` in order. The node may crash after each action.
     fn perform(&mut self, n: usize, mut machine: Machine, mut actions: Vec<Action>) -> Vec<Effect> {
         if self.bounds.fault == Fault::WritesLate {
             actions.sort_by_key(|action| matches!(action, Action::Persist(_)));
@@ -344,7 +345,7 @@ fn no_epoch_has_two_leaders() {
     assert!(states > 100_000, "only {states} states");
 }
 
-/// With this, what holds for one epoch holds for the next.
+/// The induction step: if the invariant holds for one epoch, it also holds for the next epoch.
 #[test]
 fn no_epoch_has_two_leaders_whatever_the_one_before_has_left() {
     let (a, b, c) = (Some(0), Some(1), Some(2));
@@ -377,7 +378,7 @@ fn the_search_finds_votes_that_are_persisted_too_late() {
     assert_eq!(search(Bounds { fault, ..SMALL }), Err(1));
 }
 
-/// Half a minute in a release build: `cargo test --release larger -- --ignored --nocapture`.
+/// Takes about 30 s in a release build. Run it with `cargo test --release larger -- --ignored --nocapture`.
 #[test]
 #[ignore = "takes half a minute in a release build"]
 fn no_epoch_of_larger_bounds_has_two_leaders() {

@@ -1,4 +1,4 @@
-//! Whether files have changed: a digest of a file, or of a folder with everything in it.
+//! Digests of files and directory trees, used to detect changes.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -8,13 +8,13 @@ use std::path::Path;
 
 use sha1::{Digest, Sha1};
 
-/// Deepest folder below the one asked for.
+/// The maximum directory nesting below the directory that is hashed.
 const MAX_DEPTH: usize = 50;
 
-/// Of names, kinds (plain, executable, link) and contents; neither of owners nor of times. `None`: it is not
-/// there.
+/// Returns a digest of the directory tree at `path`, or `None` if the directory does not exist.
 ///
-/// Errors: something cannot be read.
+/// The digest covers names, file types (including the executable bit) and contents, but not owners or
+/// timestamps. Fails if an entry cannot be read.
 pub fn folder(path: &Path) -> io::Result<Option<String>> {
     let mut sum = Sha1::new();
     match add(path, &mut sum, 0) {
@@ -64,7 +64,7 @@ fn add(folder: &Path, sum: &mut Sha1, depth: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// Of the content of a file.
+/// Returns a digest of the contents of a file.
 pub fn file(path: &Path) -> io::Result<String> {
     let mut sum = Sha1::new();
     content(path, &mut sum)?;

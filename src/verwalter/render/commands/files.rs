@@ -1,4 +1,4 @@
-//! Files that commands put in their place: `!Copy`, `!SplitText`, `!CleanFiles`.
+//! File operations of the `!Copy`, `!SplitText` and `!CleanFiles` commands.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,10 +11,11 @@ use regex::Regex;
 use super::pattern::Pattern;
 use crate::sys::fs::replace_owned;
 
-/// The name and the text of each section.
+/// The name and the text of each section of a file that `!SplitText` splits.
 pub type Sections = Vec<(String, String)>;
 
-/// Puts a file in its place at once, never half. `false`: the same was there, with the same permissions.
+/// Copies `src` to `dest` atomically. Returns `false` if `dest` already has the same contents and
+/// permissions.
 pub fn copy(src: &Path, dest: &Path, mode: Option<u32>) -> Result<bool, String> {
     let bytes = fs::read(src).map_err(|e| format!("{}: {e}", src.display()))?;
     let Some(mode) = needed(dest, &bytes, mode) else {
@@ -24,7 +25,8 @@ pub fn copy(src: &Path, dest: &Path, mode: Option<u32>) -> Result<bool, String> 
     Ok(true)
 }
 
-/// Writes a file at `path` that is to replace `dest`, with the owner of that: a service goes on reading what only it may read.
+/// Writes a replacement for `dest` to `path`. The new file keeps the owner of `dest`, so that a service can
+/// still read its private files.
 fn write(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let old = fs::symlink_metadata(dest).ok().filter(fs::Metadata::is_file);
     let owner = old.map(|old| (old.uid(), old.gid()));
@@ -45,7 +47,7 @@ fn write(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Result<(), String
     })
 }
 
-/// The permissions that a file shall get; `None`: the same file is there already.
+/// Returns the permissions for the new file, or `None` if `dest` is already up to date.
 fn needed(dest: &Path, bytes: &[u8], mode: Option<u32>) -> Option<u32> {
     let old = fs::symlink_metadata(dest).ok().filter(fs::Metadata::is_file);
     let old_mode = old.map(|m| m.permissions().mode() & 0o7777);
@@ -54,10 +56,10 @@ fn needed(dest: &Path, bytes: &[u8], mode: Option<u32>) -> Option<u32> {
     (!is_same).then_some(mode)
 }
 
-/// Cuts a text into sections. A line that fits `section` begins one; its first group is the name, which has
-/// to fit `validate`.
+/// Splits `text` into sections. A line that matches `section` starts a new section. The first capture group
+/// is the section name, which must match `validate`.
 ///
-/// Errors: text before the first section, a wrong name, or the same name twice.
+/// Fails if there is text before the first section, or if a name is invalid or duplicated.
 pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, String> {
     let mut sections = Sections::new();
     for (index, line) in text.lines().enumerate() {
@@ -89,11 +91,13 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<Sections, 
     Ok(sections)
 }
 
-/// Makes the files that fit `dest` these: all are written beside their places first, then they get their
-/// names, then what is left over is removed. Returns the files.
+/// Writes each section to its file according to `dest`, and returns the paths of those files.
 ///
-/// Errors: a name that the pattern would not find again, or a file that cannot be written. Nothing has
-/// changed then, unless a file cannot be renamed.
+/// All files are first written under temporary names and then renamed. Finally, other files that match `dest`
+/// are removed.
+///
+/// Fails if a section name does not match the pattern or a file cannot be written. In those cases nothing is
+/// changed. Only a failed rename or removal can leave a partial update.
 pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<Vec<PathBuf>, String> {
     let mut places = Vec::new();
     for (name, text) in sections {
@@ -129,7 +133,7 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
     });
     if done.is_err() {
         for (temporary, _) in &staged {
-            // It may not have been written, or have its name already.
+            // The temporary file may never have been written, or may already be renamed.
             let _ = fs::remove_file(temporary);
         }
     }
@@ -138,13 +142,15 @@ pub fn place(sections: &Sections, dest: &Pattern, mode: Option<u32>) -> Result<V
     Ok(places.into_iter().map(|(path, _)| path).collect())
 }
 
-/// Hidden, so that no program that reads the folder takes it for a file of its own.
+/// Returns a temporary path next to `path`. The name is hidden, so that programs that scan the directory
+/// ignore it.
 fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!(".tmp.{name}"))
 }
 
-/// Removes files that fit a pattern and whose captured part is not among `keep`. Returns them.
+/// Removes the files that match `pattern` and whose captured part is not in `keep`. Returns the removed
+/// paths.
 pub fn clean(pattern: &Pattern, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>, String> {
     let files = pattern.files().map_err(|e| e.to_string())?;
     let mut removed = Vec::new();
@@ -157,7 +163,7 @@ pub fn clean(pattern: &Pattern, keep: &BTreeSet<String>) -> Result<Vec<PathBuf>,
     Ok(removed)
 }
 
-/// The lines of a list of what to keep; blanks around them do not count.
+/// Reads the names to keep from a file, one per line. Whitespace around a name is ignored.
 pub fn keep_list(path: &Path) -> Result<BTreeSet<String>, String> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
     Ok(text
@@ -235,7 +241,7 @@ mod tests {
         let why = copy(&src, &t.0.join("no/a.conf"), None).unwrap_err();
         assert!(why.contains("the directory does not exist"), "{why}");
         fs::write(&dest, "old").unwrap();
-        // Only root can give a file away.
+        // Only root can change the owner of a file.
         let _ = std::os::unix::fs::chown(&dest, Some(33), Some(34));
         let owner = || fs::metadata(&dest).map(|m| (m.uid(), m.gid())).unwrap();
         let before = owner();

@@ -1,4 +1,4 @@
-//! What render files can ask for, ready to be done: names are replaced, patterns are read.
+//! The commands of render files in executable form, with placeholders expanded and patterns parsed.
 
 pub mod changes;
 pub mod files;
@@ -10,51 +10,50 @@ use regex::Regex;
 
 use self::pattern::Pattern;
 
-/// A command.
+/// A command from a render file that is ready to run.
 #[derive(Debug)]
 pub enum Step {
-    /// Program and arguments.
+    /// Runs a program. Holds the program name and its arguments.
     Run(Vec<String>),
-    /// The same as root.
+    /// Runs a program as root. Holds the program name and its arguments.
     RunAsRoot(Vec<String>),
-    /// A file and its place.
+    /// Copies a file to its destination.
     Copy {
-        /// The file.
+        /// The path of the source file.
         src: String,
-        /// Its place.
+        /// The destination path.
         dest: String,
-        /// Permissions.
+        /// The permissions of the destination file.
         mode: Option<u32>,
     },
-    /// One text becomes several files.
+    /// Splits a text file into one file per section.
     Split {
-        /// The text.
+        /// The path of the file to split.
         src: String,
-        /// Where a section begins, with its name.
+        /// The regex that matches a section header and captures the section name.
         section: Regex,
-        /// What names have to look like.
+        /// The regex that every section name must match.
         validate: Regex,
-        /// The files.
+        /// The pattern for the destination paths.
         dest: Pattern,
-        /// Permissions.
+        /// The permissions of the destination files.
         mode: Option<u32>,
     },
-    /// Files are removed.
+    /// Removes files that match a pattern.
     Clean {
-        /// Which.
+        /// The pattern for the files to remove.
         pattern: Pattern,
-        /// But not those of this list, a file.
+        /// The path of a file that lists the names to keep.
         keep_list: String,
     },
-    /// Commands that run only if something is different from what it was before the first command of the
-    /// render file.
+    /// Runs commands only if a directory has changed since before the first command of the render file.
     Condition {
-        /// One of these folders.
+        /// The directories to check. A change in any of them triggers the commands.
         folders: Vec<String>,
-        /// The commands.
+        /// The commands to run after a change.
         steps: Vec<Step>,
     },
-    /// `NAME/path`
+    /// Records the current size of the external log `NAME/path`.
     PeekLog(String),
 }
 

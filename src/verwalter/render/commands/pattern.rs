@@ -1,7 +1,8 @@
-//! Patterns for the names of files with a part that is captured: `/etc/nginx/sites/(*).conf`.
+//! Glob patterns with a capture group, such as `/etc/nginx/sites/(*).conf`.
 //!
-//! `?`, `*`, `[abc]` and `[!abc]` stay within a name, `**` stands for any number of folders. A dot at the
-//! beginning of a name has to be written. The first pair of parentheses captures.
+//! `?`, `*`, `[abc]` and `[!abc]` match within one path component, and `**` matches any number of
+//! directories. A leading dot in a file name must be matched literally. The first pair of parentheses is the
+//! capture group.
 
 use std::fs;
 use std::io;
@@ -9,24 +10,24 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-/// Most entries of all folders that are looked at.
+/// The maximum number of directory entries that one search visits.
 const MOST: usize = 100_000;
 
-/// A pattern that has been read.
+/// A parsed glob pattern with a capture group.
 #[derive(Debug, Clone)]
 pub struct Pattern {
-    /// The folder above the first name that is not plain text.
+    /// The directory in which the search starts: the longest path prefix without wildcards.
     base: PathBuf,
-    /// Levels below it; `None`: any number.
+    /// The number of path components below `base`, or `None` if the depth is unlimited.
     depth: Option<usize>,
     regex: Regex,
     text: String,
-    /// What stands before and after the captured part.
+    /// The pattern text before and after the capture group.
     around: (String, String),
 }
 
 impl Pattern {
-    /// Errors: what is wrong, for the operator.
+    /// Parses a glob pattern. The error is a message for the operator.
     pub fn parse(text: &str) -> Result<Pattern, String> {
         let wrong = |why: &str| Err(format!("{text:?}: {why}"));
         if !text.starts_with('/') {
@@ -52,27 +53,28 @@ impl Pattern {
         })
     }
 
-    /// As it is written.
+    /// Returns the source text of the pattern.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The captured part of a path that fits.
+    /// Returns the captured part of `path`, or `None` if the path does not match.
     pub fn capture(&self, path: &str) -> Option<String> {
         let found = self.regex.captures(path)?;
         found.get(1).map(|part| part.as_str().to_string())
     }
 
-    /// The path with this part. `None`: the pattern would not find it again.
+    /// Returns the path with `part` substituted for the capture group, or `None` if the pattern would not
+    /// capture `part` from that path.
     pub fn fill(&self, part: &str) -> Option<PathBuf> {
         let path = format!("{}{part}{}", self.around.0, self.around.1);
         (!part.is_empty() && self.capture(&path)? == part).then(|| path.into())
     }
 
-    /// All files that fit, with their captured parts, in the order of names. Links to folders are not
+    /// Returns all matching files with their captured parts, sorted by path. Symlinks to directories are not
     /// followed.
     ///
-    /// Errors: a folder cannot be read, or there are more than 100,000 entries.
+    /// Fails if a directory cannot be read or the search visits more than 100,000 entries.
     pub fn files(&self) -> io::Result<Vec<(PathBuf, String)>> {
         let (mut found, mut seen) = (Vec::new(), 0);
         let mut waiting = vec![(self.base.clone(), 1)];
@@ -108,7 +110,7 @@ impl Pattern {
     }
 }
 
-/// So that a text stands for itself in a pattern.
+/// Escapes `text` so that it matches literally in a glob pattern.
 pub fn quoted(text: &str) -> String {
     let quote = |c: char| match c {
         '?' | '*' | '[' | '(' | ')' => format!("[{c}]"),
@@ -120,7 +122,7 @@ pub fn quoted(text: &str) -> String {
 fn regex(pattern: &str) -> Result<Regex, String> {
     let mut text = String::from("^");
     let mut rest = pattern;
-    // At the beginning of a name, where a dot has to be written.
+    // True at the start of a path component, where wildcards must not match a dot.
     let mut begins = false;
     while let Some(c) = rest.chars().next() {
         rest = rest.get(c.len_utf8()..).unwrap_or_default();
@@ -136,7 +138,8 @@ fn regex(pattern: &str) -> Result<Regex, String> {
                 rest = rest.get(1..).unwrap_or_default();
                 text.push_str("(?:[^/.][^/]*/)*[^/.][^/]*");
             }
-            // A dot that follows is not the first sign of the name.
+            // Require at least one character, so that a following dot cannot be the first character of the
+            // name.
             '*' if first && !rest.trim_start_matches(')').starts_with(char::is_alphanumeric) => {
                 text.push_str("[^/.][^/]*");
             }
@@ -157,10 +160,11 @@ fn regex(pattern: &str) -> Result<Regex, String> {
     Regex::new(&text).map_err(|_| "invalid pattern".into())
 }
 
-/// One of these signs, `[abc]`, or none of them, `[!abc]`; with the text after it.
+/// Translates a character class, `[abc]` or `[!abc]`, to regex syntax. `text` starts after the opening
+/// bracket. Also returns the text after the class.
 fn class(text: &str) -> Result<(String, &str), String> {
     let (not, text) = text.strip_prefix('!').map_or(("", text), |rest| ("^/", rest));
-    // The first sign belongs to it in any case: `[]]`.
+    // The first character always belongs to the class, as in `[]]`.
     let first = text.chars().next().map_or(0, char::len_utf8);
     let end = text
         .get(first..)

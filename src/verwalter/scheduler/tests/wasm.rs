@@ -1,4 +1,4 @@
-//! Modules in WebAssembly, in real processes.
+//! Tests that run WebAssembly modules in real worker processes.
 
 use super::*;
 
@@ -44,7 +44,7 @@ mod built_in {
         fs::write(&path, module(&["scheduler"], &[LOOP, &[0x41, 0]].concat(), "")).unwrap();
         daemon.until(|scheduler, _| {
             let mut errors = scheduler.errors();
-            // On a busy machine its time may end before its instructions.
+            // On a busy host, the timeout may expire before the instruction limit is reached.
             let ended =
                 |text: &str| text.contains("check for an infinite loop") || text.contains("timed out after");
             errors.any(|(name, text)| name == ErrorSubject::Scheduler && ended(text))
@@ -53,7 +53,7 @@ mod built_in {
         daemon.until(by("lua"));
     }
 
-    /// One instance, or two when there is an action.
+    /// The module schedules size 1 without an action and size 2 with an action.
     #[test]
     fn what_an_action_would_change_is_told_by_a_module_too() {
         let schedule =
@@ -79,7 +79,7 @@ mod built_in {
         });
         assert_eq!(result, expected);
 
-        // As `verwalter_plan` does it, with a saved state.
+        // Run the module on a saved input, as `verwalter_plan` does.
         let mut trial = trial::Trial::start(&daemon.scheduler.command, LIMITS).unwrap();
         let mut run = |state: &str| trial.run(state).unwrap().schedule.map(Value::from);
         assert_eq!(run(&state(&[])), Some(schedule(1)));

@@ -1,5 +1,5 @@
-//! The files of a scheduler: read once, so that all of a run sees the same ones and none needs the file
-//! system.
+//! The source files of a scheduler. They are read once, so that every run sees a consistent snapshot and
+//! needs no file system access.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -8,10 +8,10 @@ use std::path::Path;
 use crate::sys::path::Root;
 use crate::verwalter::runtime::files;
 
-/// Most bytes of all files together.
+/// The maximum combined size of the scheduler's files.
 pub const MAX_SIZE: usize = 16 << 20;
 
-/// Modules that come with verwalter, by the name for `require`.
+/// The Lua modules that are built into verwalter, by `require` name.
 const TOOLBOX: &[(&str, &str)] = &[
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),
@@ -34,7 +34,7 @@ const TOOLBOX: &[(&str, &str)] = &[
     ("toolbox/upgrade", include_str!("toolbox/upgrade.lua")),
     ("toolbox/version", include_str!("toolbox/version.lua")),
     ("toolbox/watch", include_str!("toolbox/watch.lua")),
-    // Names by which older schedulers know parts of the last one.
+    // Aliases under which older schedulers import parts of `toolbox/version`.
     ("toolbox/version_util", "return require 'toolbox/version'"),
     (
         "toolbox/manual_version",
@@ -45,23 +45,24 @@ const TOOLBOX: &[(&str, &str)] = &[
         "return { select = require 'toolbox/version'.auto }",
     ),
 ];
-/// The scheduler in WebAssembly.
+/// The file name of a WebAssembly scheduler.
 const MODULE: &str = "scheduler.wasm";
-/// A folder that older schedulers have in these names.
+/// The prefix that older schedulers use in toolbox module names.
 const OLD_FOLDER: &str = "toolbox/modules/";
 
-/// The text of a module.
+/// The source code of a Lua module.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Source<'a> {
-    /// Lua.
+    /// The Lua source text.
     pub text: &'a [u8],
-    /// What messages call it.
+    /// The file name to show in error messages.
     pub file: String,
-    /// It is one of ours.
+    /// True if the module is built into verwalter.
     pub shipped: bool,
 }
 
-/// All `.lua` files of a directory, by their path without the ending, or one module.
+/// The files of a scheduler: its Lua files, keyed by path without the extension, and its WebAssembly module
+/// if there is one.
 #[derive(Debug, Default)]
 pub struct Code {
     files: BTreeMap<String, Vec<u8>>,
@@ -69,9 +70,10 @@ pub struct Code {
 }
 
 impl Code {
-    /// Reads a directory with everything below it; links that lead out of it lead nowhere.
+    /// Reads the scheduler directory recursively. Symlinks cannot escape the directory.
     ///
-    /// Errors, one line: a file or directory cannot be read, or all together are larger than [`MAX_SIZE`].
+    /// Fails with a one-line message if a file or directory is unreadable, or if the files exceed
+    /// `MAX_CODE_BYTES` in total.
     pub fn read(root: &Root) -> Result<Code, String> {
         let found = files::list(root);
         if let Some((dir, why)) = found.problems.first() {
@@ -95,7 +97,7 @@ impl Code {
         Ok(code)
     }
 
-    /// For tests and messages: from texts in memory.
+    /// Creates scheduler code from pairs of module name and Lua source.
     #[cfg(test)]
     pub fn from_texts(texts: &[(&str, &str)]) -> Code {
         let files = texts
@@ -107,22 +109,22 @@ impl Code {
         }
     }
 
-    /// The contents of the operator's Lua files.
+    /// Returns the contents of the operator's Lua files.
     pub fn texts(&self) -> impl Iterator<Item = &[u8]> {
         self.files.values().map(Vec::as_slice)
     }
 
-    /// `scheduler.wasm`, which counts instead of `main.lua`.
+    /// Returns the contents of `scheduler.wasm`, which takes precedence over `main.lua`.
     pub fn module(&self) -> Option<&[u8]> {
         self.module.as_deref()
     }
 
-    /// The module of a name for `require`: a path without or with the ending `.lua`. The operators' files
-    /// come first.
+    /// Resolves a `require` name, which is a path with or without the `.lua` extension. The operator's files
+    /// take precedence over built-in modules.
     ///
-    /// Errors: there is none; what to do.
+    /// If there is no such module, the error lists the built-in modules.
     pub fn find(&self, name: &str) -> Result<Source<'_>, String> {
-        // As in Lua a dot may stand for a directory.
+        // As in standard Lua, a dot can act as a directory separator.
         let nested = name.strip_suffix(".lua").unwrap_or(name).replace('.', "/");
         let key = if self.files.contains_key(&nested) {
             nested
@@ -150,10 +152,11 @@ impl Code {
     }
 }
 
-/// The directory as messages name it.
+/// The scheduler's directory, relative to the configuration directory.
 pub const NAME: &str = "scheduler/v1";
 
-/// The ending after the last dot is replaced, as in the original. A path that tries to leave is not a key.
+/// Converts a `require` name to a module key by dropping the text after the last dot, as the original
+/// verwalter does. A path that escapes the directory matches no key.
 fn key(name: &str) -> String {
     let (dir, file) = name
         .rsplit_once('/')
@@ -165,7 +168,8 @@ fn key(name: &str) -> String {
     }
 }
 
-/// Without what Lua skips at the start of a file: a byte order mark, and a first line that begins with `#`.
+/// Strips the parts that Lua skips at the start of a file: a byte order mark and a first line that begins
+/// with `#`.
 fn without_head(mut text: Vec<u8>) -> Vec<u8> {
     if text.starts_with(b"\xef\xbb\xbf") {
         text.drain(..3);
@@ -177,7 +181,7 @@ fn without_head(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// Errors: it cannot be read, or has more than `limit` bytes.
+/// Reads a file. Fails if it is unreadable or larger than `limit` bytes.
 pub fn read_file(root: &Root, path: &Path, limit: usize) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let file = root.open_read(path).map_err(|e| e.to_string())?;

@@ -1,4 +1,5 @@
-//! Limits of the scheduler's process, beside those of the interpreter.
+//! Resource limits and the seccomp filter of the scheduler worker. They supplement the interpreter's own
+//! limits.
 
 use std::io;
 
@@ -7,10 +8,12 @@ use nix::sys::resource::{setrlimit, Resource};
 use super::outcome::Limits;
 use crate::sys::seccomp::{allow_only, Condition, Exception};
 
-/// Address space beyond twice the interpreter's memory: the program itself and texts on their way, bytes.
+/// The address space allowed in addition to twice the interpreter's memory limit. It covers the executable
+/// and message buffers.
 const ROOM: u64 = 1 << 30;
 
-/// What is left: memory, time, the two pipes, and a child for each run.
+/// The system calls that the worker may use: those for memory, time, the two pipes and forking a child for
+/// each run.
 const CALLS: &[i64] = &[
     libc::SYS_brk,
     libc::SYS_clock_gettime,
@@ -43,14 +46,16 @@ const CALLS: &[i64] = &[
     libc::SYS_writev,
 ];
 
-/// Nothing executable that was not there before.
+/// Rules that forbid new executable memory mappings.
 const EXCEPTIONS: &[Exception] = &[
     Exception::when(libc::SYS_mmap, Condition::bits(2, libc::PROT_EXEC as u32)),
     Exception::when(libc::SYS_mprotect, Condition::bits(2, libc::PROT_EXEC as u32)),
 ];
 
-/// The interpreter reports its own limit; this one ends a process that grows in other ways. When the machine
-/// has no memory left, the scheduler goes first. Failures are of no interest: these are second lines.
+/// Limits the address space, disables core dumps and makes the worker the first target of the OOM killer.
+///
+/// The interpreter enforces its own memory limit, and this one catches other growth. Errors are ignored,
+/// because these limits are only a second line of defence.
 pub fn limit_resources(limits: Limits) {
     let space = (limits.memory as u64).saturating_mul(2).saturating_add(ROOM);
     let _ = setrlimit(Resource::RLIMIT_AS, space, space);
@@ -58,10 +63,10 @@ pub fn limit_resources(limits: Limits) {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 }
 
-/// From now on there are no files, no network and no programs. Where the kernel has no filters, Lua itself
-/// has no way to them either.
+/// Installs a seccomp filter that denies access to files, the network and other programs.
 ///
-/// Errors: none that a kernel with seccomp gives.
+/// Succeeds without a filter if the kernel does not support seccomp, because the Lua environment exposes none
+/// of these either.
 pub fn refuse_system_calls() -> io::Result<()> {
     nix::sys::prctl::set_no_new_privs()?;
     match allow_only(&[CALLS], EXCEPTIONS) {

@@ -1,27 +1,29 @@
-//! JSON to Lua and back.
+//! Converts between JSON and Lua values.
 //!
-//! Lua has one kind of table for lists and objects. An empty one is a list, unless it carries a mark: tables
-//! that were empty objects in the input do, and those made by `json.object` and `json.array` of the toolbox.
+//! Lua uses tables for both arrays and objects. An empty table becomes an array unless a metatable marks it
+//! as an object. Empty objects in the input carry such a marker, and the toolbox functions `json.object` and
+//! `json.array` set the type explicitly.
 
 use mlua::{Lua, Table, Value as LuaValue};
 use serde_json::{Map, Number, Value};
 
 use crate::verwalter::schedule::canonical;
 
-/// Deepest nesting of what schedulers return: one that contains itself has no end.
+/// The maximum nesting depth of a value returned by a scheduler. The limit stops infinite recursion on a
+/// table that contains itself.
 const MAX_DEPTH: usize = 100;
 
-/// Metatables that say what a table is.
+/// Metatables that mark a Lua table as a JSON object.
 #[derive(Debug, Clone)]
 pub struct Marks {
-    /// An object, whatever its keys are.
+    /// The marker for a table that is always an object, regardless of its keys.
     pub object: Table,
-    /// An object as long as it is empty.
+    /// The marker for a table that is an object as long as it is empty.
     pub empty_object: Table,
 }
 
 impl Marks {
-    /// New ones.
+    /// Creates the marker metatables in `lua`.
     pub fn new(lua: &Lua) -> mlua::Result<Marks> {
         Ok(Marks {
             object: lua.create_table()?,
@@ -29,7 +31,7 @@ impl Marks {
         })
     }
 
-    /// A value for Lua. Members that are null are absent; whole numbers above 2⁶³-1 become floats.
+    /// Converts a JSON value to Lua. Null members are omitted, and integers above 2⁶³-1 become floats.
     pub fn to_lua(&self, lua: &Lua, value: &Value) -> mlua::Result<LuaValue> {
         Ok(match value {
             Value::Null => LuaValue::Nil,
@@ -59,9 +61,9 @@ impl Marks {
         })
     }
 
-    /// A value of Lua as JSON. What is not a number is null, as in the original.
+    /// Converts a Lua value to JSON. NaN becomes null, as in the original verwalter.
     ///
-    /// Errors: `PATH is …`, of what JSON has no form for.
+    /// If a value has no JSON representation, the error names its path.
     pub fn to_json(&self, value: &LuaValue) -> Result<Value, String> {
         self.convert(value, &mut Vec::new())
     }
@@ -129,7 +131,8 @@ impl Marks {
     }
 }
 
-/// The largest key, if all are whole numbers from 1 on and there are not many gaps; 0 for an empty table.
+/// Returns the array length of `table` if all its keys are positive integers with few gaps. An empty table
+/// has length 0.
 fn list_length(table: &Table) -> Option<usize> {
     let (mut count, mut largest) = (0, 0);
     for pair in table.pairs::<LuaValue, LuaValue>() {

@@ -1,4 +1,4 @@
-//! The interpreter: loads `main.lua` and calls its function `scheduler`.
+//! The Lua interpreter for schedulers, which loads `main.lua` and calls its `scheduler` function.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,12 +15,12 @@ use super::unhandled::SourceWords;
 use crate::sys::monotonic::processor_millis;
 use crate::verwalter::schedule::canonical;
 
-/// Instructions between two looks at the clock: some milliseconds.
+/// The number of Lua instructions between two checks of the time limit. They take a few milliseconds.
 const INSTRUCTIONS: u32 = 1_000_000;
-/// Functions that called one another, among which a line of the operators is looked for.
+/// The maximum number of stack frames that are searched for a line of the operator's code.
 const MOST_LEVELS: usize = 200;
 
-/// The loaded code.
+/// A Lua scheduler that is loaded and ready to run.
 pub struct Environment {
     lua: Lua,
     scheduler: Function,
@@ -32,10 +32,10 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Runs `main.lua`.
+    /// Loads the scheduler by executing `main.lua`.
     ///
-    /// Errors: it is missing, has errors, takes too long, or returns no table with a function `scheduler`;
-    /// with what it has printed.
+    /// Fails if the file is missing, raises an error, times out, or does not return a table with a
+    /// `scheduler` function. If execution fails, the error includes the printed output.
     pub fn load(code: Code, limits: Limits) -> Result<Environment, String> {
         if code.find("main").is_err() {
             return Err(
@@ -75,7 +75,7 @@ impl Environment {
                     source_words,
                 })
             }
-            // What `require` makes of a file that returns nothing.
+            // `require` returns true for a file that returns nothing.
             LuaValue::Boolean(true) => "nothing",
             other => other.type_name(),
         };
@@ -84,7 +84,7 @@ impl Environment {
         ))
     }
 
-    /// Calls the scheduler with a state ([`super::super::state`]).
+    /// Runs the scheduler with the JSON input `state`.
     pub fn run(&self, state: &str) -> Outcome {
         self.end.set(end_of(self.limits));
         let (schedule, answers) = match self.call(state) {
@@ -119,7 +119,7 @@ impl Environment {
         Ok((schedule, answers))
     }
 
-    /// The state as a table; actions have whole numbers as keys.
+    /// Converts the scheduler input to a Lua table. Action IDs become integer keys.
     fn state(&self, state: &Value) -> mlua::Result<LuaValue> {
         let table = self.marks.to_lua(&self.lua, state)?;
         let actions = state.get("actions").and_then(Value::as_object);
@@ -137,7 +137,7 @@ impl Environment {
         Ok(table)
     }
 
-    /// A JSON text, or a table.
+    /// Converts the scheduler's return value, either a JSON string or a table, to a schedule.
     fn schedule(&self, returned: &LuaValue) -> Result<Map<String, Value>, String> {
         let value = match returned {
             LuaValue::String(text) => serde_json::from_slice(&text.as_bytes())
@@ -153,20 +153,20 @@ impl Environment {
             }
         };
         match value {
-            // An empty table.
+            // An empty Lua table converts to an array, but means an empty schedule.
             Value::Array(items) if items.is_empty() && returned.is_table() => Ok(Map::new()),
             value => schedule_of(value),
         }
     }
 }
 
-/// When what begins now has used up its processor time.
+/// Returns the CPU time in milliseconds at which a run that starts now exceeds its limit.
 fn end_of(limits: Limits) -> u64 {
     processor_millis() + limits.time.as_millis() as u64
 }
 
-/// Ends what takes too long with an error that says where it was. A script that catches it is interrupted
-/// again and again, until its process is killed.
+/// Installs a hook that raises an error with the current source line when the CPU time limit is exceeded. A
+/// script that catches the error is interrupted repeatedly until its process is killed.
 fn watch_time(lua: &Lua, end: &Rc<Cell<u64>>, limits: Limits) -> mlua::Result<()> {
     let end = end.clone();
     let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
@@ -182,7 +182,8 @@ fn watch_time(lua: &Lua, end: &Rc<Cell<u64>>, limits: Limits) -> mlua::Result<()
     })
 }
 
-/// The line of the operators that is at work, also while `pairs`, `table.sort` or the toolbox do it.
+/// Returns the file and line of the operator's code that is executing, even while that code is calling
+/// `pairs`, `table.sort` or the toolbox.
 fn place(lua: &Lua) -> Option<String> {
     let line = |level| {
         lua.inspect_stack(level, |debug| {
@@ -195,7 +196,7 @@ fn place(lua: &Lua) -> Option<String> {
     Some(format!("{file}:{line}"))
 }
 
-/// What the prelude needs from outside of Lua.
+/// Creates the table of host functions that the Lua prelude needs.
 fn host(lua: &Lua, code: Code, marks: &Marks, log: &Rc<RefCell<Log>>) -> mlua::Result<Table> {
     let host = lua.create_table()?;
     let log = log.clone();
@@ -237,7 +238,7 @@ fn host(lua: &Lua, code: Code, marks: &Marks, log: &Rc<RefCell<Log>>) -> mlua::R
     Ok(host)
 }
 
-/// As Lua returns it.
+/// Converts a result to the Lua convention of returning either a value, or nil and an error message.
 fn or_problem<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
     match result {
         Ok(value) => (Some(value), None),
@@ -245,7 +246,8 @@ fn or_problem<T>(result: Result<T, String>) -> (Option<T>, Option<String>) {
     }
 }
 
-/// `encode(value, pretty)` and `decode(text)`; both return the result, or nil and the problem.
+/// Adds `encode(value, pretty)` and `decode(text)` to `host`. Both return the result, or nil and an error
+/// message.
 fn json(lua: &Lua, marks: &Marks, host: &Table) -> mlua::Result<()> {
     let encoding = marks.clone();
     let encode = lua.create_function(move |_, (value, pretty): (LuaValue, bool)| {
@@ -266,7 +268,7 @@ fn json(lua: &Lua, marks: &Marks, host: &Table) -> mlua::Result<()> {
     host.set("decode", decode)
 }
 
-/// What has been printed, for an error message.
+/// Takes the scheduler's output and formats it as a suffix for an error message.
 fn printed(log: &Rc<RefCell<Log>>) -> String {
     match log.borrow_mut().take() {
         text if text.is_empty() => text,
@@ -274,7 +276,7 @@ fn printed(log: &Rc<RefCell<Log>>) -> String {
     }
 }
 
-/// Without the lines of a traceback that name nothing of the operators'.
+/// Removes the frames of C functions and of the prelude from the traceback in an error message.
 fn relevant(text: &str) -> String {
     let Some((message, trace)) = text.split_once("\nstack traceback:\n") else {
         return text.to_string();
@@ -288,7 +290,8 @@ fn relevant(text: &str) -> String {
     }
 }
 
-/// A mistake that was found in the prelude, at the line that has called it, and with the name that Lua has for `rawformat` and its like.
+/// Attributes an error raised in the prelude to the calling line. Also replaces internal names such as
+/// `rawformat` with their standard Lua names.
 fn at_caller(message: &str, trace: &[&str]) -> Option<String> {
     let (_, what) = message.strip_prefix("environment:")?.split_once(": ")?;
     let what = what.replacen(" to 'raw", " to '", 1);
@@ -296,7 +299,7 @@ fn at_caller(message: &str, trace: &[&str]) -> Option<String> {
     Some(place.map_or(what.clone(), |(place, _)| format!("{place}: {what}")))
 }
 
-/// The message with its place, then the traceback.
+/// Formats a Lua error as a message with its source location, followed by the traceback.
 fn explain(error: &Error, limits: Limits) -> String {
     match error {
         Error::RuntimeError(text) | Error::SyntaxError { message: text, .. } => relevant(text),

@@ -1,9 +1,10 @@
-//! The scheduler's process: this same executable under the name [`NAME`], started by the daemon.
+//! The scheduler worker process. The daemon starts it by running its own executable under the name
+//! `WORKER_PROCESS_NAME`.
 //!
-//! It reads the runtime metadata and the code, loads `main.lua` or `scheduler.wasm`, and then waits for states
-//! to run it with. Each run happens in a copy of the loaded process (fork), so that none sees what another has
-//! left, and its memory is given back at once. Before any code of the operators runs, a filter takes away every
-//! system call but those for memory and the two pipes.
+//! The worker reads the runtime metadata, loads `main.lua` or `scheduler.wasm`, and then waits for inputs.
+//! Each run happens in a forked child, so runs cannot affect each other and their memory is freed
+//! immediately. Before any operator code runs, a seccomp filter blocks all system calls except those needed
+//! for memory, forking and the two pipes.
 
 mod code;
 mod confine;
@@ -41,27 +42,28 @@ use crate::verwalter::schedule::canonical;
 
 pub use self::outcome::Limits;
 
-/// Name by which the executable becomes this process.
+/// The `argv[0]` that makes the executable run as the scheduler worker.
 pub const NAME: &str = "verwalter-scheduler";
-/// Descriptors that the daemon leaves: messages to read, messages to write, and its watch of files.
+/// The file descriptors that the worker inherits: its input pipe, its output pipe and the daemon's inotify
+/// descriptor.
 pub const DESCRIPTORS: [i32; 3] = [3, 4, 5];
 
-/// Variable with the file in which the process remembers the metadata.
+/// The environment variable that holds the path of the runtime metadata cache.
 pub const KNOWN: &str = "VERWALTER_KNOWN";
 
-/// Most files that are named when they cannot be read.
+/// The maximum number of unreadable files that are reported individually.
 const MAX_PROBLEMS: usize = 100;
 
-/// Result of a run as it is sent to the daemon.
+/// The result of a scheduler run, as sent from the worker to the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The schedule, or nothing after an error.
+    /// The new schedule, or `None` if the run failed.
     pub schedule: Option<Map<String, Value>>,
-    /// What went wrong.
+    /// The error message, if the run failed.
     pub error: Option<String>,
-    /// Answers to actions by their numbers.
+    /// The scheduler's responses to actions, by action ID.
     pub answers: Map<String, Value>,
-    /// What was printed.
+    /// The output that the scheduler printed.
     pub log: String,
 }
 
@@ -80,17 +82,17 @@ impl From<Outcome> for Report {
     }
 }
 
-/// The loaded code of a scheduler, ready to run: `scheduler.wasm` if it is there, otherwise `main.lua`.
+/// A scheduler that is loaded and ready to run: `scheduler.wasm` if it exists, otherwise `main.lua`.
 pub enum Environment {
-    /// `main.lua`
+    /// A scheduler loaded from `main.lua`.
     Lua(lua::Environment),
-    /// `scheduler.wasm`
+    /// A scheduler loaded from `scheduler.wasm`.
     #[cfg(feature = "wasm")]
     Wasm(Box<Module>),
 }
 
 impl Environment {
-    /// Errors: the code cannot be used.
+    /// Loads the scheduler from `code`. Fails if the code is invalid.
     pub fn load(code: Code, limits: Limits) -> Result<Environment, String> {
         match code.module() {
             Some(module) => wasm(module, limits).map_err(|why| format!("scheduler/v1/scheduler.wasm: {why}")),
@@ -98,7 +100,7 @@ impl Environment {
         }
     }
 
-    /// Calls the scheduler with a state (`super::state`).
+    /// Runs the scheduler with the JSON input `state`.
     pub fn run(&mut self, state: &str) -> Outcome {
         match self {
             Environment::Lua(environment) => environment.run(state),
@@ -115,7 +117,7 @@ fn wasm(module: &[u8], limits: Limits) -> Result<Environment, String> {
     Ok(Environment::Wasm(Box::new(module)))
 }
 
-/// What there is to say without the feature.
+/// The error message for a WebAssembly module in a build without the `wasm` feature.
 #[cfg(not(feature = "wasm"))]
 pub const MISSING: &str =
     "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
@@ -125,9 +127,10 @@ fn wasm(_: &[u8], _: Limits) -> Result<Environment, String> {
     Err(MISSING.into())
 }
 
-/// Entry point. Arguments: the configuration directory, the memory limit in bytes, the time limit in ms, and
-/// [`query::FILE`] if that is to be asked.
-/// Returns the exit code; 0 when the daemon has gone.
+/// Runs the worker process and returns its exit code, which is 0 if the daemon closed the pipe.
+///
+/// The arguments are the configuration directory, the memory limit in bytes and the time limit in
+/// milliseconds. A fourth argument, `query.wasm`, makes the worker handle a query instead.
 pub fn main() -> i32 {
     let mut arguments = std::env::args_os().skip(1);
     let config = arguments.next().map(PathBuf::from).unwrap_or_default();
@@ -155,14 +158,14 @@ pub fn main() -> i32 {
     }
 }
 
-/// The pipes.
+/// The worker's ends of the pipes to and from the daemon.
 struct Link {
     input: File,
     output: File,
     read: Vec<u8>,
 }
 
-/// Reads everything, then runs until the daemon closes the pipe.
+/// Loads the metadata and the scheduler, then serves run requests until the daemon closes the pipe.
 pub fn serve(config: &Path, limits: Limits) -> io::Result<i32> {
     let mut link = Link::inherited()?;
     let watch = inherited(DESCRIPTORS[2]).ok_or_else(missing)?;
@@ -186,12 +189,13 @@ pub fn serve(config: &Path, limits: Limits) -> io::Result<i32> {
     Ok(0)
 }
 
-/// Sends the runtime metadata and returns the code, or why it cannot be read.
+/// Reads the runtime metadata and sends it to the daemon. Returns the scheduler's files, or the reason why
+/// they cannot be read.
 fn read_files(config: &Path, mut watch: Watch, link: &mut Link) -> io::Result<Result<Code, String>> {
     let runtime = config.join("runtime");
     let scheduler = config.join(code::NAME);
     let mut problems = Vec::new();
-    // Before they are read: what changes from now on is noticed.
+    // Add the watches before reading, so that no change is missed.
     for dir in [config, &config.join("scheduler"), &runtime, &scheduler] {
         problems.extend(watch_tree(&mut watch, dir, dir == runtime || dir == scheduler).err());
     }
@@ -219,7 +223,7 @@ fn read_files(config: &Path, mut watch: Watch, link: &mut Link) -> io::Result<Re
     Ok(root.and_then(|root| Code::read(&root)))
 }
 
-/// What cannot be read is as it was the last time, also before a restart.
+/// Reads the runtime metadata. Unreadable files keep their cached values, even across restarts.
 fn read_metadata(config: &Path) -> Runtime {
     let file = std::env::var_os(KNOWN).map(PathBuf::from);
     let before = file.as_deref().map_or_else(|| Ok(Known::default()), Known::load);
@@ -236,8 +240,8 @@ fn read_metadata(config: &Path) -> Runtime {
     found
 }
 
-/// Watches a directory, and with `deep` all below. One that is missing is none of our business: its parent is
-/// watched.
+/// Watches `dir`, and all its subdirectories if `recursive` is true. A missing directory is ignored, because
+/// its parent is watched.
 fn watch_tree(watch: &mut Watch, dir: &Path, deep: bool) -> Result<(), String> {
     let explain = |dir: &Path, e: io::Error| {
         format!(
@@ -252,7 +256,8 @@ fn watch_tree(watch: &mut Watch, dir: &Path, deep: bool) -> Result<(), String> {
     let Some(root) = Root::open(dir).ok().filter(|_| deep) else {
         return Ok(());
     };
-    // A directory that appears while others are added is found the second time.
+    // Repeat until no new directories appear, because directories may be created while watches are being
+    // added.
     let mut known = 0;
     loop {
         let dirs = files::list(&root).dirs;
@@ -269,7 +274,7 @@ fn watch_tree(watch: &mut Watch, dir: &Path, deep: bool) -> Result<(), String> {
     }
 }
 
-/// Runs in a copy of this process, which sends the result itself.
+/// Runs the scheduler in a forked child and waits for it. The child sends the result to the daemon.
 fn run(environment: &mut Environment, asked: &Frame, link: &mut Link) -> io::Result<Status> {
     match process::fork(Namespaces::empty())? {
         Fork::Parent(child) => {
@@ -302,7 +307,8 @@ fn missing() -> io::Error {
 }
 
 impl Link {
-    /// From the daemon, with which this process ends.
+    /// Opens the pipes inherited from the daemon, and arranges for this process to be killed when the daemon
+    /// exits.
     fn inherited() -> io::Result<Link> {
         process::set_parent_death_signal(libc::SIGKILL)?;
         let [input, output, _] = DESCRIPTORS;
@@ -317,7 +323,7 @@ impl Link {
         self.output.write_all(&Frame::encode(kind, text)?)
     }
 
-    /// The next message with a state; `None` when the daemon has closed the pipe.
+    /// Waits for the next request. Returns `None` if the daemon has closed the pipe.
     fn receive(&mut self) -> io::Result<Option<Frame>> {
         let mut buffer = vec![0; 64 << 10];
         loop {

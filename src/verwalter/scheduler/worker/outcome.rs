@@ -1,4 +1,4 @@
-//! What a run may use, what it prints, and what comes of it, whatever language the scheduler is written in.
+//! The limits, captured output and result of a scheduler run, shared by Lua and WebAssembly schedulers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,21 +7,21 @@ use serde_json::{Map, Value};
 
 use crate::verwalter::schedule::{canonical, values, MAX_SIZE, MAX_VALUES};
 
-/// Room for the envelope of a schedule, bytes or values.
+/// The number of bytes, and of values, that is reserved for the envelope of a schedule.
 const ENVELOPE: usize = 1024;
-/// Largest answers to all actions of a run, bytes.
+/// The maximum combined size of the responses to all actions of one run.
 const MAX_ANSWERS: usize = 1 << 20;
 
-/// Bytes of what is printed that are kept: the last ones.
+/// The amount of scheduler output that is retained. Older output is dropped.
 const PRINTED: usize = 128 << 10;
 
-/// What a scheduler may use.
+/// The resource limits of a scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Memory of the interpreter, bytes.
+    /// The memory limit of the interpreter, in bytes.
     pub memory: usize,
-    /// Processor time for one run, and for loading the code. On a busy machine that may take some times as
-    /// long.
+    /// The CPU time limit for one run, and for loading the code. On a busy node, the wall-clock time may be
+    /// several times longer.
     pub time: Duration,
 }
 
@@ -34,21 +34,21 @@ impl Default for Limits {
     }
 }
 
-/// What a scheduler has to say to those who have asked for an action, by its number.
+/// The scheduler's responses to operator actions, by action ID.
 pub type Answers = BTreeMap<String, Value>;
 
-/// Result of a run.
+/// The result of one scheduler run, with its captured output.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
-    /// What the scheduler has returned, or why there is nothing, with the places in the code.
+    /// The schedule that the scheduler returned, or an error message with source locations.
     pub schedule: Result<Map<String, Value>, String>,
-    /// For those who have asked for an action.
+    /// The responses for the senders of actions.
     pub answers: Answers,
-    /// What it has printed, also before an error.
+    /// The output that the scheduler printed, including any output before an error.
     pub log: String,
 }
 
-/// A schedule is an object that is not too large: every other machine has to take it.
+/// Checks that `value` is an object within the schedule size limits, which every other node enforces.
 pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
     let Value::Object(schedule) = value else {
         return Err(
@@ -66,7 +66,7 @@ pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
              store less, for example by moving values that all nodes share into the role's variables"
         ));
     }
-    // The envelope has some, too.
+    // The envelope also counts towards the value limit.
     if count > MAX_VALUES - ENVELOPE {
         return Err(format!(
             "the schedule has {count} values, which exceeds the limit of {}; make the scheduler store \
@@ -77,7 +77,8 @@ pub fn schedule_of(value: Value) -> Result<Map<String, Value>, String> {
     Ok(schedule)
 }
 
-/// Answers to actions; anything but an object means none.
+/// Converts `value` to action responses and checks their size. Any value other than an object means that
+/// there are no responses.
 pub fn answers_of(value: Value) -> Result<Answers, String> {
     let Value::Object(answers) = value else {
         return Ok(Answers::new());
@@ -92,7 +93,7 @@ pub fn answers_of(value: Value) -> Result<Answers, String> {
     }
 }
 
-/// The end of a text that may have none.
+/// A bounded buffer that retains the end of a scheduler's output.
 #[derive(Debug, Default)]
 pub struct Log {
     text: String,
@@ -100,7 +101,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// Adds a line.
+    /// Appends a line of output.
     pub fn line(&mut self, line: &str) {
         self.text.push_str(line);
         self.text.push('\n');
@@ -109,7 +110,7 @@ impl Log {
         }
     }
 
-    /// Takes everything out.
+    /// Returns the buffered output and clears the buffer.
     pub fn take(&mut self) -> String {
         self.trim();
         let text = std::mem::take(self);

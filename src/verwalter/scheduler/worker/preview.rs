@@ -1,5 +1,7 @@
-//! What a run would change, said by the process that runs it: the daemon hands the text on as it is, and has
-//! nothing to compare while it keeps the cluster together.
+//! Computes the changes that a scheduler run would make.
+//!
+//! The worker compares the schedules and the daemon only forwards the result, so that the comparison does not
+//! delay the daemon's cluster duties.
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -7,7 +9,7 @@ use serde_json::{Map, Value};
 use super::outcome::Outcome;
 use crate::verwalter::schedule::difference::{changes, Change};
 
-/// The schedule in force is the first parent of the state.
+/// The part of the scheduler input that a preview needs. The first parent is the active schedule.
 #[derive(Deserialize)]
 struct State {
     parents: Vec<Map<String, Value>>,
@@ -15,18 +17,18 @@ struct State {
 
 #[derive(Serialize)]
 struct Preview<'a> {
-    /// By machine and role.
+    /// The changes, sorted by node and role.
     changes: Vec<Change>,
-    /// What the scheduler has written into `changes` of the new schedule.
+    /// The entries that the scheduler wrote to `changes` in the new schedule.
     notes: Vec<&'a Value>,
-    /// What it says to the action, if anything.
+    /// The scheduler's response to the action, if any.
     answer: Option<&'a Value>,
-    /// What it has printed.
+    /// The output that the scheduler printed.
     log: &'a str,
 }
 
-/// JSON with the differences between the schedule that a state goes on from and the new one. Errors: what the
-/// scheduler failed with.
+/// Returns the differences between the active schedule in `state` and the new schedule, as JSON. If the run
+/// failed, returns the scheduler's error.
 pub fn of(state: &str, outcome: Outcome) -> Result<String, String> {
     let after = outcome.schedule?;
     let state: State = serde_json::from_str(state).map_err(|e| e.to_string())?;

@@ -1,5 +1,7 @@
-//! `query.wasm`: the operators' own way from a schedule to the roles of a machine, and to answers for their
-//! pages. Each question has a process of its own, under the limits of schedulers.
+//! Runs `query.wasm`, with which operators customize how a node's roles are derived from a schedule, and
+//! answer queries from their own web pages.
+//!
+//! Each query runs in its own process, under the same limits as the scheduler.
 
 use std::io;
 use std::path::Path;
@@ -13,21 +15,21 @@ use super::{confine, Link};
 use crate::sys::path::Root;
 use crate::verwalter::scheduler::frame::Kind;
 
-/// Its name beside the scheduler.
+/// The file name of the query module in the scheduler's directory.
 pub const FILE: &str = "query.wasm";
 
-/// What the module is asked: a function with its input, after `init`.
+/// A request to call a function of `query.wasm`. The module's `init` function is called first.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Question {
-    /// Input of `init`: the schedule with its envelope, and the name of this machine.
+    /// The input for `init`: the schedule with its envelope, and the name of this node.
     pub init: Value,
-    /// `render_roles` or `query`.
+    /// The function to call, either `render_roles` or `query`.
     pub function: String,
-    /// Its input.
+    /// The input for `function`.
     pub input: Value,
 }
 
-/// Answers one question.
+/// Handles one query and returns the exit code of the worker.
 pub fn serve(config: &Path, limits: Limits) -> io::Result<i32> {
     let mut link = Link::inherited()?;
     confine::limit_resources(limits);
@@ -57,7 +59,7 @@ fn answer(_: &[u8], _: &str, _: Limits) -> Result<Value, String> {
     Err(super::MISSING.into())
 }
 
-/// `{"Ok": …}`, or `{"Err": …}` with a message somewhere.
+/// Converts a module's `{"Ok": …}` or `{"Err": …}` return value to a `Result`.
 #[cfg(feature = "wasm")]
 fn result(mut value: Value) -> Result<Value, String> {
     match (value.get_mut("Ok").map(Value::take), value.get("Err")) {

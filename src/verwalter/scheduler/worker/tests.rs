@@ -1,4 +1,4 @@
-//! The environment of schedulers, called as they are.
+//! Tests of the Lua environment for schedulers, run in-process without a worker.
 
 use super::code::Code;
 use super::lua::Environment;
@@ -10,7 +10,7 @@ const LIMITS: Limits = Limits {
     time: Duration::from_millis(300),
 };
 
-/// Loads files and runs them with a state.
+/// Loads `files` and runs the scheduler with `state`. Returns the result and the printed output.
 fn run(files: &[(&str, &str)], state: &Value) -> (Result<Value, String>, String) {
     run_within(LIMITS, files, state)
 }
@@ -25,13 +25,13 @@ fn run_within(limits: Limits, files: &[(&str, &str)], state: &Value) -> (Result<
     }
 }
 
-/// `body` is that of the function `scheduler(state)`.
+/// Runs a scheduler whose `scheduler(state)` function has the given `body`.
 fn call(body: &str, state: &Value) -> Result<Value, String> {
     let main = format!("return {{ scheduler = function(state) {body} end }}");
     run(&[("main", &main)], state).0
 }
 
-/// What an expression is, as JSON.
+/// Evaluates a Lua expression and returns its value as JSON.
 fn eval(expression: &str) -> Value {
     let result = call(&format!("return {{ v = {expression} }}"), &json!({}));
     result.unwrap_or_else(|e| panic!("{expression}: {e}"))["v"].take()
@@ -127,7 +127,7 @@ fn there_is_no_way_out() {
     ] {
         assert_eq!(eval(&format!("{name} == nil")), json!(true), "{name}");
     }
-    // Bytecode begins with this sign.
+    // Lua bytecode starts with the escape character.
     assert_eq!(
         eval(r#"select(2, load("\27Lua"))"#),
         json!("attempt to load a binary chunk (mode is 't')")
@@ -262,7 +262,7 @@ fn loops_without_end_and_floods_of_memory_are_errors() {
         "{looping}"
     );
     assert!(error_of("while true do end").contains("main.lua:1: timed out here"));
-    // What is at work is ours, the line that asks for it is not.
+    // The timeout occurs inside the prelude's `table.sort`, but is reported at the calling line.
     let sorting =
         error_of("local t = {}\nfor i = 1, 100000 do t[i] = -i end\nwhile true do table.sort(t) end");
     assert!(sorting.contains("main.lua:3: timed out here"), "{sorting}");
@@ -291,7 +291,7 @@ fn keys_have_one_order() {
         eval(&format!("{order}({{b = 1, a = 1, [10] = 1, [2] = 1, [1.5] = 1, [true] = 1, [false] = 1, [{{n = 'y'}}] = 1, [{{n = 'x'}}] = 1}})")),
         json!(["1.5", "2", "10", "a", "b", "false", "true", "x", "y"])
     );
-    // By `next`, with removal on the way.
+    // Iterate with `next` while removing keys.
     let body = "
         local t, seen = {}, {}
         for i = 1, 100 do t['k' .. i % 10 .. i] = i end
@@ -348,14 +348,15 @@ fn sorting_is_stable_and_texts_have_no_addresses() {
 
 #[test]
 fn a_run_leaves_nothing_to_the_next_but_numbers_begin_anew() {
-    // In the process each run has its own copy; here only what the environment itself resets.
+    // In the worker, each run has its own forked process. This test covers only the state that the Lua
+    // environment resets itself.
     assert_eq!(eval("math.random(1000000)"), eval("math.random(1000000)"));
     assert_eq!(eval("collectgarbage('count')"), json!(0));
     let weak = "(function() local t = setmetatable({}, {__mode = 'k'}) t[{}] = 1 for i = 1, 1e5 do local _ = {} end return (next(t)) ~= nil end)()";
     assert_eq!(eval(weak), json!(true));
 }
 
-/// These files return tables of tests by their names.
+/// Runs the toolbox's Lua test files, each of which returns a table of test functions by name.
 #[test]
 fn the_toolbox_passes_its_tests() {
     let main = "
@@ -369,7 +370,7 @@ fn the_toolbox_passes_its_tests() {
             end
             return { ran = ran }
         end }";
-    // Many runs of the toolbox in one.
+    // A single scheduler run executes many toolbox tests, so it needs more time.
     let limits = Limits {
         time: Duration::from_secs(20),
         ..LIMITS

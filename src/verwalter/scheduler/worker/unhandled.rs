@@ -1,7 +1,8 @@
-//! Finds the actions that a Lua scheduler has ignored, so that their senders get an error instead of silence.
+//! Detects the actions that a Lua scheduler ignored, so that their senders receive an error.
 //!
-//! A scheduler may handle an action without returning an answer, so a missing answer proves nothing. The operator's source
-//! decides: if it never refers to the actions, only the actions of `toolbox/cluster` can have an effect.
+//! A scheduler may handle an action without returning a response, so a missing response proves nothing. The
+//! decision is based on the operator's source code: if it never refers to the actions, only the actions of
+//! `toolbox/cluster` can have an effect.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use super::outcome::Answers;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RolloutState;
 
-/// The only key of the answer to an ignored action. Its value is the error message.
+/// The only key in the response to an ignored action. Its value is the error message.
 pub const UNHANDLED_KEY: &str = "unhandled_action";
 
 /// Names through which a scheduler receives actions: `state.actions`, and the toolbox functions that pass them on.
@@ -32,7 +33,8 @@ impl SourceWords {
         words(name.as_bytes()).all(|word| self.0.contains(&word))
     }
 
-    /// Adds an error answer for each action in `state` that has no answer and had no effect on `schedule`.
+    /// Adds an error response for each action in `state` that has no response and had no effect on
+    /// `schedule`.
     pub fn reject_unhandled(&self, state: &Value, schedule: &Map<String, Value>, answers: &mut Answers) {
         for (id, action) in state["actions"].as_object().into_iter().flatten() {
             if answers.contains_key(id) {
@@ -74,7 +76,7 @@ impl SourceWords {
 fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
     let role = button["role"].as_str().unwrap_or_default();
     let parent = state["parents"][0].as_object();
-    // An invalid state has no version to retry. `/v1/status` reports it.
+    // An invalid rollout state has no version to retry. `/v1/status` reports the invalid state.
     let rollout = parent.and_then(|parent| RolloutState::of_role(parent, role).ok()?);
     let failed_version = rollout.and_then(|rollout| rollout.failed);
     // Any action that names the rolled-back version retries it.
@@ -142,7 +144,8 @@ mod tests {
         json!({"roles": {"shop": {}}, "upgrades": {"shop": {"failed": "v2"}}, "pinned": {"shop/db": {"at": {"a": 1}}}})
     }
 
-    /// The error for `button`, or an empty string, after a run that turned [`schedule`] into `result`.
+    /// Returns the error for `button` after a run that turned [`schedule`] into `result`, or an empty string
+    /// if there is none.
     fn error(source: &str, button: &Value, result: &Value) -> String {
         let state = json!({"parents": [schedule()], "actions": {"7": {"button": button}}});
         let mut answers = Answers::new();

@@ -1,12 +1,14 @@
-//! Metadata that this machine has never read: the scheduler runs without it, and would take its applications for
-//! removed. Each of them keeps its part of the schedule until its files were read.
+//! Protects applications whose runtime metadata has never been readable on this node.
+//!
+//! The scheduler runs without that metadata and would treat those applications as removed. Each of them
+//! therefore keeps its part of the previous schedule until its files have been read.
 
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::verwalter::runtime::is_version;
 
-/// Name of the field of a state with the keys of what was never read.
+/// The field of the scheduler input that lists the key paths of metadata that has never been read.
 pub const FIELD: &str = "unread";
 
 #[derive(Deserialize)]
@@ -16,11 +18,13 @@ struct State {
     parents: Vec<Map<String, Value>>,
 }
 
-/// Gives such applications the part of a new schedule that they have in the first parent of its state. An
-/// application is a role with the name of its directory or file in `runtime/`; if no role has that, those that run the
-/// version in question.
+/// Copies the entries of roles with unread metadata from the active schedule in `state` to the new
+/// `schedule`.
+///
+/// Metadata belongs to the role that has the name of its directory or file in `runtime/`. If there is no such
+/// role, it belongs to all roles that use the unread version.
 pub fn keep(schedule: &mut Map<String, Value>, state: &str) {
-    // To read a state takes longer than most schedulers.
+    // Avoid parsing the input, which takes longer than most scheduler runs.
     if !state.contains("\"unread\":[[") {
         return;
     }
@@ -48,7 +52,8 @@ pub fn keep(schedule: &mut Map<String, Value>, state: &str) {
     }
 }
 
-/// A version that the present schedule does not speak of is new, and concerns no role yet.
+/// Returns true if the unread metadata at `keys` affects `role`. A version that the active schedule does not
+/// mention is new and affects no role yet.
 fn concerns(keys: &[String], role: &str, names: &[String], parent: &Map<String, Value>) -> bool {
     let Some(directory) = keys.first() else {
         return true;
@@ -70,7 +75,7 @@ fn speaks_of(value: &Value, version: &str) -> bool {
     }
 }
 
-/// Where a schedule has something by the names of roles.
+/// Returns the key paths of all objects in `schedule` that are keyed by role name.
 fn places(schedule: &Map<String, Value>) -> Vec<Vec<String>> {
     let nodes = schedule.get("nodes").and_then(Value::as_object);
     let names = nodes.into_iter().flat_map(|nodes| nodes.keys());
@@ -93,7 +98,7 @@ fn get<'a>(schedule: &'a Map<String, Value>, path: &[String]) -> Option<&'a Map<
     path.iter().try_fold(schedule, step)
 }
 
-/// What is missing on the way is made, but for machines.
+/// Returns the object at `path`, and creates any missing objects along the way.
 fn get_mut<'a>(schedule: &'a mut Map<String, Value>, path: &[String]) -> Option<&'a mut Map<String, Value>> {
     path.iter().try_fold(schedule, |here, key| {
         let next = here
@@ -108,7 +113,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// The schedule that a scheduler makes without what it cannot see, in the end.
+    /// Returns the final schedule after a scheduler ran without the metadata listed in `unread`.
     fn kept(unread: Value) -> Value {
         let web = json!({"version": "v1", "daemons": {"web": {"instances": 1}}});
         let parent = json!({

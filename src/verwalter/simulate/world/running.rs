@@ -1,4 +1,4 @@
-//! What runs on the machines of a simulated cluster, and whether that may be.
+//! Counts the instances that run in a simulated cluster, and checks them against `never` conditions.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,8 +10,8 @@ use crate::verwalter::roles;
 use crate::verwalter::schedule::difference::plain;
 
 impl World {
-    /// How often something runs on machines that are on: `ROLE` counts machines, `ROLE/DAEMON` the instances
-    /// of a daemon; with `@MACHINE`, only there.
+    /// Counts `target` on the running nodes. `ROLE` counts nodes, and `ROLE/DAEMON` counts instances of a
+    /// daemon. A suffix `@NODE` restricts the count to that node.
     pub fn count(&self, what: &str) -> u64 {
         let (what, only) = self.place(what);
         self.running()
@@ -20,7 +20,7 @@ impl World {
             .sum()
     }
 
-    /// What is counted, and on which machine, if not on all.
+    /// Splits a count target into the role or daemon and the optional `@NODE` suffix.
     fn place<'a>(&self, what: &'a str) -> (&'a str, Option<&'a str>) {
         match what.rsplit_once('@') {
             Some((what, name)) if self.machines.iter().any(|machine| machine.name == name) => {
@@ -30,8 +30,10 @@ impl World {
         }
     }
 
-    /// Errors: something is as it must never be. What a machine has to end may run there still; what it has started by
-    /// itself after it was off does not count.
+    /// Fails if a `never` condition holds at this moment.
+    ///
+    /// Instances that a node is still stopping count as running. Nodes that have restarted and not yet
+    /// received a schedule from a leader are ignored.
     pub(super) fn check_moment(&self) -> Result<(), String> {
         let most = |machine: &Machine, what: &str| {
             let schedules = machine.schedule.iter().chain(&machine.ending);
@@ -54,17 +56,17 @@ impl World {
         Ok(())
     }
 
-    /// What a scheduler has returned in vain.
+    /// Returns a warning if a running node has a malformed schedule, parts of which are ignored.
     pub fn misfit(&self) -> Option<String> {
         let on = self.machines.iter().filter(|machine| machine.is_on);
-        // Most machines have the same one.
+        // Most nodes share the same schedule, so check each schedule only once.
         let mut known = BTreeSet::new();
         on.filter_map(|machine| machine.schedule.as_ref())
             .filter(|schedule| known.insert(Rc::as_ptr(schedule)))
             .find_map(|schedule| roles::misfit(schedule.data()))
     }
 
-    /// What the schedules that are in force find wrong, a line each.
+    /// Returns the problems that the active schedules report, one line each.
     pub fn problems(&self) -> BTreeSet<String> {
         let on = self.machines.iter().filter(|machine| machine.is_on);
         let mut known = BTreeSet::new();
@@ -75,7 +77,7 @@ impl World {
             .collect()
     }
 
-    /// What runs where, in the shape of a schedule.
+    /// Returns the roles on all running nodes, in the format of a schedule.
     pub fn in_force(&self) -> Map<String, Value> {
         let node = |(name, data): (&str, &Map<String, Value>)| {
             (
@@ -87,14 +89,15 @@ impl World {
         Map::from_iter([("nodes".into(), nodes.into())])
     }
 
-    /// Machines that are on, with the schedules in force there.
+    /// Returns the name and the active schedule of each running node.
     fn running(&self) -> impl Iterator<Item = (&str, &Map<String, Value>)> {
         let on = self.machines.iter().filter(|machine| machine.is_on);
         on.filter_map(|machine| Some((machine.name.as_str(), machine.schedule.as_ref()?.data())))
     }
 }
 
-/// How often a schedule wants something on a machine, see [`World::count`].
+/// Returns the count of `target` that `schedule` assigns to `node`. `ROLE` counts as 1 if present, and
+/// `ROLE/DAEMON` counts instances.
 fn instances(schedule: &Map<String, Value>, machine: &str, what: &str) -> u64 {
     let (role, daemon) = what
         .split_once('/')

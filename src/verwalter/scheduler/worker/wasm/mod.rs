@@ -1,8 +1,8 @@
-//! Modules in WebAssembly: `scheduler.wasm` in place of `main.lua`, and `query.wasm`.
+//! Runs WebAssembly modules: `scheduler.wasm`, which replaces `main.lua`, and `query.wasm`.
 //!
-//! A module exports `memory`, `alloc(length) -> pointer`, `dealloc(pointer)`, and functions that take a pointer
-//! and a length and return a pointer; both are to JSON texts. That of the result has no length: one value is
-//! read from there.
+//! A module exports `memory`, `alloc(length) -> pointer`, `dealloc(pointer)` and its entry points. An entry
+//! point takes a pointer to JSON and its length, and returns a pointer to JSON. The result has no length, so
+//! exactly one JSON value is read from that address.
 
 use serde_json::Value;
 use wasmi::core::TrapCode;
@@ -13,20 +13,20 @@ use wasmi::{
 
 use super::outcome::{answers_of, schedule_of, Answers, Limits, Log, Outcome};
 
-/// Instructions for each ms of the time limit. An ordinary machine is quicker, so that this limit, which is the
-/// same everywhere, is reached before that of time.
+/// The number of instructions allowed per millisecond of the time limit. A typical host is faster, so this
+/// deterministic limit is reached before the timeout.
 const SPEED: u64 = 200_000;
-/// Entries of tables: functions that are called by pointers.
+/// The maximum number of elements in a module's tables, which hold the targets of indirect calls.
 const TABLE: usize = 1 << 20;
 
-/// What functions of the host work with.
+/// The per-module state that host functions can access.
 struct Host {
     limits: StoreLimits,
-    /// What the module has said before it gave up.
+    /// The message that the module passed to `log_panic` before it aborted.
     panic: Option<String>,
 }
 
-/// A module that is ready to be called.
+/// An instantiated WebAssembly module that is ready to be called.
 pub struct Module {
     store: Store<Host>,
     instance: Instance,
@@ -37,7 +37,8 @@ pub struct Module {
 impl Module {
     /// Compiles a module and runs its start function.
     ///
-    /// Errors: it is no module, wants functions that are not there, or does not export what it should.
+    /// Fails if the bytes are not a valid module, if the module imports unknown functions, or if it does not
+    /// export its memory.
     pub fn load(module: &[u8], limits: Limits) -> Result<Module, String> {
         if !module.starts_with(b"\0asm") {
             return Err("not a WebAssembly module; compile it for the target wasm32-unknown-unknown".into());
@@ -69,14 +70,14 @@ impl Module {
         })
     }
 
-    /// Whether it exports what is needed to call a function.
+    /// Checks that the module exports `function`, `alloc` and `dealloc` with the expected types.
     pub fn check(&self, function: &str) -> Result<(), String> {
         self.function::<i32, i32>("alloc")?;
         self.function::<i32, ()>("dealloc")?;
         self.function::<(i32, i32), i32>(function).map(drop)
     }
 
-    /// Calls the scheduler with a state ([`super::super::state`]).
+    /// Runs the module's `scheduler` function with the JSON input `state`.
     pub fn run(&mut self, state: &str) -> Outcome {
         let (mut log, mut answers) = (Log::default(), Answers::new());
         let schedule = self.call("scheduler", state).and_then(|result| {
@@ -117,7 +118,7 @@ impl Module {
         })
     }
 
-    /// Hands a JSON text to a function and reads the one that it returns.
+    /// Calls the exported function `name` with the JSON `input`, and parses the JSON that it returns.
     pub fn call(&mut self, name: &str, input: &str) -> Result<Value, String> {
         let alloc = self.function::<i32, i32>("alloc")?;
         let dealloc = self.function::<i32, ()>("dealloc")?;
@@ -182,8 +183,8 @@ fn explain(error: &Error, store: &mut Store<Host>, limits: Limits) -> String {
     }
 }
 
-/// The functions that a module may import, all from `env`: how it says why it gives up, and mathematics that
-/// compilers leave to the host.
+/// Creates a linker with the functions that a module may import from `env`: `log_panic`, and the math
+/// functions that compilers expect the host to provide.
 fn linker(engine: &Engine) -> Result<Linker<Host>, Error> {
     let mut linker = Linker::new(engine);
     linker.func_wrap("env", "log_panic", log_panic)?;
@@ -221,7 +222,8 @@ fn log_panic(
     caller.data_mut().panic = Some(said);
 }
 
-/// `x` times 2 to a power, in steps that neither overflow nor vanish before the last.
+/// Returns `x` multiplied by 2 to the given power. Scales in steps, so that intermediate results neither
+/// overflow nor underflow.
 fn ldexp(mut x: f64, power: i32) -> f64 {
     let mut rest = power.clamp(-2200, 2200);
     while rest != 0 {

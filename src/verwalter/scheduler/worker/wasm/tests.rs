@@ -1,4 +1,5 @@
-//! Modules made by hand: all have the same functions, and differ in what `scheduler` does.
+//! Tests that use WebAssembly modules assembled from raw bytes. All modules have the same exports and differ
+//! only in the body of `scheduler`.
 
 use std::time::Duration;
 
@@ -10,19 +11,20 @@ const LIMITS: Limits = Limits {
     memory: 1 << 20,
     time: Duration::from_millis(100),
 };
-/// Where the text of a module is in its memory, and what is written by `alloc`.
+/// The address of a test module's data segment.
 const TEXT: i32 = 1024;
+/// The address that a test module's `alloc` returns.
 const INPUT: i32 = 65536;
 
-/// Instructions.
+/// WebAssembly code for an infinite loop.
 pub const LOOP: &[u8] = &[0x03, 0x40, 0x0c, 0, 0x0b];
 const UNREACHABLE: &[u8] = &[0x00];
-/// The input is the result.
+/// WebAssembly code that returns its input as the result.
 const ECHO: &[u8] = &[0x20, 0];
-/// One more page of memory again and again.
+/// WebAssembly code that grows the memory by one page in an infinite loop.
 const GROW: &[u8] = &[0x03, 0x40, 0x41, 1, 0x40, 0, 0x1a, 0x0c, 0, 0x0b];
 
-/// A number as modules have it (LEB128, signed).
+/// Encodes an integer as signed LEB128.
 fn number(mut value: i32) -> Vec<u8> {
     let mut bytes = Vec::new();
     loop {
@@ -36,7 +38,7 @@ fn number(mut value: i32) -> Vec<u8> {
     }
 }
 
-/// With its length, which is not signed.
+/// Prefixes `bytes` with their length as unsigned LEB128.
 fn sized(bytes: &[u8]) -> Vec<u8> {
     let (mut length, mut all) = (bytes.len(), Vec::new());
     while length > 0x7f {
@@ -51,7 +53,8 @@ fn constant(value: i32) -> Vec<u8> {
     [vec![0x41], number(value)].concat()
 }
 
-/// A module in which `names` (`scheduler`, or `init` and others) do `code`, and whose memory holds `text`.
+/// Assembles a module that exports one function with the body `code` under each of `names`. The data segment
+/// contains `text`.
 pub fn module(names: &[&str], code: &[u8], text: &str) -> Vec<u8> {
     let section = |id: u8, entries: &[Vec<u8>]| {
         let content = [vec![entries.len() as u8], entries.concat()].concat();
@@ -86,15 +89,16 @@ pub fn module(names: &[&str], code: &[u8], text: &str) -> Vec<u8> {
     .concat()
 }
 
-/// A module that returns its text.
+/// Assembles a module whose exported functions return `text`.
 pub fn says(names: &[&str], text: &str) -> Vec<u8> {
     module(names, &constant(TEXT), text)
 }
 
-/// A scheduler that returns one text if a byte of the state is this one, and else another.
+/// Assembles a scheduler that returns `text` if the input byte at `offset` equals `byte`, and `other`
+/// otherwise.
 pub fn either(at: usize, byte: u8, text: &str, other: &str) -> Vec<u8> {
     let code = [
-        // Loads the byte, compares it, and chooses.
+        // Load the input byte, compare it, and select one of the two addresses.
         constant(TEXT),
         constant(TEXT + text.len() as i32),
         vec![0x20, 0, 0x2d, 0],
@@ -127,7 +131,7 @@ fn a_module_makes_a_schedule_of_a_state() {
         (&*outcome.log, &outcome.answers["7"]),
         ("one\ntwo\n", &json!("done"))
     );
-    // What follows the text in memory is not read.
+    // Memory after the JSON value is ignored.
     let outcome = run(&says(&["scheduler"], "{\"schedule\": {}} and more"), &json!({}));
     assert_eq!(outcome.schedule.map(Value::Object), Ok(json!({})));
 }
