@@ -25,8 +25,9 @@ impl Access {
         }
     }
 
-    /// Returns `process` as the client may see it. The restricted view has the kernel's name of the process and not its first
-    /// argument, because many servers overwrite that argument with their whole command line.
+    /// Returns `process` as the client may see it. The restricted view shows the kernel's process name
+    /// instead of the first argument, because many servers overwrite that argument with their whole command
+    /// line.
     pub fn view(self, process: &Process) -> Cow<'_, Process> {
         if self == Access::Full || process.cmdline.is_empty() {
             return Cow::Borrowed(process);
@@ -37,7 +38,7 @@ impl Access {
         })
     }
 
-    /// Explains a restricted view to the user.
+    /// Returns a notice for the user if command lines are hidden.
     pub fn notice(self) -> Option<&'static str> {
         (self == Access::Restricted).then_some(
             "Command lines require the cluster key. In a browser, use the link from \"cantal login\".",

@@ -1,4 +1,5 @@
-//! The loop of `cantal-agent`: waits for requests, packets and the time, and lets the machines decide.
+//! The event loop of `cantal-agent`. It waits for HTTP requests, gossip packets and timers, and drives the
+//! agent's state machines.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,30 +30,31 @@ use crate::http::{self, Limits, Server};
 use crate::sys::poller::{Events, Interest, Poller};
 use crate::sys::{memory, monotonic, names, random};
 
-/// Tokens of the UDP socket and of signals in the poller.
+/// Poller token of the gossip UDP socket.
 const PACKETS: u64 = 1;
 const SIGNALS: u64 = 2;
-/// That of the process that writes the history to a disk.
+/// Poller token of the child process that writes the history to disk.
 const STORAGE: u64 = 3;
-/// That of the first carbon server.
+/// Start of the poller token range for carbon connections.
 const CARBON: u64 = 100;
-/// Separates the codes of these packets from those of other programs with the same key.
+/// MAC domain of gossip packets. Other daemons use the same cluster key with different domains.
 const PURPOSE: &str = "cantal";
-/// Packets read in one turn; others want theirs.
+/// Maximum number of packets to read per loop iteration, so that other work is not starved.
 const PACKETS_A_TURN: usize = 100;
-/// Most series, and most memory of their samples in bytes.
+/// Maximum number of time series in the history.
 const SERIES: usize = 100_000;
 const BYTES: usize = 256 << 20;
-/// Most memory of the samples that are kept for a day.
+/// Memory limit for the samples that are retained for one day.
 const DAY: usize = 24 << 20;
-/// A clock that is this far from where it was expected was set, milliseconds.
+/// Minimum deviation of the wall clock from its expected value that is logged as a clock jump.
 const JUMP: u64 = 5000;
-/// Time between two looks at the addresses of this machine and the keys of the cluster, milliseconds.
+/// Interval between checks for changes to this node's IP addresses and cluster keys.
 const LOOK: u64 = 10_000;
-/// After so many scans everything has been found once: the code and the memory that only the start has needed are given back.
+/// Number of scans after which initial discovery is complete. Code pages and memory that only startup needed
+/// are then released to the kernel.
 const SETTLED: u64 = 5;
 
-/// Everything with a descriptor.
+/// The monitoring daemon, which owns the sockets, the poller and the agent's state.
 pub struct Agent {
     options: Options,
     clock: Clock,
@@ -61,20 +63,21 @@ pub struct Agent {
     fan_out: FanOut,
     /// GraphQL subscribers, grouped by the access that they had when they connected.
     subscriptions: [(Access, Subscriptions); 2],
-    /// Questions that wait for their turn.
+    /// POST requests that are waiting to be handled, one per loop iteration.
     questions: VecDeque<(http::Id, http::Request)>,
     socket: Option<UdpSocket>,
     known: Known,
     journal: Journal,
     log: RateLimitedLog,
-    /// When the last scan began.
+    /// Start time of the most recent scan.
     last_scan: Now,
     next_scan: u64,
     next_look: u64,
 }
 
 impl Agent {
-    /// Listens and is ready. Errors are for the user.
+    /// Binds the listening sockets, loads the configuration and restores saved state. The error is a message
+    /// for the user.
     pub fn start(options: Options) -> Result<Agent, String> {
         monotonic::count_sleep();
         let poller = Poller::new().map_err(|e| {
@@ -154,7 +157,7 @@ impl Agent {
         Ok(agent)
     }
 
-    /// Reads what was kept before the last end: the history, the alerts, and where others were.
+    /// Restores the history, alerts and peer addresses that the previous run saved to the storage directory.
     fn restore(&mut self, now: Now) {
         let Some(dir) = &self.options.storage else {
             return;
@@ -168,7 +171,7 @@ impl Agent {
         wrong.iter().for_each(|line| self.journal.warn(line));
     }
 
-    /// Begins to look for others, if there is a cluster.
+    /// Opens the gossip socket and starts peer discovery, if a cluster name is configured.
     fn join(&mut self, now: Now) -> io::Result<()> {
         let Some(cluster) = self.options.cluster.clone() else {
             return Ok(());
@@ -209,7 +212,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Goes on until a signal asks for the end, or the system does not let it. Errors are for the user.
+    /// Runs the event loop until SIGTERM or SIGINT arrives or polling fails. The error is a message for the
+    /// user.
     pub fn run(&mut self) -> Result<(), String> {
         let mut events = Events::new();
         let signals = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGHUP]).map_err(|e| {
@@ -285,7 +289,7 @@ impl Agent {
         }
     }
 
-    /// Sees what has changed about this machine and the keys of its cluster.
+    /// Updates the IP addresses that this node announces, and reloads the cluster keys if they have changed.
     fn look(&mut self) {
         if let Some(gossip) = &mut self.known.gossip {
             gossip.set_addresses(announced(self.options.address));
@@ -298,8 +302,10 @@ impl Agent {
         }
     }
 
-    /// Answers requests. Queries of the history take time, so a turn answers only one: the next scan, and
-    /// requests for the live machines, wait for one query at most.
+    /// Handles pending HTTP events.
+    ///
+    /// History queries are slow, so each call handles at most one POST request. The next scan and requests
+    /// for the list of live nodes are therefore delayed by at most one query.
     fn serve(&mut self, now: Now) {
         while let Some((id, event)) = self.server.event() {
             match event {
@@ -330,7 +336,8 @@ impl Agent {
         }
     }
 
-    /// Reads alerts, carbon servers and keys again. What is wrong leaves what there was.
+    /// Reloads the alert rules, carbon configuration and cluster keys. If a file is invalid, its previous
+    /// settings stay active.
     fn reload(&mut self) {
         let now = self.clock.read();
         let alerts = self.known.alerts.load(&self.options.config);
@@ -340,7 +347,8 @@ impl Agent {
         self.look();
     }
 
-    /// Says goodbye, and again after the history is on the disk: the first one may have been lost.
+    /// Announces this node's departure and saves the history. The departure is announced again afterwards, in
+    /// case the first packet was lost.
     fn finish(&mut self) {
         let now = self.clock.read();
         self.leave(now);
@@ -364,7 +372,7 @@ impl Agent {
         }
     }
 
-    /// Tells of machines that fell silent or came back, and of numbers that are wrong or right again.
+    /// Logs nodes that became unreachable or came back up, and alerts that fired or were resolved.
     fn watch(&mut self, now: Now) {
         for event in self.known.watch(now) {
             self.tell(event);
@@ -407,7 +415,8 @@ impl Agent {
         }
     }
 
-    /// Measures everything, and plans the next time: never two at once, however long it took.
+    /// Collects all metrics and schedules the next scan. If a scan overruns its interval, the missed scans
+    /// are skipped.
     fn scan(&mut self) {
         let now = self.clock.read();
         let expected = self.last_scan.date(now.steady);
@@ -451,7 +460,7 @@ impl Agent {
         }
         self.next_scan = after.next_multiple(self.options.interval);
         if self.known.scan.passes() == SETTLED {
-            // Failing, it only stays larger.
+            // A failure is harmless: the process only keeps using more memory.
             let _ = memory::give_back();
         }
     }
@@ -462,7 +471,7 @@ impl Agent {
         };
         let keys = &self.known.keys;
         let mut strangers = None;
-        // A byte more than there may be, so that a longer packet is not mistaken for a whole one.
+        // One extra byte ensures that an oversized packet is not truncated to a valid length.
         let mut buffer = [0; LARGEST + CODE + 1];
         for _ in 0..PACKETS_A_TURN {
             match socket.recv_from(&mut buffer) {
@@ -493,7 +502,7 @@ impl Agent {
         }
     }
 
-    /// Sends and says what the gossip has to.
+    /// Sends the queued gossip packets and logs the queued gossip warnings.
     fn send(&mut self) {
         let taken = self.known.gossip.as_mut().map(Gossip::take);
         let (packets, remarks) = taken.unwrap_or_default();

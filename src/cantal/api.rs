@@ -1,4 +1,4 @@
-//! What is answered over HTTP: requests and what the agent knows go in, answers come out.
+//! Handlers of the agent's HTTP API. They build responses from the request and the agent's state.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,14 +23,15 @@ use super::storage::Written;
 use crate::cluster::{MachineId, Now};
 use crate::http::{protect, Request, Response};
 
-/// Questions in one request.
+/// Maximum number of query rules in one request.
 const MAX_RULES: usize = 100;
 
-/// What becomes of a request.
+/// The result of handling an API request.
 pub enum Reply {
-    /// It is answered.
+    /// The response can be sent immediately.
     Now(Response),
-    /// All machines are to be asked the same; this is what this one says.
+    /// The query must be forwarded to all nodes. The variant holds the output format and this node's own
+    /// response.
     Everywhere(Form, Response),
 }
 
@@ -40,8 +41,9 @@ struct Pending {
     attempts: u32,
 }
 
-/// Programs that check whether the agent is alive ask for it again and again. Names are in order, like those
-/// of all objects that are built at run time.
+/// The body of the `/status` response, which health checks poll frequently.
+///
+/// The fields are in alphabetical order, to match the key order of JSON objects that are built at run time.
 #[derive(Serialize)]
 struct Status<'a> {
     applications: usize,
@@ -71,7 +73,7 @@ struct Status<'a> {
 }
 
 impl Known {
-    /// Answers a request. `is_local`: a program of this machine asks.
+    /// Routes and handles an API request. `is_local` returns true if the client runs on this node.
     pub fn answer(&mut self, request: &Request, is_local: impl Fn() -> bool, now: Now) -> Reply {
         if let Some(page) = page(request) {
             return Reply::Now(page);
@@ -113,7 +115,7 @@ impl Known {
             Call::Names => Response::json(&json!({ "metrics": metrics(&self.history) })),
             Call::Query => self.query(&request.body, ending, now),
             Call::Prometheus => self.prometheus(Format::of(request.headers.get("accept")), now),
-            // They were answered before.
+            // `handle_request` handles these routes itself.
             Call::Everywhere(_) | Call::AddHost | Call::RemoveHost => Response::error(
                 500,
                 "internal error: the request reached the wrong handler; this is a bug, please report it",
@@ -134,7 +136,7 @@ impl Known {
         }
     }
 
-    /// Machines that can be asked: those that are alive.
+    /// Returns the live peers to which a query can be forwarded.
     pub fn machines(&self, now: Now) -> Vec<Machine> {
         let peers = self
             .gossip
@@ -148,7 +150,7 @@ impl Known {
         peers.filter_map(machine).collect()
     }
 
-    /// In the shape of cantal 0.5.
+    /// Lists the live peers in the response format of cantal 0.5.
     fn remote(&self, ending: &str, now: Now) -> Response {
         let one =
             |machine: Machine| json!({"id": machine.id, "current_addr": machine.address, "connected": true});
@@ -315,7 +317,7 @@ impl Known {
             peers: Vec<PeerView<'a>>,
             pending: Vec<Pending>,
             startup_time: u64,
-            /// Null without a cluster: then no machine can be added.
+            /// `None` if the agent is not in a cluster, in which case no node can be added.
             has_cluster_key: Option<bool>,
         }
         let gossip = self.gossip.iter();
@@ -371,7 +373,7 @@ mod tests {
         }
     }
 
-    /// Status code and body of the answer.
+    /// Handles a request and returns the status code and body of the response.
     fn ask(known: &mut Known, method: Method, path: &str, body: &str) -> (u16, Vec<u8>) {
         let request = Request {
             method,
@@ -405,7 +407,7 @@ mod tests {
             }
             let (status, body) = ask(&mut known, Method::Get, &format!("{plain}.gron"), "");
             assert!(status == 200 && body.starts_with(b"json = "), "{path}");
-            // Only series were ever sent in that format.
+            // Only series data is available as CBOR.
             let (status, _) = ask(&mut known, Method::Get, &format!("{plain}.cbor"), "");
             assert_eq!(status, if path == "/all_metrics.*" { 200 } else { 406 }, "{path}");
         }

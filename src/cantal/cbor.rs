@@ -1,11 +1,13 @@
-//! Answers to clients of cantal 0.6: numbered lists in CBOR, with keys as byte strings in their canonical
-//! form.
+//! Encodes responses in the CBOR format of cantal 0.6.
 //!
-//! | | |
+//! Each item is an array that starts with a numeric type tag. Series keys are byte strings in their canonical
+//! encoding.
+//!
+//! | item | encoding |
 //! |---|---|
 //! | value | `[0, [ms, text]]` state, `[1, n]` counter, `[2, n]` integer, `[3, n]` float |
-//! | answer | `[100, key, chunk, times]` sum, `[101, [[key, chunk, times]…]]` series, `[201, [[key, value, [newer, older]]…]]` single values, `[998]` nothing |
-//! | chunk | kind of value and list: `[1, [5, null, 3]]` |
+//! | query result | `[100, key, chunk, times]` sum, `[101, [[key, chunk, times]…]]` series, `[201, [[key, value, [newer, older]]…]]` latest values, `[998]` empty |
+//! | chunk | value type tag and samples: `[1, [5, null, 3]]` |
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,7 +20,7 @@ use super::query::{Answer, Number, Series, StateTip, Tip};
 type Out<'a> = Encoder<&'a mut Vec<u8>>;
 type Encoded = Result<(), Error<Infallible>>;
 
-/// Memory takes everything.
+/// Runs `write` with a CBOR encoder and returns the output. Writing to a `Vec` cannot fail.
 fn bytes(write: impl FnOnce(&mut Out<'_>) -> Encoded) -> Vec<u8> {
     let mut bytes = Vec::new();
     let done = write(&mut Encoder::new(&mut bytes));
@@ -26,7 +28,7 @@ fn bytes(write: impl FnOnce(&mut Out<'_>) -> Encoded) -> Vec<u8> {
     bytes
 }
 
-/// `{"metrics": [[key, ms, value]…]}`
+/// Encodes the latest values and states as `{"metrics": [[key, ms, value]…]}`.
 pub fn metrics(tips: &[Tip], states: &[StateTip]) -> Vec<u8> {
     bytes(|e| {
         e.map(1)?
@@ -43,7 +45,7 @@ pub fn metrics(tips: &[Tip], states: &[StateTip]) -> Vec<u8> {
     })
 }
 
-/// `{"values": {name: answer}}`
+/// Encodes query results as `{"values": {name: result}}`.
 pub fn answers(answers: &BTreeMap<&str, Answer>) -> Vec<u8> {
     bytes(|e| {
         e.map(1)?.str("values")?.map(answers.len() as u64)?;
@@ -97,12 +99,12 @@ fn encode(e: &mut Out<'_>, answer: &Answer) -> Encoded {
     Ok(())
 }
 
-/// Key, chunk and times of a series, as long as it is.
+/// Encodes the key, samples and timestamps of `series`. `times` is truncated to the number of samples.
 fn chunk(e: &mut Out<'_>, series: &Series, times: &[u64]) -> Encoded {
     e.bytes(series.key.as_bytes())?.array(2)?;
     let there = || series.values.iter().flatten();
     let all = |kind: u8| there().all(|value| code(*value) == kind);
-    // A sum of different kinds may have both whole numbers and others.
+    // A sum over series of different types may mix integers and floats. Such a series is encoded as floats.
     let kind = there().next().map_or(3, |first| code(*first));
     let kind = if all(kind) { kind } else { 3 };
     e.u8(kind)?.array(series.values.len() as u64)?;
@@ -177,7 +179,7 @@ mod tests {
         assert_eq!(answers(&values), expected);
     }
 
-    /// A sum of nothing is nothing, other answers are lists without an entry.
+    /// An empty sum is encoded as `[998]`, and any other empty result as an empty list.
     #[test]
     fn nothing_found_has_two_forms() {
         let nothing = |is_sum| Answer::Series {

@@ -1,5 +1,4 @@
-//! What has happened: machines that fell silent, left or came back, alerts that began or ended. The last thousand
-//! are kept.
+//! The agent's event log, which keeps the last 1000 changes of node status and alert state.
 
 use std::collections::VecDeque;
 
@@ -9,21 +8,21 @@ use super::gossip::Change;
 
 const MOST: usize = 1000;
 
-/// Something that happened.
+/// An event log entry for a change in the status of a node or an alert.
 #[derive(Debug, Clone, Serialize)]
 pub struct Event {
-    /// Milliseconds since the epoch.
+    /// Time of the event, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// A machine or the rule of an alert.
+    /// Name of the affected node or alert rule.
     pub subject: String,
-    /// It is wrong from here on; else it is right again.
+    /// True if the event starts a problem, such as an outage or a firing alert.
     pub is_wrong: bool,
-    /// In words.
+    /// A human-readable description of the event.
     pub text: String,
 }
 
 impl Event {
-    /// A machine of the cluster.
+    /// Creates the event for a change in the status of the node `name`.
     pub fn machine(time: u64, name: &str, change: Change) -> Event {
         let text = match change {
             Change::Answers => "is up",
@@ -41,19 +40,19 @@ impl Event {
     }
 }
 
-/// See the module.
+/// A ring buffer of the most recent monitoring events.
 #[derive(Debug, Default)]
 pub struct Events {
     all: VecDeque<Event>,
 }
 
 impl Events {
-    /// Newest first.
+    /// Iterates over the events, newest first.
     pub fn iter(&self) -> impl Iterator<Item = &Event> {
         self.all.iter().rev()
     }
 
-    /// Keeps one.
+    /// Appends `event`, and drops the oldest event if the log is full.
     pub fn push(&mut self, event: Event) {
         if self.all.len() >= MOST {
             self.all.pop_front();

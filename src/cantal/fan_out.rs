@@ -1,7 +1,7 @@
-//! One query for the whole cluster: the agent that receives it asks every machine, and answers for all.
+//! Cluster-wide queries. The agent that receives a query forwards it to every node and merges the responses.
 //!
-//! Without a query there are no connections, and nothing is kept. A machine that does not answer in time is
-//! listed as an error in the answer, which does not fail by that.
+//! Connections and state exist only while a query is running. A node that times out is listed as an error in
+//! the response and does not fail the query.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,15 +11,15 @@ use serde_json::{json, Value as Json};
 use crate::http::{Call, CallId, Client, Id, Method, Request, Response};
 use crate::sys::poller::{Events, Poller};
 
-/// Longest wait for a machine, milliseconds.
+/// Default and maximum time to wait for the response of a node.
 const PATIENCE: u64 = 3000;
-/// Largest answer of a machine, and of all together, bytes.
+/// Maximum size of the response of a single node.
 const LARGEST: usize = 4 << 20;
 const ALL: usize = 64 << 20;
-/// Questions of clients at a time.
 const MOST: usize = 20;
 
-/// How long a client wants to wait for each machine, milliseconds, by what follows the `?` of its request. Errors: the answer.
+/// Returns the per-node timeout in milliseconds from the `wait` parameter of a URL query string. The error is
+/// a 400 response.
 fn patience(query: &str) -> Result<u64, Response> {
     let Some(wait) = query.split('&').find_map(|pair| pair.strip_prefix("wait=")) else {
         return Ok(PATIENCE);
@@ -34,18 +34,18 @@ fn patience(query: &str) -> Result<u64, Response> {
     wait.ok_or_else(wrong)
 }
 
-/// How the answers are put together.
+/// The format of the merged response to a cluster-wide query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// `{"machines": {ID: {"name": …, "values": …}}}`
+    /// JSON of the form `{"machines": {ID: {"name": …, "values": …}}}`.
     Json,
-    /// `{ID: {RULE: answer}}`, as cantal 0.5 answered, in JSON.
+    /// The JSON format of cantal 0.5: `{ID: {RULE: result}}`.
     PlainJson,
-    /// The same in CBOR.
+    /// The format of cantal 0.5, `{ID: {RULE: result}}`, encoded as CBOR.
     Cbor,
 }
 
-/// A machine and where it is.
+/// A node to which a cluster-wide query is forwarded.
 #[derive(Debug, Clone)]
 pub struct Machine {
     pub id: String,
@@ -53,10 +53,10 @@ pub struct Machine {
     pub address: SocketAddr,
 }
 
-/// What a machine said: the bytes of its answer, or why there is none.
+/// The response body from one node, or the reason why its request failed.
 type Said = Result<Vec<u8>, String>;
 
-/// A client that waits.
+/// A cluster-wide query whose client is still waiting for the response.
 struct Question {
     client: Id,
     form: Form,
@@ -64,14 +64,14 @@ struct Question {
     said: Vec<(String, String, Said)>,
 }
 
-/// See the module.
+/// Forwards queries to all nodes and merges their responses.
 pub struct FanOut {
     client: Client,
     questions: Vec<Question>,
 }
 
 impl FanOut {
-    /// `part`: see [`Client::new`].
+    /// Creates a fan-out with no pending queries. `part` is passed to the constructor of the HTTP client.
     pub fn new(poller: &Poller, part: u8) -> FanOut {
         FanOut {
             client: Client::new(poller, part),
@@ -79,7 +79,10 @@ impl FanOut {
         }
     }
 
-    /// Asks all machines; `own` is what this one says to the same request. Errors: the answer at once.
+    /// Forwards `request` to all `nodes`. `local` holds the ID, name and response of this node.
+    ///
+    /// Returns an error response if the query cannot be started. Otherwise, a later call to `tick` returns
+    /// the response.
     pub fn ask(
         &mut self,
         client: Id,
@@ -124,7 +127,7 @@ impl FanOut {
         None
     }
 
-    /// When to call [`FanOut::turn`] though nothing happened.
+    /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<u64> {
         let is_done = self.questions.iter().any(|question| question.waiting.is_empty());
         if is_done {
@@ -134,7 +137,7 @@ impl FanOut {
         }
     }
 
-    /// Hears what came. Returns answers that are complete.
+    /// Processes the responses of nodes. Returns the merged response of each query that has completed.
     pub fn turn(&mut self, events: &Events) -> Vec<(Id, Response)> {
         self.client.turn(events);
         while let Some((call, result)) = self.client.result() {
@@ -189,7 +192,7 @@ impl Form {
                 (Form::Json, Ok(values)) => drop(all.insert(id, json!({"name": name, "values": values}))),
                 (Form::Json, Err(why)) => drop(all.insert(id, json!({"name": name, "error": why}))),
                 (_, Ok(values)) => drop(all.insert(id, values)),
-                // There was no place for errors.
+                // The cantal 0.5 format cannot represent errors.
                 (_, Err(_)) => {}
             }
         }
@@ -201,22 +204,23 @@ impl Form {
     }
 }
 
-/// What stands around the answers to the rules in `/query.cbor`: `{"values": …}`.
+/// The CBOR prefix `{"values":` that precedes the results in a `/query.cbor` response.
 const WRAPPER: &[u8] = b"\xa1\x66values";
 
-/// The answers to the rules, if they are one whole item: otherwise they would spoil those of others.
+/// Extracts the results from a node's CBOR response. Returns `None` unless they are exactly one well-formed
+/// item, because anything else would corrupt the merged response.
 fn values(said: &Said) -> Option<&[u8]> {
     let bytes = said.as_ref().ok()?.strip_prefix(WRAPPER)?;
     let mut decoder = minicbor::Decoder::new(bytes);
     (decoder.skip().is_ok() && decoder.position() == bytes.len()).then_some(bytes)
 }
 
-/// Puts the answers together as they are.
+/// Merges the CBOR results of all nodes into one map, keyed by machine ID, without re-encoding them.
 pub fn cbor(said: &[(String, String, Said)]) -> Vec<u8> {
     let there = said.iter().filter_map(|(id, _, said)| Some((id, values(said)?)));
     let there: Vec<_> = there.collect();
     let mut bytes = Vec::new();
-    // Memory takes everything.
+    // Writing to a `Vec` cannot fail.
     let _ = minicbor::Encoder::new(&mut bytes).map(there.len() as u64);
     for (id, values) in there {
         let _ = minicbor::Encoder::new(&mut bytes).str(id);
@@ -229,7 +233,7 @@ pub fn cbor(said: &[(String, String, Said)]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// What cantal 0.5 answered: identities, then the answers of each machine as they are.
+    /// The cantal 0.5 format maps each machine ID to that node's unmodified results.
     #[test]
     fn answers_are_put_together() {
         let said = |id: &str, said: Said| (id.to_string(), format!("{id}.lan"), said);

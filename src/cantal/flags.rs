@@ -10,7 +10,7 @@ use crate::cluster::MachineId;
 use crate::config::duration;
 use crate::http::page::path_of_proxy;
 
-/// What an option means.
+/// The command-line flags of `cantal-agent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--host`
@@ -43,7 +43,7 @@ pub enum Opt {
     MachineId,
 }
 
-/// The tool.
+/// The command-line definition and manual page of `cantal-agent`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(Opt::Host, &["--host"], "IP address to listen on (default 127.0.0.1)").takes("ip"),
@@ -104,39 +104,39 @@ pub const TOOL: Tool<Opt> = Tool {
     ..Tool::new("cantal-agent", "collects metrics on this node and discovers the other nodes of its cluster")
 };
 
-/// What the command line asks for.
+/// The validated command-line options of `cantal-agent`.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Where to listen, with both protocols.
+    /// The address to listen on for both HTTP (TCP) and gossip (UDP).
     pub address: SocketAddr,
-    /// Serve HTTP at 127.0.0.1, too.
+    /// True if HTTP is also served on 127.0.0.1.
     pub bind_localhost: bool,
-    /// Finds others if there is one.
+    /// The cluster name. Peer discovery is disabled if there is none.
     pub cluster: Option<String>,
-    /// Where its secret is, if that is not the usual place.
+    /// Path of the cluster key file, if it differs from the default.
     pub secret: Option<String>,
-    /// Where others of the cluster may be; this machine may be among them.
+    /// Seed addresses for peer discovery. The list may include this node.
     pub join: Vec<SocketAddr>,
     /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
     pub networks: Vec<Subnet>,
-    /// Names of this machine for browsers; the last one is shown.
+    /// Host names under which browsers reach this node. The last name is displayed.
     pub names: Vec<String>,
-    /// A proxy leaves it before the paths of its requests; may be empty.
+    /// The URL path prefix that a reverse proxy leaves in requests. May be empty.
     pub proxy_path: String,
-    /// Milliseconds between two measurements.
+    /// Interval between scans, in milliseconds.
     pub interval: u64,
-    /// Milliseconds that numbers are kept.
+    /// Retention time of the metric history, in milliseconds.
     pub history: u64,
-    /// Where the history is kept.
+    /// The directory in which the metric history is saved.
     pub storage: Option<PathBuf>,
-    /// Where rules of alerts and files for carbon servers are.
+    /// The directory that holds the alert rules and carbon configuration files.
     pub config: PathBuf,
-    /// Instead of the machine's.
+    /// A machine ID that overrides `/etc/machine-id`.
     pub machine_id: Option<MachineId>,
 }
 
 impl Options {
-    /// Errors are for the user.
+    /// Validates the parsed command line. The error is a message for the user.
     pub fn new(parsed: &Parsed<Opt>) -> Result<Options, String> {
         let last = |key| parsed.values(key).last().map(|value| value.to_string());
         let number = |key, name: &str, default: u64, least: u64, most: u64| match last(key) {

@@ -1,5 +1,7 @@
-//! Bytes that others choose, as the targets in `fuzz/` feed them: each of these functions has to return. What
-//! fuzzing has found is in `fuzz/corpus`, and is fed again by the tests below.
+//! Entry points for the fuzz targets in `fuzz/`. Each function takes untrusted bytes and must neither panic
+//! nor hang.
+//!
+//! The tests in this module replay the inputs saved in `fuzz/corpus`.
 
 use minicbor::Decoder;
 use serde_json::Value as Json;
@@ -25,7 +27,7 @@ const LIMITS: Limits = Limits {
     day: 10_000,
 };
 
-/// Metric files: the description, a NUL, the values.
+/// Parses a pair of application metric files. The input is the metadata file, a NUL byte and the values file.
 pub fn metric_files(bytes: &[u8]) {
     let mut parts = bytes.splitn(2, |byte| *byte == 0);
     let text = String::from_utf8_lossy(parts.next().unwrap_or_default());
@@ -38,7 +40,7 @@ pub fn metric_files(bytes: &[u8]) {
     }
 }
 
-/// A rule of `/query`, about a few series. What is answered in CBOR is sound.
+/// Runs a `/query` rule against a small history, and checks that the CBOR response is well-formed.
 pub fn query(bytes: &[u8]) {
     let mut history = History::new(LIMITS);
     for pass in 0..20 {
@@ -61,14 +63,15 @@ pub fn query(bytes: &[u8]) {
     }
 }
 
-/// What another machine answers to `/query.cbor`: whatever it is, the answer for all stays sound.
+/// Treats `bytes` as a peer's response to `/query.cbor`, and checks that the merged response is well-formed.
 pub fn answers(bytes: &[u8]) {
     let said = |id: &str, body: &[u8]| (id.into(), id.into(), Ok(body.to_vec()));
     let sound = b"\xa1\x66values\xa0";
     assert!(is_one_item(&fan_out::cbor(&[said("a", bytes), said("b", sound)])));
 }
 
-/// The file of a history, without its first line and its digest: what is accepted can be gone on with.
+/// Decodes a history snapshot without its header line and digest. If the snapshot is accepted, checks that
+/// the history can still be written and read.
 pub fn snapshot(bytes: &[u8]) {
     let Some(mut history) = History::decode(bytes, LIMITS, NOW) else {
         return;
@@ -84,7 +87,7 @@ pub fn snapshot(bytes: &[u8]) {
         .for_each(|key| drop(history.day().samples(key, of, 1000)));
 }
 
-/// `alerts.yaml`.
+/// Parses `bytes` as `alerts.yaml`, and checks that any error message is a single line.
 pub fn alerts(bytes: &[u8]) {
     if let Err(why) = config::check("alerts.yaml", Document::parse_bytes("alerts.yaml", bytes)) {
         assert!(!why.contains('\n'), "{why}");
@@ -101,8 +104,8 @@ mod tests {
     use super::*;
     use crate::cluster::Random;
 
-    /// Feeds all that fuzzing has found, and the same with some bytes changed, doubled or left out: for longer
-    /// than usual with `ROUNDS=1000000`.
+    /// Runs `target` on the fuzz corpus `name` and on random mutations of it. Set `ROUNDS=1000000` for a
+    /// longer run.
     fn feed(name: &str, take: fn(&[u8])) {
         let rounds = std::env::var("ROUNDS").map_or(300, |text| text.parse().unwrap());
         let folder = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));

@@ -1,17 +1,17 @@
-//! What the agent asks the system about itself.
+//! Queries the operating system for the agent's file descriptor limit, host name and addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::sys::interfaces;
 
-/// Descriptors that are asked for: three for each process of a large machine.
+/// Desired file descriptor limit: three for each process on a large host.
 const DESCRIPTORS: u64 = 524_288;
 
-/// Allows this process as many descriptors as may be, and tells how many that are.
+/// Raises the file descriptor limit of this process as far as permitted, and returns the resulting limit.
 pub fn descriptors() -> usize {
     use nix::sys::resource::{getrlimit, setrlimit, Resource::RLIMIT_NOFILE};
     let (soft, hard) = getrlimit(RLIMIT_NOFILE).unwrap_or((1024, 1024));
-    // Root may raise the hard limit, too.
+    // Root can also raise the hard limit.
     let wanted = [hard.max(DESCRIPTORS), hard];
     let limit = wanted
         .into_iter()
@@ -27,7 +27,8 @@ pub fn host_name() -> String {
     }
 }
 
-/// Where others reach an agent that listens at an address: there, or at every address of the machine.
+/// Returns the addresses at which peers can reach an agent bound to `listen_address`. A wildcard address
+/// expands to the routable addresses of all interfaces.
 pub fn announced(listens: SocketAddr) -> Vec<SocketAddr> {
     let at = |ip| SocketAddr::new(ip, listens.port());
     if !listens.ip().is_unspecified() {

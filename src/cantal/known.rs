@@ -1,4 +1,4 @@
-//! What the agent knows, which requests are answered from.
+//! The in-memory state of the cantal agent, from which API requests are served.
 
 use std::cmp::Reverse;
 
@@ -14,47 +14,46 @@ use crate::cluster::{Challenges, Keys, Now};
 use crate::daemon::usage::Usage;
 use crate::metrics::values::Value;
 
-/// Everything that is measured, remembered and heard from others.
+/// The state of the cantal agent: metrics, history, alerts and cluster membership.
 pub struct Known {
-    /// Names of this machine: of the kernel, and for browsers.
+    /// The kernel host name of this node, followed by the name that browsers use for it.
     pub names: [String; 2],
-    /// All by which browsers may ask for it.
+    /// All host names under which browsers may access this agent.
     pub all_names: Vec<String>,
-    /// When the agent began, by the steady clock.
+    /// Start time of the agent, in milliseconds of the monotonic clock.
     pub started: u64,
-    /// The cluster, if there is one.
+    /// Cluster membership, or `None` if the agent is not in a cluster.
     pub gossip: Option<Gossip>,
-    /// Secrets of the cluster.
+    /// Shared secret keys of the cluster.
     pub keys: Keys,
-    /// For requests that change something.
+    /// Authentication challenges for requests that modify state.
     pub challenges: Challenges,
-    /// The carbon servers that get the numbers.
+    /// Exporter that sends metrics to Carbon (Graphite) servers.
     pub carbon: Carbon,
-    /// What is measured.
+    /// Collector of node, process and application metrics.
     pub scan: Scan,
-    /// What was measured.
+    /// Time series of the collected metrics.
     pub history: History,
-    /// How long the last scan took, milliseconds.
+    /// Duration of the last scan, in milliseconds.
     pub scan_duration: u64,
-    /// Where the history is kept, if it is.
+    /// On-disk storage for the history, if enabled.
     pub storage: Option<Storage>,
-    /// What is wrong.
     pub alerts: Alerts,
-    /// What has happened.
+    /// Log of recent events.
     pub events: Events,
-    /// What the agent takes.
+    /// Resource usage of the agent itself.
     pub usage: Usage,
 }
 
 impl Known {
-    /// Identity in the cluster; without one the name has to do.
+    /// Returns the ID of this node in the cluster, or the host name if the agent is not in a cluster.
     pub fn id(&self) -> String {
         self.gossip
             .as_ref()
             .map_or_else(|| self.names[0].clone(), |gossip| gossip.me().id.to_string())
     }
 
-    /// Looks for what is wrong, after a scan. Returns what has happened.
+    /// Evaluates the alerts after a scan. Returns the resulting node and alert events.
     pub fn watch(&mut self, now: Now) -> Vec<Event> {
         let changes = self
             .gossip
@@ -90,7 +89,8 @@ impl Known {
         events
     }
 
-    /// Lets queries tell what is wrong with this machine: so one question to the cluster finds out where to look.
+    /// Records the number of firing alerts and the most severe alert as metrics, so that a single
+    /// cluster-wide query finds the unhealthy nodes.
     fn record_alerts(&mut self, now: Now) {
         let on = || self.alerts.own().filter(|alert| alert.is_on);
         let count = Value::Integer(on().count() as i64);
@@ -106,7 +106,7 @@ impl Known {
         self.history.record(&[("state", "cantal.alert")], worst);
     }
 
-    /// Adds the figures of the agent itself to what was just measured.
+    /// Records the agent's own metrics as part of the current scan.
     pub fn record_own(&mut self, now: Now) {
         let (peers, stale) = self.gossip.as_ref().map_or((0, 0), |gossip| gossip.count(now));
         let figures = [

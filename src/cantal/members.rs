@@ -1,4 +1,4 @@
-//! Requests that add machines to the cluster or remove them, and who may ask for that.
+//! Handlers and authorization for the HTTP requests that add nodes to the cluster or remove them.
 
 use serde_derive::Deserialize;
 use serde_json::json;
@@ -20,8 +20,8 @@ struct RemoveHost {
 }
 
 impl Known {
-    /// Adds an address to the cluster. Without a key every client may do that, as in earlier versions; the
-    /// log tells of it.
+    /// Handles a request to add a peer address to the cluster. Without a cluster key any client may do this,
+    /// for compatibility with earlier versions, and requests from remote clients are logged.
     pub fn add_host(&mut self, request: &Request, is_local: bool, now: Now) -> Response {
         if let Err(refusal) = pass::admit(self.keys.all(), &mut self.challenges, request, now) {
             return refusal;
@@ -44,7 +44,8 @@ impl Known {
         }
     }
 
-    /// Forgets a machine. Without a key only programs of this machine may have that done.
+    /// Handles a request to remove a node from the cluster. Without a cluster key, only local clients may do
+    /// this.
     pub fn remove_host(&mut self, request: &Request, is_local: bool, now: Now) -> Response {
         if let Err(refusal) = pass::admit(self.keys.all(), &mut self.challenges, request, now) {
             return refusal;

@@ -1,26 +1,26 @@
-//! cantal: measuring. Reads the numbers of the machine, its processes, groups and applications, and finds its
-//! peers.
+//! cantal, the monitoring agent. It collects metrics from the node, its processes, cgroups and applications,
+//! and discovers its peers.
 //!
-//! | file | what |
+//! | module | contents |
 //! |---|---|
-//! | `agent` | the loop: the only place that waits, sends and receives |
-//! | `host` | what it asks the system about itself |
-//! | `known` | what it knows |
-//! | `routes`, `api`, `page`, `cbor` | requests and answers |
-//! | `scan` | what is measured |
-//! | `history` | an hour of every number, a day of most |
-//! | `storage` | the same on a disk |
-//! | `alerts`, `events` | what is wrong; what has happened |
-//! | `query` | questions about them |
-//! | `graphql` | questions as cantal 0.6 took them |
-//! | `carbon` | numbers for Graphite |
-//! | `prometheus` | numbers for Prometheus |
-//! | `gossip` | the machines of the cluster |
-//! | `members` | requests that add or remove some |
-//! | `fan_out` | questions to all of them |
-//! | `rate_limited_log` | lines of the log |
-//! | `fuzzing` | what `fuzz/` feeds with bytes |
-//! | `terminal` | the program `cantal`, which asks an agent |
+//! | `agent` | the event loop, which does all waiting and network I/O |
+//! | `host` | system information about this node |
+//! | `known` | the agent's in-memory state |
+//! | `routes`, `api`, `page`, `cbor` | HTTP requests and responses |
+//! | `scan` | metric collection |
+//! | `history` | time series: one hour for every metric, one day for most |
+//! | `storage` | on-disk persistence of the history |
+//! | `alerts`, `events` | alerting and the event log |
+//! | `query` | metric queries |
+//! | `graphql` | the GraphQL API of cantal 0.6 |
+//! | `carbon` | metric export to Graphite |
+//! | `prometheus` | metric export to Prometheus |
+//! | `gossip` | cluster membership |
+//! | `members` | requests that add or remove nodes |
+//! | `fan_out` | requests that are sent to all nodes |
+//! | `rate_limited_log` | rate-limited logging |
+//! | `fuzzing` | entry points for the targets in `fuzz/` |
+//! | `terminal` | the `cantal` command-line client |
 
 mod access;
 mod agent;
@@ -62,7 +62,8 @@ const AGENT: Subcommand = Subcommand {
     main: run_agent,
 };
 
-/// Entry point of the executable, which is another program when called `cantal`; returns the exit code.
+/// Runs the command-line client, the scan helper or the agent, depending on the name of the executable.
+/// Returns the exit code.
 pub fn main() -> i32 {
     let called = std::env::args_os().next().unwrap_or_default();
     match Path::new(&called).file_name() {
@@ -103,7 +104,7 @@ fn run_agent() -> i32 {
     })
 }
 
-/// The programs with the tables of their options, for the reference page.
+/// Returns the name and option tables of each cantal program, for the command-line reference.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference() -> Vec<(&'static str, String)> {
     use crate::cli::reference::tables;

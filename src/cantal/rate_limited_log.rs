@@ -1,16 +1,18 @@
-//! Lines for the log, one a minute about each subject: a client that sends nonsense cannot fill a disk.
+//! Limits log messages to one per minute and subject, so that a misbehaving client cannot fill the disk.
 
 use std::collections::BTreeMap;
 
-/// Time between two lines about a subject, milliseconds.
+/// Minimum time between two log messages with the same subject.
 const PAUSE: u64 = 60_000;
 
-/// Subjects with the moment of the last line, and how many were left out since.
+/// Rate limiter for log messages. For each subject, it stores the time of the last message and the number of
+/// messages suppressed since.
 #[derive(Debug, Default)]
 pub struct RateLimitedLog(BTreeMap<&'static str, (u64, u64)>);
 
 impl RateLimitedLog {
-    /// The line to write now, if any. `now`: steady clock, milliseconds.
+    /// Returns the line to log, or `None` if the message is suppressed. `now` is in milliseconds of the
+    /// monotonic clock.
     pub fn about(&mut self, subject: &'static str, text: &str, now: u64) -> Option<String> {
         let known = self.0.get_mut(subject);
         if let Some((last, left_out)) = known {

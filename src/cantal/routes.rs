@@ -1,51 +1,51 @@
-//! Everything that can be asked over HTTP: requests are dispatched by this table, and the page and the
-//! description of the API are printed from it.
+//! The routing table of the HTTP API. It is used to dispatch requests and to generate the API page and the
+//! OpenAPI document.
 
 use super::fan_out::Form;
 use crate::http::{Route, Routes};
 
-/// What a path means.
+/// An endpoint of the cantal agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
-    /// Figures of the agent itself.
+    /// Version and resource usage of the agent.
     Status,
-    /// The other machines of the cluster.
+    /// The other nodes of the cluster.
     Peers,
-    /// Those that collect the metrics of others.
+    /// The peers that collect metrics from other nodes.
     PeersWithRemote,
-    /// Makes another machine known.
+    /// Adds a node to the cluster.
     AddHost,
-    /// Forgets a machine that is gone.
+    /// Removes a stopped or unreachable node from the cluster.
     RemoveHost,
-    /// All processes.
+    /// The process list of this node.
     Processes,
-    /// Who is connected to whom.
+    /// The current TCP connections.
     Sockets,
-    /// The newest value of everything.
+    /// The latest value of every series.
     Metrics,
-    /// What there is to ask.
+    /// The available metrics and their label names.
     Names,
-    /// Questions about the history.
+    /// Queries the metric history of this node.
     Query,
-    /// The newest values for Prometheus.
+    /// The latest values in Prometheus format.
     Prometheus,
-    /// Questions about the history of all machines.
+    /// Queries the metric history of every node.
     Everywhere(Form),
-    /// What cantal 0.5 had to be told before such questions.
+    /// Does nothing. cantal 0.5 required this request before a cluster-wide query.
     Start,
-    /// How that is going.
+    /// The nodes that a cluster-wide query would be sent to.
     Remote,
-    /// This table.
+    /// The API description as an OpenAPI document.
     Description,
-    /// A query of GraphQL.
+    /// Runs a GraphQL query.
     Graphql,
-    /// Numbers that are wrong.
+    /// Firing and pending alerts.
     Alerts,
-    /// What has happened.
+    /// Recent node and alert events.
     Events,
 }
 
-/// Everything that can be asked.
+/// All routes of the agent's HTTP API.
 pub const ROUTES: Routes<Call> = Routes(&[
     Route::get(
         "/status.*",
@@ -208,8 +208,8 @@ pub const ROUTES: Routes<Call> = Routes(&[
     ),
 ]);
 
-/// Body of questions about the history.
+/// Format of the request body of a history query, as shown in the API documentation.
 const QUESTION: &str = "{\"rules\": {NAME: RULE}}";
-/// Formats by the endings of paths.
+/// Response formats that a client can select with the path extension.
 const JSON: &str = "json, pretty, gron";
 const CBOR: &str = "json, pretty, gron, cbor (as in 0.6)";

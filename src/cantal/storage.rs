@@ -1,8 +1,8 @@
-//! Keeps the history on a disk, so that a restart loses none of it, and the addresses of other machines: a
-//! cluster finds itself again after all of it was off. The alerts that are on are kept, too.
+//! Persists the metric history, the peer addresses and the firing alerts on disk. The history then survives a
+//! restart, and a cluster can re-form after all of its nodes were down.
 //!
-//! A copy of this process writes it every five minutes, and addresses and alerts soon after they have changed: a disk
-//! that is slow, full or gone does not stop the measuring.
+//! A forked child process writes the history every five minutes, and the peers and alerts shortly after they
+//! change. A slow, full or missing disk therefore does not stop metric collection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,30 +16,32 @@ use crate::daemon::isolated::{say, Isolated};
 use crate::sys::fs::replace;
 use crate::sys::poller::{Events, Interest, Poller};
 
-/// Time between two copies, milliseconds.
+/// Time between two saves of the history.
 const PAUSE: u64 = 300_000;
-/// Time between two looks for other addresses: when all machines lose power, none is left that knows them.
+/// Time between two checks for changed peers. It is short because, after a cluster-wide power loss, the saved
+/// file is the only record of the peers.
 const LOOK: u64 = 5000;
-/// Names of the files. The second is as in cantal 0.6.
 const FILE: &str = "history";
+/// Same file name as in cantal 0.6.
 const PEERS: &str = "peers.json";
 const ALERTS: &str = "alerts.json";
 
-/// The last copy that was written whole, as `/status` shows it, which has its names in order.
+/// Statistics of the last successful history save, as shown by `/status`. The fields are in alphabetical
+/// order, as in the rest of that response.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Written {
-    /// Milliseconds.
+    /// Duration of the save, in milliseconds.
     duration: u64,
-    /// Bytes.
+    /// File size in bytes.
     size: u64,
-    /// When it was done, milliseconds since the epoch.
+    /// Completion time, in milliseconds since the Unix epoch.
     time: u64,
-    /// When it was begun: it has what was measured until then.
+    /// Start time of the save. The file contains all samples up to this time.
     timestamp: u64,
 }
 
-/// Replaces the addresses and the history, each if it is given. Returns the size of the history. Errors are for
-/// the log.
+/// Saves the peer list and the history, each only if given. Returns the size of the history file, or an error
+/// message for the log.
 fn save(
     file: &Path,
     history: Option<&History>,
@@ -71,31 +73,33 @@ fn lost(file: &Path, why: &dyn std::fmt::Display) -> String {
     )
 }
 
-/// See the module.
+/// Saves the agent's history, peer list and alerts to its storage directory.
 #[derive(Debug)]
 pub struct Storage {
     file: PathBuf,
     token: u64,
     next: u64,
     next_look: u64,
-    /// Addresses from before the start, as long as it is too early to miss those that do not answer.
+    /// Peers loaded at startup. They are retained for a while, because unreachable peers may still come back.
     before: SavedPeers,
-    /// Another machine has answered since the start.
+    /// Whether any peer has responded since startup.
     has_met: bool,
-    /// What the file of addresses has, sorted.
+    /// Contents of the peers file, with sorted addresses.
     peers: SavedPeers,
-    /// The alerts, once they have changed, and the number of that change.
+    /// The serialized alerts, once they have changed.
     alerts: Option<Vec<u8>>,
+    /// Change counter of the alerts at the time they were serialized.
     alerts_change: u64,
-    /// They have not been written yet.
+    /// Whether the alerts have changed since they were last saved.
     are_alerts_new: bool,
     work: Option<(Isolated, u64)>,
-    /// For `/status`.
+    /// The last successful history save, for `/status`.
     pub last: Option<Written>,
 }
 
 impl Storage {
-    /// Makes the directory, and loads what is there. The text is for the log.
+    /// Creates the directory and loads the saved history and peers. Also returns a log message if the history
+    /// cannot be loaded.
     pub fn open(dir: &Path, token: u64, history: &mut History, now: Now) -> (Storage, Option<String>) {
         let file = dir.join(FILE);
         let made = std::fs::create_dir_all(dir);
@@ -132,24 +136,26 @@ impl Storage {
         (storage, wrong)
     }
 
-    /// Addresses of the machines that were known before the start.
+    /// Returns the peers that were saved before the agent started.
     pub fn known_before(&self) -> &SavedPeers {
         &self.before
     }
 
-    /// The alerts that were on before the start; nothing if there is no such file.
+    /// Returns the serialized alerts that were firing before the agent started, or no bytes if there is no
+    /// such file.
     pub fn alerts_before(&self) -> Vec<u8> {
         std::fs::read(self.file.with_file_name(ALERTS)).unwrap_or_default()
     }
 
-    /// Has the alerts written at the next look, if that is the number of a new change.
+    /// Schedules the alerts to be saved at the next check, if the change counter `change` has advanced.
     pub fn keep_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
         if change != self.alerts_change {
             (self.alerts, self.alerts_change, self.are_alerts_new) = (Some(text()), change, true);
         }
     }
 
-    /// Writes all there is; what fails does not keep the rest from being tried. Returns the size of the history.
+    /// Saves the alerts, the peers and, if given, the history. A failure to save the alerts does not prevent
+    /// saving the rest. Returns the size of the history file.
     fn save(&self, history: Option<&History>, now: Now) -> Result<Option<u64>, String> {
         let file = self.file.with_file_name(ALERTS);
         let alerts = self.alerts.as_ref().map(|text| replace(&file, text, 0o644));
@@ -163,12 +169,12 @@ impl Storage {
         alerts.transpose().map(|_| size).map_err(lost)
     }
 
-    /// What is to be remembered while these machines are known.
+    /// Returns the peer list to save: the current peers in `saved`, merged with those loaded at startup.
     fn with_those_before(&mut self, mut saved: SavedPeers) -> SavedPeers {
         let peers = &mut saved.ip_addresses;
         self.has_met |= !peers.is_empty();
         if self.has_met && peers.is_empty() {
-            // The last of the others was removed.
+            // The last peer was removed from the cluster.
             self.before.ip_addresses.clear();
         }
         peers.extend(&self.before.ip_addresses);
@@ -177,17 +183,19 @@ impl Storage {
         saved
     }
 
-    /// What to write. An agent that has seen no other machine yet keeps the addresses from before.
+    /// Returns the peer list to write. Returns `None` if it is empty and no peer has been seen yet, so that
+    /// an existing file is preserved.
     fn addresses(&self) -> Option<&SavedPeers> {
         (self.has_met || !self.peers.ip_addresses.is_empty()).then_some(&self.peers)
     }
 
-    /// When to call [`Storage::turn`] though nothing happened.
+    /// Returns the time at which `tick` must be called even if no event occurs.
     pub fn deadline(&self) -> Option<u64> {
         self.work.is_none().then_some(self.next.min(self.next_look))
     }
 
-    /// Begins to write if it is time to, and hears what became of it. The text is for the log.
+    /// Handles the result of a finished save, or starts a new one if it is due. Returns a log message on
+    /// failure.
     pub fn turn(
         &mut self,
         poller: &Poller,
@@ -219,7 +227,7 @@ impl Storage {
                     &"the writer process exited unexpectedly (check the kernel log for the OOM killer)",
                 ),
             };
-            // They are tried again at the next look.
+            // Reset the cached peers, so that the next check retries the save.
             self.peers = SavedPeers::default();
             return Some(why);
         }
@@ -252,7 +260,7 @@ impl Storage {
         }
     }
 
-    /// Writes what there is at the end. The text is for the log.
+    /// Saves everything synchronously at shutdown. Returns a log message on failure.
     pub fn finish(mut self, history: &History, peers: SavedPeers, now: Now) -> Option<String> {
         if let Some((work, _)) = self.work.take() {
             work.end();
@@ -303,12 +311,12 @@ mod tests {
         let (same, _) = Storage::open(&dir.0.join("new"), 7, &mut again, now());
         assert_eq!(same.known_before(), &peers());
         assert_eq!(again.get(&[("metric", "x")]).unwrap().last(), (5, 0));
-        // No machine was seen: the addresses from before are kept.
+        // Finishing without any peers must preserve the peers file.
         assert_eq!(storage.finish(&history, SavedPeers::default(), now()), None);
         assert_eq!(std::fs::read_dir(dir.0.join("new")).unwrap().count(), 2);
     }
 
-    /// A storage without a clock, opened anew after each loss of power.
+    /// A simulated node with a fake clock, whose storage is reopened after each power loss.
     struct Machine {
         dir: Temp,
         poller: Poller,
@@ -321,7 +329,7 @@ mod tests {
             Storage::open(&self.dir.0, 7, &mut self.history, self.now).0
         }
 
-        /// Lets time pass while these machines are known. How often something was written.
+        /// Advances the clock by `seconds` with the given peers. Returns the number of saves.
         fn pass(&mut self, storage: &mut Storage, seconds: u64, peers: &[SocketAddr]) -> u32 {
             let (mut events, mut written) = (Events::new(), 0);
             let saved = || SavedPeers {
@@ -359,13 +367,13 @@ mod tests {
         let mut storage = machine.start();
         assert_eq!(machine.pass(&mut storage, 10, &[b, a]), 1);
         assert_eq!(machine.pass(&mut storage, 60, &[a, b]), 0, "nothing has changed");
-        // The power is lost. One of them is back later than the others.
+        // After a power loss, some peers come back later than others.
         let mut storage = machine.start();
         assert_eq!(storage.known_before().ip_addresses, [a, b]);
         assert_eq!(machine.pass(&mut storage, 10, &[c]), 1);
         let mut storage = machine.start();
         assert_eq!(storage.known_before().ip_addresses, [a, b, c]);
-        // One that does not come back is forgotten at last.
+        // A peer that does not come back is eventually forgotten.
         assert_eq!(machine.pass(&mut storage, 300, &[a, c]), 1);
         let mut storage = machine.start();
         machine.pass(&mut storage, 310, &[]);
@@ -375,7 +383,7 @@ mod tests {
             [a, c],
             "they may only be cut off"
         );
-        // An operator removes them all.
+        // An operator removes all peers.
         machine.pass(&mut storage, 10, &[a, c]);
         machine.pass(&mut storage, 10, &[]);
         assert_eq!(machine.start().known_before().ip_addresses, []);

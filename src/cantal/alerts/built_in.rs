@@ -1,4 +1,5 @@
-//! What is wrong on any machine, whatever it is for. Each of these is looked at after every scan, and none goes through all series.
+//! Built-in alerts for problems that can occur on any node. The checks run after every scan, so none of them
+//! iterates over all series.
 
 use std::collections::BTreeMap;
 
@@ -45,43 +46,48 @@ pub const NAMES: [&str; 14] = [
 const VERWALTER: [(&str, &str); 1] = [("program", "verwalter")];
 const MINUTE: u64 = 60_000;
 const GIB: u64 = 1 << 30;
-/// Too little is left when it is less than this percentage, and also less than so many bytes: a tenth of a large disk is much.
+/// Free space thresholds as `(severity, percent, bytes)`. Free space must be below both values, because 10%
+/// of a large disk is still plenty.
 const DISK: [(Severity, f64, u64); 2] = [(Critical, 3.0, 20 * GIB), (Warning, 10.0, 100 * GIB)];
 const FILES: [(Severity, f64, u64); 2] = [(Critical, 1.0, u64::MAX), (Warning, 5.0, u64::MAX)];
 const MEMORY: [(Severity, f64, u64); 2] = [(Critical, 2.0, GIB), (Warning, 5.0, 4 * GIB)];
-/// Clocks of a cluster may differ by so many milliseconds.
+/// Maximum tolerated difference between this node's clock and the rest of the cluster.
 const CLOCKS: u64 = 2000;
-/// The kernel's bound for the error of a clock that nothing corrects, microseconds (adjtimex(2), `NTP_PHASE_LIMIT`).
+/// The maximum error that the kernel reports for an unsynchronized clock, in microseconds. See
+/// `NTP_PHASE_LIMIT` and adjtimex(2).
 const UNCORRECTED: u64 = 16_000_000;
 
-/// What is known after a scan.
+/// The scan results that the alert checks examine.
 pub struct Facts<'a> {
     pub history: &'a History,
     pub disks: &'a [Disk],
-    /// Arrays that lack disks, and how many.
+    /// The device name and number of missing disks of each degraded RAID array.
     pub degraded: &'a [(String, i64)],
-    /// How far the clock is ahead of those of the cluster, milliseconds.
+    /// Offset of this node's clock from the rest of the cluster. A positive value means that this node is
+    /// ahead.
     pub clock: Option<i64>,
-    /// Whether there is a process of that id.
+    /// Returns true if a process with the given PID exists.
     pub runs: &'a dyn Fn(u32) -> bool,
     /// Returns true if there is a `lithos_tree` process.
     pub is_lithos_running: &'a dyn Fn() -> bool,
 }
 
-/// What has to be remembered from one look to the next.
+/// State that the built-in alert checks carry from one scan to the next.
 #[derive(Debug, Default)]
 pub struct BuiltIn {
-    /// The kernel's count of processes that it has killed.
+    /// The kernel's OOM kill counter at the previous scan.
     kills: Option<u64>,
-    /// A program has kept the clock right. Where none ever did, the host of a virtual machine may do it.
+    /// True if the clock has been synchronized at some point. A virtual machine that never ran NTP may get
+    /// its time from the hypervisor, so it raises no alert.
     was_corrected: bool,
-    /// The process that has told of each service that is wrong.
+    /// For each unhealthy service, the PID of the supervisor that reported the problem.
     supervisors: BTreeMap<Key, u32>,
-    /// lithos has reported instances since this agent started.
+    /// True if lithos has reported instances since this agent started.
     has_seen_instances: bool,
 }
 
-/// `waits`: minutes that it has to be wrong to begin, and right to end.
+/// Creates a built-in alert. `delays` holds the minutes for which the condition must be true before the alert
+/// fires, and false before it is resolved.
 fn alert(
     rule: &str,
     key: &[(&str, &str)],
@@ -98,20 +104,26 @@ fn alert(
     }
 }
 
-/// Else all would seem well while nothing is looked at. The reason is left to the log: it may quote a secret of `run`.
+/// Creates the alert for an `alerts.yaml` that cannot be loaded. Without this alert, the node would look
+/// healthy while its rules are not checked.
+///
+/// The parse error appears only in the log, because it may quote a secret from the `run` command.
 pub(super) fn refused(rules: usize) -> Alert {
     let file = super::config::FILE;
     let text = format!("cannot load {file}, so {rules} rules are active; see the agent's log for the error");
     alert(RULES_REFUSED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
-/// Whether a new agent finds it again. What is wrong only since it was otherwise before would seem to have ended.
+/// Returns true if a restarted agent can detect `alert` again.
+///
+/// Some checks detect a change from an earlier state. Restoring their alerts would resolve them by mistake.
 pub(super) fn is_found_anew(alert: &Alert) -> bool {
     !alert.is_built_in
         || (![DISK_READ_ONLY, LITHOS_DOWN].contains(&&*alert.rule) && alert.key.get("clock") != Some("ntp"))
 }
 
-/// How bad it is that only so much is left of all, and the percentage. `None`: it is enough.
+/// Returns the severity and the free percentage if `free` out of `total` is below one of the `limits`, or
+/// `None` if enough is free.
 fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Severity, f64)> {
     let percent = (all > 0).then(|| 100.0 * left as f64 / all as f64)?;
     let limit = limits
@@ -121,7 +133,7 @@ fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Sev
 }
 
 impl BuiltIn {
-    /// What is wrong at this moment.
+    /// Runs all built-in checks against the latest scan.
     pub(super) fn find(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
         let mut found = self.programs(facts, now);
         found.wrong.extend(facts.disks.iter().flat_map(disk).flatten());
@@ -135,7 +147,7 @@ impl BuiltIn {
         found
     }
 
-    /// What lithos says of its instances, and verwalter of its schedule.
+    /// Checks the instance states that lithos reports and the schedule status that verwalter reports.
     fn programs(&mut self, facts: &Facts<'_>, now: Now) -> Findings {
         let mut found = Findings::default();
         let mut services: BTreeMap<String, (u32, Vec<(Instance, u64)>)> = BTreeMap::new();
@@ -172,7 +184,8 @@ impl BuiltIn {
                     .push((instance, age));
             }
         }
-        // A supervisor that runs and tells no more of a service has been told to end it.
+        // If a supervisor is still running but no longer reports a service, the service was stopped on
+        // purpose.
         self.supervisors.retain(|_, pid| (facts.runs)(*pid));
         for (service, (pid, instances)) in &services {
             let key = Key::new(&[("service", service)]);
@@ -195,7 +208,8 @@ impl BuiltIn {
             .iter_mut()
             .for_each(|alert| alert.program = Some(alert.key.clone()));
         self.has_seen_instances |= !services.is_empty();
-        // verwalter's alert also names the affected roles, so one incident raises only that one.
+        // The `instances-missing` alert also names the affected roles, so it suppresses `lithos-down` for the
+        // same incident.
         let is_reported = found.wrong.iter().any(|alert| alert.rule == INSTANCES_MISSING);
         if self.has_seen_instances && services.is_empty() && !is_reported && !(facts.is_lithos_running)() {
             let text = "lithos_tree has exited, so its containers are stopped or unsupervised; see systemctl status lithos";
@@ -256,8 +270,10 @@ impl BuiltIn {
     }
 }
 
-/// What is wrong with the instances of a service, which come with the seconds since their last start or end. The words are those of
-/// `verwalter_ctl status`.
+/// Returns the crash loop alert and the readiness alert for a service. The wording matches `verwalter_ctl
+/// status`.
+///
+/// Each instance is paired with the number of seconds since it last started or exited.
 fn troubles(service: &str, instances: &[(Instance, u64)]) -> [Option<Alert>; 2] {
     let part = |count: usize| match count == instances.len() {
         true => String::new(),
@@ -293,7 +309,7 @@ fn troubles(service: &str, instances: &[(Instance, u64)]) -> [Option<Alert>; 2] 
 }
 
 fn not_applied(state: &State) -> Option<Alert> {
-    // Images may take their time to arrive; what has failed is tried again soon.
+    // Image transfers can take a long time, whereas a failed attempt is retried soon.
     let (severity, after) = if state.text == schedule::UNDER_WAY {
         (Warning, 15)
     } else {
@@ -345,7 +361,7 @@ fn disk(disk: &Disk) -> [Option<Alert>; 2] {
         };
         return [disk.is_for_writing.then(failed), None];
     }
-    // As df computes it: what is kept for root is neither used nor available.
+    // Match `df`: blocks reserved for root count as neither used nor available.
     let room =
         shortage(disk.available, disk.used.saturating_add(disk.available), &DISK).map(|(severity, left)| {
             let text = format!(

@@ -1,5 +1,7 @@
-//! Runs the command of the operator about alerts, without waiting for it. Those about one alert run one after another: else its end
-//! could be told before its beginning, which is still being tried.
+//! Runs the operator's notification command for alerts, without blocking the agent.
+//!
+//! Commands for the same alert run sequentially. Otherwise a "resolved" notification could overtake a
+//! "firing" notification that is still being retried.
 
 use std::collections::VecDeque;
 use std::os::unix::process::CommandExt;
@@ -11,25 +13,25 @@ use nix::unistd::Pid;
 use super::Alert;
 use crate::cantal::history::Key;
 
-/// Commands that may run at once, and that may wait for their turn.
+/// Maximum number of notification commands that run concurrently.
 const AT_ONCE: usize = 20;
 const WAITING: usize = 1000;
-/// A command that takes longer is killed, or those that hang would leave no room for others, milliseconds.
+/// Time after which a notification command is killed, so that hung commands cannot occupy every slot.
 const PATIENCE: u64 = 300_000;
 
-/// See the module.
+/// Queues and runs the shell commands that notify the operator about alerts.
 #[derive(Debug, Default)]
 pub struct Commands {
-    /// With the rule and the key of the alert.
+    /// Commands that have not started yet, each with the rule name and key of its alert.
     waiting: VecDeque<((String, Key), Command)>,
-    /// … and the moment of the start, by the steady clock.
+    /// Running commands, each with the rule name and key of its alert and its monotonic start time.
     running: Vec<((String, Key), Child, u64)>,
-    /// How many found no room since the last turn.
+    /// Number of commands dropped since the last tick because the queue was full.
     lost: usize,
 }
 
 impl Commands {
-    /// It is started in one of the next turns.
+    /// Queues the shell command `line` for `alert`. A later call to `tick` starts the command.
     pub fn push(&mut self, line: &str, alert: &Alert, text: String) {
         if self.waiting.len() >= WAITING {
             self.lost += 1;
@@ -51,7 +53,8 @@ impl Commands {
             .push_back(((alert.rule.clone(), alert.key.clone()), command));
     }
 
-    /// Collects those that have ended, and starts others. Returns lines for the log.
+    /// Reaps finished commands, kills timed-out commands and starts queued commands. Returns warnings for the
+    /// log.
     pub fn turn(&mut self, now: u64) -> Vec<String> {
         let mut lines = Vec::new();
         let mut say = |rule: &str, what: String| {
@@ -107,7 +110,7 @@ mod tests {
     use crate::sys::fs::tests::Temp;
     use crate::sys::monotonic;
 
-    /// What is said until all have ended.
+    /// Ticks until all commands have exited, and returns the warnings.
     fn finish(commands: &mut Commands, now: u64) -> Vec<String> {
         let (limit, mut said) = (monotonic::millis() + 60_000, Vec::new());
         while !commands.running.is_empty() || !commands.waiting.is_empty() {

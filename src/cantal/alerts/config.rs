@@ -1,4 +1,4 @@
-//! The rules: `alerts.yaml` in the configuration directory.
+//! Loads and validates `alerts.yaml` in the configuration directory.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,7 +12,6 @@ use crate::config::schema::{Default, Kind};
 use crate::config::suggest::closest;
 use crate::config::Document;
 
-/// Name of the file.
 pub const FILE: &str = "alerts.yaml";
 const DURATION: Kind = Kind::Duration {
     min: 0,
@@ -45,7 +44,8 @@ impl std::default::Default for Config {
 }
 
 impl Config {
-    /// Whether something that is wrong is an alert. A rule takes the place of the built-in one of its name.
+    /// Returns true if the configuration enables `alert` and does not ignore it. A configured rule replaces
+    /// the built-in alert of the same name.
     pub fn wants(&self, alert: &Alert) -> bool {
         let is_written = self.rules.contains_key(&alert.rule);
         let fits = |(name, value): (&String, &String)| match name.as_str() {
@@ -84,18 +84,18 @@ keys! {
     }
 }
 
-/// How bad it is.
+/// The severity of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Exit code 1 of checkers.
+    /// Corresponds to exit code 1 of a monitoring check.
     Warning,
-    /// Exit code 2.
+    /// Corresponds to exit code 2 of a monitoring check.
     Critical,
 }
 
 impl Severity {
-    /// As it is written.
+    /// Returns the severity as it is spelled in `alerts.yaml`.
     pub fn word(self) -> &'static str {
         match self {
             Severity::Warning => "warning",
@@ -109,7 +109,9 @@ impl Typed for Severity {
     const MISSING: Default = Default::Text("critical");
 }
 
-/// A number, which may have a fraction. What is none becomes NaN, and is refused where the name of its rule is known.
+/// The `above` or `below` threshold of an alert rule.
+///
+/// Invalid text is parsed as NaN and rejected later by `decode`, which can name the rule in its error.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(from = "String")]
 pub struct Limit(pub f64);
@@ -124,9 +126,10 @@ impl From<String> for Limit {
     }
 }
 
-/// Reads the rules; without the file there are none. Errors are for the log.
+/// Loads the alert configuration from `dir`, or returns the defaults if the file does not exist. The error is
+/// a message for the log.
 pub fn load(folder: &Path) -> Result<Config, String> {
-    // A link to nothing, or a folder that cannot be entered, is not the same as no file.
+    // A dangling symlink or an inaccessible directory is an error and must not be treated as a missing file.
     let is_there = |path: &PathBuf| {
         !path
             .symlink_metadata()
@@ -142,7 +145,7 @@ pub fn load(folder: &Path) -> Result<Config, String> {
     }
 }
 
-/// The rules of the file with that name.
+/// Decodes and validates an alert configuration. `name` identifies the file in error messages.
 pub fn check(name: &str, file: Document) -> Result<Config, String> {
     let config: Config = file.decode(&Config::KIND).map_err(|e| e.in_short())?;
     for entry in &config.ignore {

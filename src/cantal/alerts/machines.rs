@@ -1,4 +1,5 @@
-//! Machines that do not answer. All others have the alert, and one of them tells the operator.
+//! Alerts about unreachable nodes. Every other node raises the alert, but only one of them notifies the
+//! operator.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +10,25 @@ use crate::cantal::events::Event;
 use crate::cantal::gossip::Change;
 use crate::cantal::history::Key;
 
-/// The machine that had to tell may have died before it could. Then it has counted as alive for up to 20 s more, and the next one
-/// learns within this time that it is its turn, milliseconds.
+/// Time after an alert starts during which this node may take over its notification.
+///
+/// The node that was responsible may have died before sending the notification. It counts as alive for up to
+/// 20 s more, so its successor finds out within this window.
 const SUCCESSION: u64 = 23_000;
 
-/// A machine that was silent before this agent began stays so for as long as agents ask for one, milliseconds.
+/// Lifetime of an unreachable-node alert that was restored from the previous run. It matches the time for
+/// which agents keep probing an unreachable node.
 const REMEMBERED: u64 = 2 * 86_400_000;
 
-/// See the module.
+/// Tracks the alerts about unreachable nodes, and whether this node has sent their notifications.
 #[derive(Debug, Default)]
 pub struct Machines {
-    /// By their names, with whether this machine has told of it.
+    /// The alert for each unreachable node, by node name. The flag is true if this node sent the
+    /// notification.
     silent: BTreeMap<String, (Alert, bool)>,
-    /// Those of them that only the agent before has known, and when they are forgotten.
+    /// Expiry times of the alerts that were restored from the previous run, by node name.
     restored: BTreeMap<String, u64>,
-    /// Grows with each change.
+    /// A counter that is incremented on every change to the alerts.
     pub changes: u64,
 }
 
@@ -32,12 +37,12 @@ impl Machines {
         self.told().map(|(alert, _)| alert)
     }
 
-    /// With whether this machine has told of it.
+    /// Iterates over the alerts, each with a flag that is true if this node sent the notification.
     pub fn told(&self) -> impl Iterator<Item = (&Alert, bool)> {
         self.silent.values().map(|(alert, is_told)| (alert, *is_told))
     }
 
-    /// Takes over an alert that began `age` milliseconds ago.
+    /// Restores a saved alert that started `age` milliseconds ago.
     pub fn restore(&mut self, alert: Alert, is_told: bool, age: u64, now: u64) {
         if let Some(name) = alert.key.get("machine").map(String::from) {
             self.restored
@@ -46,13 +51,16 @@ impl Machines {
         }
     }
 
-    /// Forgets one that was restored. False: there is none of that name.
+    /// Removes the restored alert for the node `name`. Returns false if there is no such alert.
     pub fn forget(&mut self, name: &str) -> bool {
         self.changes += 1;
         self.restored.remove(name).is_some() && self.silent.remove(name).is_some()
     }
 
-    /// Returns the alerts whose begin or end this machine has to tell. `speaks`: whether it tells what all see.
+    /// Applies changes in peer status. Returns the firing and resolved alerts for which this node must send a
+    /// notification.
+    ///
+    /// `is_notifier` returns true if this node is responsible for sending cluster-wide notifications.
     pub fn update(
         &mut self,
         changes: &[(String, Change)],
@@ -78,7 +86,8 @@ impl Machines {
                 };
                 self.silent.entry(name.clone()).or_insert((alert, false));
             } else if let Some((alert, true)) = self.silent.remove(name) {
-                // The end comes from where the begin came: the machine that is back may be the one that speaks from now on.
+                // The node that sent the "firing" notification also sends "resolved", because the recovered
+                // node may now be the notifier.
                 told.push(Alert {
                     is_on: false,
                     text,
@@ -87,7 +96,8 @@ impl Machines {
             }
         }
         for (name, (alert, is_told)) in &mut self.silent {
-            // An agent that has just begun has met no other yet, and would take itself for the one that speaks.
+            // Skip restored alerts: a newly started agent has not seen any peers yet and would wrongly
+            // consider itself the notifier.
             let is_new = now < alert.since + SUCCESSION && !self.restored.contains_key(name);
             if !*is_told && is_new && speaks() {
                 self.changes += 1;
@@ -124,7 +134,7 @@ mod tests {
         );
         assert!(told(other, 0, &[("a", Silent)], false).is_empty() && other.iter().count() == 1);
         assert!(told(first, 2, &[], true).is_empty());
-        // From here on `a` speaks again.
+        // Node `a` is back up and takes over as the notifier.
         assert_eq!(told(first, 90, &[("a", Answers)], false), ["false node a is up"]);
         assert!(told(other, 90, &[("a", Answers)], false).is_empty() && other.iter().count() == 0);
     }

@@ -1,14 +1,15 @@
-//! What is wrong: [`built_in`] knows what is wrong on every machine, [`rules`] what an operator has written down, and [`commands`]
-//! tells the operator.
+//! Alerting. [`built_in`] checks for problems that can occur on any node, [`rules`] evaluates the rules in
+//! `alerts.yaml`, and [`notifier`] runs the operator's notification command.
 //!
-//! | it is | right | right for long enough | wrong | wrong for long enough |
-//! |---|---|---|---|---|
-//! | quiet | | | waits | begins |
-//! | waiting | is forgotten | | | begins |
-//! | on | | ends | | |
+//! | alert state | condition | result |
+//! |---|---|---|
+//! | inactive | true | the alert becomes pending |
+//! | inactive or pending | true for long enough | the alert fires |
+//! | pending | false | the alert is dropped |
+//! | firing | false for long enough | the alert is resolved |
 //!
-//! A program that has ended is not right again: its alert stays for a day, until another process says of the same thing that it is
-//! right.
+//! An alert about a program is not resolved when the program exits. The alert keeps firing for one day, or
+//! until another process reports a healthy value for the same metric.
 
 pub mod built_in;
 mod commands;
@@ -36,41 +37,44 @@ use config::{Config, Severity};
 use machines::Machines;
 pub use rules::Unmatched;
 
-/// Time between two looks at the rules, which goes through all series, milliseconds.
+/// Interval between evaluations of the rules in `alerts.yaml`. Each evaluation iterates over all series.
 const PAUSE: u64 = 10_000;
-/// How long alerts of programs that have ended stay, milliseconds.
+/// Time for which an alert keeps firing after the program that caused it has exited.
 const KEPT: u64 = 86_400_000;
 
-/// Something that is wrong.
+/// A problem detected by an alert rule or a built-in check.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Alert {
-    /// Name of the rule.
+    /// Name of the rule that raised the alert.
     pub rule: String,
-    /// Which series, disk, service or machine.
+    /// Labels that identify the affected series, disk, service or node.
     pub key: Key,
     pub severity: Severity,
-    /// The number, a second or in percent where the rule says so.
+    /// The measured value. Depending on the rule, this is an absolute value, a rate per second or a
+    /// percentage.
     pub value: f64,
-    /// In words.
+    /// A human-readable description of the problem.
     pub text: String,
-    /// It comes from no rule of `alerts.yaml`.
+    /// True if the alert comes from a built-in check and not from a rule in `alerts.yaml`.
     pub is_built_in: bool,
-    /// There is no series for the rule: `key` is what it asks for.
+    /// True if the alert reports that no series matches the rule. `key` then holds the labels that the rule
+    /// selects.
     pub is_missing: bool,
-    /// Long enough.
+    /// True if the alert is firing, and false if it is pending or resolved.
     pub is_on: bool,
-    /// Since when, by the steady clock.
+    /// Monotonic time at which the condition became true, in milliseconds.
     #[serde(skip)]
     pub since: u64,
-    /// When it was wrong last.
+    /// Monotonic time at which the condition was last true, in milliseconds.
     #[serde(skip)]
     seen: u64,
-    /// How long it has to be wrong to begin, and right to end, milliseconds.
+    /// Time for which the condition must be true before the alert fires.
     #[serde(skip)]
     after: u64,
     #[serde(skip)]
     calm: u64,
-    /// Only a program can tell that it is over: what that has to speak of.
+    /// For an alert about an application, the key that a process must report again before the alert can be
+    /// resolved.
     #[serde(skip)]
     program: Option<Key>,
 }
@@ -94,7 +98,8 @@ impl Alert {
         }
     }
 
-    /// What is wrong, for a reader who sees nothing else of it.
+    /// Returns a self-contained description of the problem. The rule name is prepended unless the alert is
+    /// built in.
     pub fn headline(&self) -> String {
         match self.is_built_in {
             true => self.text.clone(),
@@ -102,7 +107,7 @@ impl Alert {
         }
     }
 
-    /// For the log, and for the command.
+    /// Returns the "firing" or "resolved" message for the log and the notification command.
     fn sentence(&self) -> String {
         match self.is_on {
             true => format!("alert {} is firing: {}", self.rule, self.text),
@@ -111,20 +116,24 @@ impl Alert {
     }
 }
 
-/// What one look has found.
+/// The result of one evaluation of the alert rules or built-in checks.
 #[derive(Debug, Default)]
 struct Findings {
     wrong: Vec<Alert>,
-    /// By rules: what programs have spoken of, be it wrong or right.
+    /// The rule and program key of every value that a program reported, whether or not the value triggered an
+    /// alert.
     known: BTreeSet<(String, Key)>,
 }
 
-/// Alerts that are on or wait, by rule and key.
+/// The pending and firing alerts, indexed by rule name and key.
 #[derive(Debug, Default)]
 struct Open(BTreeMap<(String, Key), Alert>);
 
 impl Open {
-    /// Returns alerts that have begun or become worse (`is_on`), or ended. `is_wanted`: the configuration still has it.
+    /// Merges the result of an evaluation. Returns the alerts that fired, increased in severity or were
+    /// resolved.
+    ///
+    /// `is_enabled` returns true if the configuration still enables an alert.
     fn update(&mut self, found: Findings, is_wanted: impl Fn(&Alert) -> bool, now: u64) -> Vec<Alert> {
         let Findings { wrong, mut known } = found;
         let (mut before, mut changes) = (std::mem::take(&mut self.0), Vec::new());
@@ -134,7 +143,8 @@ impl Open {
             (alert.since, alert.seen) = (former.as_ref().map_or(now, |former| former.since), now);
             let told = former.filter(|former| former.is_on).map(|former| former.severity);
             alert.is_on = told.is_some() || now - alert.since >= alert.after;
-            // A number that swings around the second limit is told once.
+            // Never lower the severity, so that a value that flaps around the critical threshold notifies
+            // only once.
             if alert.is_built_in {
                 alert.severity = alert.severity.max(told.unwrap_or(alert.severity));
             }
@@ -144,7 +154,7 @@ impl Open {
             self.0.insert(id, alert);
         }
         for (id, alert) in before.into_iter().filter(|(_, alert)| alert.is_on) {
-            // Of several processes of a program that have all ended one stands for the others.
+            // If several exited processes of one program had this alert, retain only one of the alerts.
             let program = alert.program.clone();
             let is_unknown = program.is_some_and(|program| known.insert((alert.rule.clone(), program)));
             let stays = if is_unknown { KEPT } else { alert.calm };
@@ -161,27 +171,28 @@ impl Open {
     }
 }
 
-/// See the module.
+/// Evaluates the built-in checks and the configured rules, tracks active alerts and triggers notifications.
 #[derive(Debug, Default)]
 pub struct Alerts {
     config: Config,
-    /// The file was refused when it was read last.
+    /// True if the last attempt to load `alerts.yaml` failed.
     is_refused: bool,
     built_in: BuiltIn,
     of_built_in: Open,
     of_rules: Open,
     machines: Machines,
     commands: Commands,
-    /// When the rules are looked at; 0: they are new.
+    /// Monotonic time of the next rule evaluation. Zero means that the rules have just been loaded.
     next: u64,
-    /// How many of its own have begun, become worse or ended.
+    /// Number of times that an alert about this node fired, increased in severity or was resolved.
     changes: u64,
-    /// For the log.
+    /// Warnings that have not been logged yet.
     remarks: Vec<String>,
 }
 
 impl Alerts {
-    /// Reads the rules. If they are wrong, those before stay in force; the text is for the log.
+    /// Loads `alerts.yaml` from `dir`. If the file is invalid, keeps the previous rules and returns a warning
+    /// for the log.
     pub fn load(&mut self, folder: &Path) -> Option<String> {
         self.next = 0;
         let loaded = config::load(folder);
@@ -193,28 +204,30 @@ impl Alerts {
         None
     }
 
-    /// How many rules `alerts.yaml` has.
+    /// Returns the number of rules loaded from `alerts.yaml`.
     pub fn rules(&self) -> usize {
         self.config.rules.len()
     }
 
-    /// Those of them that have nothing to look at.
+    /// Returns the rules that match no series in `history`.
     pub fn unmatched(&self, history: &History) -> Vec<Unmatched> {
         rules::unmatched(&self.config.rules, history)
     }
 
-    /// All that is wrong, and what may become so.
+    /// Iterates over all pending and firing alerts, including the alerts about unreachable nodes.
     pub fn iter(&self) -> impl Iterator<Item = &Alert> {
         let machines = self.machines.iter().filter(|alert| self.config.wants(alert));
         machines.chain(self.own())
     }
 
-    /// The same of this machine alone.
+    /// Iterates over the pending and firing alerts about this node.
     pub fn own(&self) -> impl Iterator<Item = &Alert> {
         self.of_built_in.0.values().chain(self.of_rules.0.values())
     }
 
-    /// Takes what has become of other machines. `speaks`: whether this one tells what all see.
+    /// Updates the alerts about unreachable nodes from changes in peer status.
+    ///
+    /// `is_notifier` returns true if this node is responsible for sending cluster-wide notifications.
     pub fn hear(&mut self, changes: &[(String, Change)], speaks: impl Fn() -> bool, now: Now) {
         for alert in self.machines.update(changes, speaks, now.steady) {
             if let Some(command) = self.config.run.as_ref().filter(|_| self.config.wants(&alert)) {
@@ -223,12 +236,14 @@ impl Alerts {
         }
     }
 
-    /// Forgets a machine that was silent before this agent began, which knows nothing else of it. False: there is none of that name.
+    /// Removes an unreachable-node alert that was restored from the previous run. Returns false if there is
+    /// no such alert for `name`.
     pub fn forget_machine(&mut self, name: &str) -> bool {
         self.machines.forget(name)
     }
 
-    /// Looks at this machine after a scan, and lets the command of the operator run. Returns what has begun or ended.
+    /// Evaluates the alerts after a scan and starts notification commands. Returns an event for each alert
+    /// that fired or was resolved.
     pub fn turn(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Event> {
         let mut events = Vec::new();
         for alert in self.check(facts, now) {
@@ -248,12 +263,13 @@ impl Alerts {
         events
     }
 
-    /// Lines for the log since the last time.
+    /// Removes and returns the warnings that have not been logged yet.
     pub fn remarks(&mut self) -> Vec<String> {
         std::mem::take(&mut self.remarks)
     }
 
-    /// Returns alerts that have begun (`is_on`) or ended.
+    /// Runs the built-in checks, and the configured rules if they are due. Returns the alerts that fired or
+    /// were resolved.
     fn check(&mut self, facts: &Facts<'_>, now: Now) -> Vec<Alert> {
         let config = &self.config;
         let is_wanted = |alert: &Alert| config.wants(alert);
@@ -280,7 +296,7 @@ impl Alerts {
     }
 }
 
-/// With the digits that say something to a reader.
+/// Formats `value` with four significant digits, or as an integer if its magnitude is at least 1000.
 fn rounded(value: f64) -> String {
     let text = format!("{value:.3e}");
     match value.abs() < 1000.0 {

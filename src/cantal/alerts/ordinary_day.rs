@@ -1,5 +1,7 @@
-//! A day of a simulated machine, scan by scan: with all that happens on a healthy one no built-in alert begins, and each fault that is
-//! added to the same day is told once, and its end once.
+//! Tests the built-in alerts by simulating one day on a node, scan by scan.
+//!
+//! Routine events on a healthy node must not fire any alert. Each injected fault must fire exactly once and
+//! be resolved exactly once.
 
 use super::built_in::Facts;
 use super::tests::alerts;
@@ -13,19 +15,20 @@ const GIB: u64 = 1 << 30;
 const MINUTE: u64 = 60;
 const HOUR: u64 = 3600;
 const MIDNIGHT: u64 = 1_900_000_000;
-/// Seconds between two scans.
 const SCAN: u64 = 2;
 
-/// The machine in one second of the day.
+/// The state of the simulated node at one second of the day.
 struct Machine {
     disks: Vec<Disk>,
-    /// Of 16GiB.
+    /// Available memory in bytes, out of 16 GiB.
     available: u64,
     kills: u64,
-    /// Microseconds, by the kernel; milliseconds, against the cluster.
+    /// The kernel's maximum clock error in microseconds, and the clock offset from the cluster in
+    /// milliseconds.
     clock: (u64, i64),
-    /// The process of lithos, and what it says of instances since which second.
+    /// PID of `lithos_tree`, or `None` if it is not running.
     lithos: Option<u32>,
+    /// The name, state and state start time (second of the day) of each instance that lithos reports.
     instances: Vec<(&'static str, &'static str, u64)>,
     schedule: Option<&'static str>,
     missing_instances: Option<&'static str>,
@@ -46,7 +49,7 @@ fn disk(place: &str, used: u64, available: u64) -> Disk {
 
 fn ordinary(second: u64) -> Machine {
     let during = |hour: u64, seconds: u64| (hour * HOUR..hour * HOUR + seconds).contains(&second);
-    // Logs grow until they are rotated, and a backup takes room for three minutes.
+    // Logs grow until they are rotated, and a backup uses extra space for three minutes.
     let used = 30 * GIB + second * 100_000 + if during(3, 3 * MINUTE) { 16 * GIB } else { 0 };
     let mut disks = vec![
         disk("/", used, 50 * GIB - used),
@@ -57,13 +60,14 @@ fn ordinary(second: u64) -> Machine {
             ..disk("/boot/efi", 1 << 20, 500 << 20)
         },
     ];
-    // A full image is mounted to be read.
+    // A completely full disk image is mounted read-only for an hour.
     disks.extend(during(11, HOUR).then(|| Disk {
         is_readonly: true,
         is_for_writing: false,
         ..disk("/mnt", GIB, 0)
     }));
-    // A new version every two hours, a worker that ends by itself once an hour, one crash, and a new lithos.
+    // The day includes a release every two hours, a worker that exits normally once an hour, one crash, and a
+    // restart of lithos.
     let (release, hour) = (second % (2 * HOUR), second - second % HOUR);
     let web = match release {
         0..10 => "stopping",
@@ -79,15 +83,15 @@ fn ordinary(second: u64) -> Machine {
     };
     Machine {
         disks,
-        // A build takes nearly all for a minute.
+        // A build uses almost all memory for one minute every hour.
         available: if second % HOUR / MINUTE == 20 {
             200 << 20
         } else {
             6 * GIB
         },
-        // That was last week.
+        // These OOM kills happened before the simulated day.
         kills: 3,
-        // NTP answers every 1024 s, and its service is off for ten minutes; the clock is set once.
+        // NTP synchronizes every 1024 s and is down for ten minutes. The clock is also briefly 9 s off.
         clock: (
             if during(4, 10 * MINUTE) {
                 16_000_000
@@ -109,7 +113,7 @@ fn ordinary(second: u64) -> Machine {
         missing_instances: during(6, 6).then_some("shop"),
         scheduling_problem: None,
         schedule: match release {
-            // The second try succeeds.
+            // Applying the schedule fails once and succeeds on the retry.
             0..20 if during(8, 20) => Some("failed: shop"),
             0..240 => Some(schedule::UNDER_WAY),
             _ => None,
@@ -143,7 +147,10 @@ fn record(machine: &Machine, history: &mut History) {
     }
 }
 
-/// What is told from one hour to another with this `alerts.yaml`. `fault` gets the seconds since 12:30.
+/// Simulates the given range of hours with `config` as `alerts.yaml`, and returns the notifications.
+///
+/// From 12:30 on, `fault` modifies the node before each scan. Its second argument is the number of seconds
+/// since 12:30.
 fn told(config: &str, hours: (u64, u64), fault: impl Fn(&mut Machine, u64)) -> Vec<String> {
     let (mut alerts, wrong) = alerts(config);
     assert_eq!(wrong, None);
@@ -190,7 +197,7 @@ fn told(config: &str, hours: (u64, u64), fault: impl Fn(&mut Machine, u64)) -> V
     told
 }
 
-/// The same for a fault of ten minutes.
+/// Simulates 12:00 to 13:00 with a ten-minute `fault` at 12:30, and returns the notifications.
 fn told_of(fault: impl Fn(&mut Machine, u64)) -> Vec<String> {
     told("{}", (12, 13), |machine, since| {
         if since < 10 * MINUTE {
@@ -249,7 +256,7 @@ fn a_crash_loop_is_over_when_lithos_says_so() {
 
 #[test]
 fn disks_fill_up_and_fail() {
-    // At last it swings around the second limit.
+    // In the last minutes, free space flaps around the critical threshold.
     let fills = told_of(|machine, since| {
         machine.disks[0] = disk(
             "/",

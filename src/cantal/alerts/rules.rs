@@ -1,4 +1,4 @@
-//! The rules of `alerts.yaml`, held against the history.
+//! Evaluates the rules in `alerts.yaml` against the metric history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,25 +11,27 @@ use crate::cantal::query::{described, Number};
 use crate::cluster::Now;
 use crate::config::suggest::closest;
 
-/// Passes over which changes are taken.
+/// Number of recent scans over which the rate of a counter is computed.
 const SAMPLES: usize = 6;
-/// Older values belong to something that is gone, passes.
+/// A series whose latest sample is more than this many scans old is considered gone.
 const FRESH: u64 = 5;
-/// A number has to be right for as long as it had to be wrong, but no longer than this, milliseconds.
+/// Upper limit on the time for which a value must be healthy before its alert is resolved. Below this limit,
+/// the rule's `after` duration is used.
 const CALM: u64 = 300_000;
 
-/// Series are missing for at least so long before it is an alert: the agent takes some scans to find all, milliseconds.
+/// Minimum time for which a series must be missing before an alert fires. The agent needs several scans to
+/// discover all series.
 const FINDING: u64 = 20_000;
 
-/// A rule that cannot become an alert as things are.
+/// An alert rule that matches no series in the history.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Unmatched {
     pub rule: String,
-    /// Why not.
+    /// An explanation of why no series matches.
     pub text: String,
 }
 
-/// What is wrong by the rules.
+/// Evaluates `rules` against the latest values in `history`.
 pub fn find(rules: &BTreeMap<String, Rule>, history: &History, now: Now) -> Findings {
     let mut found = Findings::default();
     let mut missing: BTreeMap<_, _> = rules.iter().filter(|(_, rule)| rule.missing).collect();
@@ -65,7 +67,7 @@ pub fn find(rules: &BTreeMap<String, Rule>, history: &History, now: Now) -> Find
     found
 }
 
-/// `group=web metric=queue`
+/// Formats the labels of `key`, for example `group=web metric=queue`.
 pub fn names(key: &Key) -> String {
     let names: Vec<_> = key
         .pairs()
@@ -74,13 +76,14 @@ pub fn names(key: &Key) -> String {
     names.join(" ")
 }
 
-/// Whose number it is, whatever the process is called; `None`: it is none that a program publishes.
+/// Returns `key` without its `pid` label, which identifies an application metric across restarts. Returns
+/// `None` if no application publishes the series.
 fn program(key: &Key) -> Option<Key> {
     let is_published = key.get("pid").is_some() && (key.get("group").or(key.get("state"))).is_some();
     is_published.then(|| Key::new(&key.pairs().filter(|pair| pair.0 != "pid").collect::<Vec<_>>()))
 }
 
-/// Rules for which the last hour has no series.
+/// Returns the rules that match no series from the last hour.
 pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmatched> {
     if rules.is_empty() {
         return Vec::new();
@@ -128,7 +131,8 @@ pub fn unmatched(rules: &BTreeMap<String, Rule>, history: &History) -> Vec<Unmat
 }
 
 impl Rule {
-    /// The alert about having no series. It ends with the first one: a job may be there for some seconds a day.
+    /// Creates the alert for a rule that matches no series. The alert is resolved as soon as a series
+    /// appears, because a job may run for only a few seconds a day.
     fn misses(&self, name: &str) -> Alert {
         let with = self.with.iter().map(|(name, value)| (&**name, &**value));
         let key = Key::new(&with.chain([("metric", &*self.metric)]).collect::<Vec<_>>());
@@ -148,7 +152,7 @@ impl Rule {
         self.above.is_some_and(|most| value > most.0) || self.below.is_some_and(|least| value < least.0)
     }
 
-    /// `None`: it is not known yet.
+    /// Returns the value to compare with the thresholds, or `None` if it cannot be computed yet.
     fn value(&self, view: &View<'_>, history: &History, now: Now) -> Option<f64> {
         let value = current(view, history, now)?;
         let Some(of) = &self.of else { return Some(value) };
@@ -162,7 +166,7 @@ impl Rule {
     }
 }
 
-/// A quantity as it is, or the growth of a count a second.
+/// Returns the latest value of a gauge, or the rate per second of a counter.
 fn current(view: &View<'_>, history: &History, now: Now) -> Option<f64> {
     let number = |bits| Number::new(view.kind(), bits);
     let newest = number(view.last().0);

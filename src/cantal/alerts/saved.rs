@@ -1,4 +1,5 @@
-//! The alerts that are on, as JSON for the next start: it does not tell them again, and does tell their end.
+//! Saves firing alerts as JSON. After a restart, the agent does not notify about them again, but still
+//! reports when they are resolved.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use super::{Alert, Alerts};
 use crate::cantal::history::Key;
 use crate::cluster::Now;
 
-/// A new agent takes some scans to find what is wrong; until then nothing has ended, milliseconds.
+/// Time after a restart during which restored alerts are not resolved. The agent needs several scans to
+/// detect the problems again.
 const FINDING: u64 = 30_000;
 
 type Names = BTreeMap<String, String>;
@@ -20,16 +22,16 @@ struct Saved {
     rule: String,
     key: Names,
     severity: Severity,
-    /// JSON has no infinity.
+    /// `None` stands for infinity, which JSON cannot represent.
     value: Option<f64>,
     text: String,
     is_built_in: bool,
     is_missing: bool,
-    /// Milliseconds since the epoch.
+    /// Start time of the alert, in milliseconds since the Unix epoch.
     since: u64,
     calm: u64,
     program: Option<Names>,
-    /// Only of another machine: whether this one has told of it.
+    /// For an unreachable-node alert, true if this node sent the notification. `None` for all other alerts.
     is_told: Option<bool>,
 }
 
@@ -45,7 +47,7 @@ fn key(names: &Names) -> Key {
 }
 
 impl Alerts {
-    /// For [`Alerts::restore`].
+    /// Serializes the firing alerts as JSON for `restore`.
     pub fn saved(&self, now: Now) -> Vec<u8> {
         let own = self
             .own()
@@ -71,12 +73,12 @@ impl Alerts {
         serde_json::to_vec(&own.chain(machines).map(one).collect::<Vec<_>>()).unwrap_or_default()
     }
 
-    /// Grows whenever there is something else to save.
+    /// Returns a counter that increases whenever the alerts need to be saved again.
     pub fn changes(&self) -> u64 {
         self.changes + self.machines.changes
     }
 
-    /// Before the first look. What cannot be read is no alert.
+    /// Restores saved alerts. Call this before the first evaluation. Invalid JSON is ignored.
     pub fn restore(&mut self, text: &[u8], now: Now) {
         for saved in serde_json::from_slice::<Vec<Saved>>(text).unwrap_or_default() {
             let (age, value) = (

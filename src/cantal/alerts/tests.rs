@@ -1,4 +1,4 @@
-//! Rules against a history that is made up.
+//! Tests alert rules against synthetic metric histories.
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
@@ -42,7 +42,7 @@ fn alerts_begin_after_their_time_and_end() {
             steady: pass * 2000,
         };
         history.begin(now.steady);
-        // Two disks; only one becomes full, for a minute and a half.
+        // Only one of the two disks fills up, for 90 seconds.
         for (place, free) in [
             ("/", 500),
             ("/srv", if (20..65).contains(&pass) { 50 } else { 500 }),
@@ -56,7 +56,7 @@ fn alerts_begin_after_their_time_and_end() {
             record("filesystem.available", free);
             record("filesystem.size", 1000);
         }
-        // Three a second, of another group as many.
+        // Both groups report three errors per second, but the rule selects only `web`.
         for group in ["web", "mail"] {
             history.record(
                 &[("group", group), ("metric", "errors"), ("pid", "7")],
@@ -96,7 +96,7 @@ fn a_program_that_has_crashed_is_not_well() {
             steady: pass * 2000,
         };
         history.begin(now.steady);
-        // The first process ends while it is wrong; another one takes its place later, and is well.
+        // The first process exits while its alert is firing. A healthy process replaces it later.
         let number = match pass {
             0..20 => Some(("7", 500)),
             40.. => Some(("8", 5)),
@@ -199,7 +199,7 @@ fn what_is_missing_is_an_alert_where_a_rule_says_so() {
     for pass in 0..60u64 {
         let steady = pass * 2000;
         history.begin(steady);
-        // It is found late, as at each start of the agent.
+        // The series appears only after a few scans, as it does after every agent start.
         if (3..20).contains(&pass) || pass >= 50 {
             let key = [("cgroup", "system.radio"), ("metric", "cgroup.pids.current")];
             history.record(&key, Value::Integer(1));
@@ -233,7 +233,8 @@ fn a_file_that_cannot_be_used_is_an_alert_until_it_can() {
 #[test]
 fn after_a_restart_an_alert_is_not_told_again_and_its_end_is() {
     let rules = "rules: {hot: {metric: heat, above: 90}}";
-    // What an agent tells in a minute, and leaves for the next one. It finds the number at its third scan.
+    // Runs an agent for one minute and returns its events and saved alerts. The metric first appears in the
+    // third scan.
     let life = |saved: &[u8], heat| {
         let ((mut alerts, _), mut history, mut said) = (alerts(rules), History::new(LIMITS), Vec::new());
         let now = |steady| Now {

@@ -1,4 +1,5 @@
-//! Where numbers are sent to: the files `*.carbon.yaml` of the configuration directory, a destination each.
+//! Loads the carbon destinations. Each `*.carbon.yaml` file in the configuration directory defines one
+//! destination.
 
 use std::path::{Path, PathBuf};
 
@@ -36,7 +37,7 @@ keys! {
 }
 
 impl Config {
-    /// Whether a name is to be sent.
+    /// Returns true if the metric `name` matches one of the `only` patterns, or if there are no patterns.
     pub fn wants(&self, name: &str) -> bool {
         let fits = |pattern: &String| {
             let Some((pattern, end)) = pattern.rsplit_once('*') else {
@@ -50,7 +51,7 @@ impl Config {
         self.only.is_empty() || self.only.iter().any(fits)
     }
 
-    /// Where it listens.
+    /// Returns the configured port, or the default port of the protocol.
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(match self.protocol {
             Protocol::plaintext => 2003,
@@ -59,11 +60,11 @@ impl Config {
     }
 }
 
-/// A file, and the destination that it means or what is wrong with it.
+/// The path of a carbon configuration file, with its parsed settings or an error message.
 pub type Entry = (PathBuf, Result<Config, String>);
 
-/// All files of destinations, by their names. Without the directory there are none. Errors: it cannot be
-/// read.
+/// Loads all carbon configuration files in `dir`, sorted by name. Returns an empty list if the directory does
+/// not exist, and fails if it cannot be read.
 pub fn load(folder: &Path) -> Result<Vec<Entry>, String> {
     let entries = match std::fs::read_dir(folder) {
         Ok(entries) => entries,

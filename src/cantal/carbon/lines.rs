@@ -1,12 +1,12 @@
-//! What carbon is told of one interval: names and values, made from the history, so that any interval of the
-//! last hour can be told again.
+//! Computes the carbon data points (name and value) of one export interval. The points are derived from the
+//! history, so any interval of the last hour can be sent again.
 //!
 //! | name, after `cantal.CLUSTER.HOST.` | value |
 //! |---|---|
-//! | `machine.METRIC[.DEVICE]` | as measured; what is counted, a second |
-//! | `cgroups.GROUP.{vsize,rss,swap,num_processes,num_threads}` | sums over the processes that are alive |
-//! | `cgroups.GROUP.{user_cpu_percent,system_cpu_percent,read_bps,write_bps}` | a second; a processor has a hundred percent |
-//! | `cgroups.GROUP.{groups,states}.NAME.METRIC`, `apps.APP.…` | sums of what programs publish |
+//! | `machine.METRIC[.DEVICE]` | the measured value, or the rate per second for a counter |
+//! | `cgroups.GROUP.{vsize,rss,swap,num_processes,num_threads}` | sum over the running processes |
+//! | `cgroups.GROUP.{user_cpu_percent,system_cpu_percent,read_bps,write_bps}` | rate per second; one CPU is 100 percent |
+//! | `cgroups.GROUP.{groups,states}.NAME.METRIC`, `apps.APP.…` | sum of the metrics that applications publish |
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::cantal::history::{History, Key, Kind, View};
 use crate::cantal::query::Number;
 use crate::metrics::meta::{BOUND, SUM};
 
-/// What each process adds to its group: the metric, its name for carbon.
+/// The process metrics that are summed per cgroup, as pairs of cantal name and carbon name.
 const PROCESSES: [(&str, &str); 8] = [
     ("vsize", "vsize"),
     ("rss", "rss"),
@@ -27,7 +27,8 @@ const PROCESSES: [(&str, &str); 8] = [
     ("write_bytes", "write_bps"),
 ];
 
-/// What tells numbers of the machine apart. Those of single processors are added up.
+/// Labels whose values are appended to the carbon name of a node metric. The CPU number is not among them, so
+/// per-CPU series are summed.
 const PARTS: [&str; 10] = [
     "device",
     "interface",
@@ -41,18 +42,19 @@ const PARTS: [&str; 10] = [
     "queue",
 ];
 
-/// Two passes of the history, counted from the newest, and the time between them.
+/// The range of scans that covers one export interval. Scans are indexed backwards from the latest, which is
+/// 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
-    /// The pass that is told.
+    /// Index of the scan whose values are exported.
     pub newest: usize,
-    /// The one before the interval.
+    /// Index of the earlier scan that is the baseline for counter rates.
     pub oldest: usize,
-    /// Milliseconds.
+    /// Time between the two scans.
     pub ms: u64,
 }
 
-/// Names and values of an interval.
+/// Returns the metric names and values to export for `window`.
 pub fn points(history: &History, window: Window, config: &Config) -> Vec<(String, f64)> {
     let mut sums: BTreeMap<String, f64> = BTreeMap::new();
     for view in history.series() {
@@ -83,15 +85,15 @@ pub fn points(history: &History, window: Window, config: &Config) -> Vec<(String
         .collect()
 }
 
-/// Where a series goes.
+/// The carbon metric to which a series is added.
 enum Place {
-    /// A number of a process: its group, the name for carbon.
+    /// A process metric that is summed per cgroup. Holds the cgroup name and the carbon metric name.
     Process(String, &'static str),
     Other(String),
 }
 
 impl Place {
-    /// `None`: it is not wanted.
+    /// Maps the series `key` to its carbon metric. Returns `None` if the series is not exported.
     fn of(key: &Key, config: &Config) -> Option<Place> {
         let metric = key.get("metric")?;
         let published = ["state", "group"]
@@ -99,14 +101,14 @@ impl Place {
             .find_map(|kind| Some((kind, key.get(kind)?)));
         let cgroup = key.get("cgroup").map(group);
         if let Some((kind, name)) = published {
-            // Of a histogram the number of values is sent: the sum of its buckets.
+            // For a histogram, export only the number of observations, which is the sum of its buckets.
             if key.get(BOUND) == Some(SUM) {
                 return None;
             }
             let owner = match (cgroup, key.get("appname")) {
                 (Some(cgroup), _) if config.enable_cgroup_stats => format!("cgroups.{cgroup}"),
                 (None, Some(app)) if config.enable_application_metrics => format!("apps.{}", word(app)),
-                // The agent's own numbers.
+                // These are the agent's own metrics.
                 (None, None) if config.enable_application_metrics && name == "cantal" => {
                     let name = if metric.starts_with("num_") {
                         "gossip"
@@ -133,7 +135,7 @@ impl Place {
                 name,
             ));
         }
-        // Names of sensors, disks and interfaces are no numbers.
+        // Skip info metrics, which only carry the names of sensors, disks and interfaces.
         let is_name = matches!(metric, "sensor.chip" | "sensor.label")
             || metric.ends_with(".info")
             || metric.ends_with(".physical");
@@ -142,7 +144,7 @@ impl Place {
         }
         let of = PARTS.iter().filter_map(|name| key.get(name));
         let of = of.chain(key.get("type").filter(|_| metric == "interrupts"));
-        // All of these have the same word for a device.
+        // All tmpfs mounts have the same device name, so append the mount point to distinguish them.
         let of = of.chain(
             key.get("mountpoint")
                 .filter(|_| key.get("fstype") == Some("tmpfs")),
@@ -152,7 +154,7 @@ impl Place {
     }
 }
 
-/// A level as it was in the newest pass; what was counted, a second of the window.
+/// Returns the value of a gauge at the end of `window`, or the rate per second of a counter over `window`.
 fn value(view: &View<'_>, window: Window) -> Option<f64> {
     let samples = view.samples(window.oldest + 1);
     let kind = view.kind();
@@ -173,8 +175,8 @@ fn value(view: &View<'_>, window: Window) -> Option<f64> {
     Some(grown * 1000.0 / window.ms.max(1) as f64)
 }
 
-/// The name of a control group. One-off commands of lithos have their process id in it, and are one group
-/// here.
+/// Converts a cgroup name to a carbon path. The PID is removed from the cgroups of one-off lithos commands,
+/// so that all runs share one name.
 fn group(name: &str) -> String {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let once = name
@@ -183,12 +185,14 @@ fn group(name: &str) -> String {
     path(once.map_or(name, |(rest, _)| rest))
 }
 
-/// A part of a name: no dots, which begin another level, and nothing that means something to carbon.
+/// Converts `text` to a single component of a carbon path by replacing dots and special characters with
+/// underscores.
 pub fn word(text: &str) -> String {
     path(&text.replace('.', "_"))
 }
 
-/// A name with levels.
+/// Replaces special characters in a dot-separated carbon path with underscores. An empty component becomes
+/// `_`.
 fn path(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-:@+=".contains(c);
     let level = |level: &str| -> String {
@@ -263,7 +267,7 @@ mod tests {
         enable_application_metrics: true,
     };
 
-    /// Six passes, 2 s apart.
+    /// Builds a history of six scans, 2 s apart, by calling `record` for each scan.
     fn history(record: impl Fn(&mut History, u64)) -> History {
         let mut history = History::new(LIMITS);
         for pass in 0..6 {
@@ -334,7 +338,7 @@ mod tests {
                         ("appname", "shop"),
                     ]
                 };
-                // It begins again after the fourth pass.
+                // The counter is reset after the fourth scan.
                 history.record(
                     &key("group", "requests"),
                     Value::Counter(if pass < 4 { 1000 + pass * 10 } else { pass }),
@@ -347,7 +351,7 @@ mod tests {
         let expected = [
             "apps.cantal.groups.gossip.num_peers 2",
             "apps.shop.groups.web.load 0.5",
-            // 30 before, then 4, then 1 more, of two processes in ten seconds.
+            // Each of two processes counts 30 + 4 + 1 requests in ten seconds.
             "apps.shop.groups.web.requests 7",
             "apps.shop.states.web.sql.count 0",
         ];

@@ -1,4 +1,4 @@
-//! The connection to one carbon server: found, opened, written to and opened again, without waiting.
+//! A non-blocking connection to one carbon server, with name resolution and automatic reconnection.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -9,46 +9,46 @@ use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 use crate::sys::poller::{Events, Interest, Poller};
 use crate::sys::{connect, names};
 
-/// Pauses before the next attempt: the first, and the longest, milliseconds.
+/// Initial and maximum delay before a reconnection attempt.
 const PAUSE: (u64, u64) = (100, 30_000);
-/// For so long a name may be looked up, a connection be opened, or a server not read, milliseconds.
+/// Timeout for resolving the host name, for connecting, and for a write that makes no progress.
 const PATIENCE: u64 = 30_000;
 
-/// Time between two looks whether the name of an open connection has another address, milliseconds.
+/// Interval at which the host name of an open connection is resolved again to detect an address change.
 const RECHECK: u64 = 60_000;
 
-/// See the module.
+/// A non-blocking TCP connection to a carbon server that reconnects with exponential backoff.
 pub struct Link {
     host: String,
     port: u16,
     poller: Poller,
     token: u64,
     state: State,
-    /// Addresses of its name that have not been tried yet, the next one last.
+    /// Resolved addresses that have not been tried yet. The last element is tried next.
     untried: Vec<IpAddr>,
-    /// What the server has not taken yet.
+    /// Data that has not been written to the socket yet.
     rest: Vec<u8>,
-    /// Pause before the next attempt.
+    /// Delay before the next connection attempt.
     pause: u64,
-    /// `getent` while there is a connection, and when it is run next.
+    /// The `getent` process, if any, that is resolving the host name again for an open connection.
     recheck: Option<Child>,
     next_recheck: u64,
 }
 
-/// Numbers are moments of the steady clock.
+/// The state of a connection to a carbon server. Each variant holds a monotonic time in milliseconds.
 enum State {
-    /// Until then.
+    /// Waiting until the given time before the next connection attempt.
     Pausing(u64),
-    /// `getent` looks the name up, as long as this: it asks whatever the machine is set up for, and may take
-    /// its time.
+    /// Resolving the host name, until the given deadline. The `getent` child process follows the system's
+    /// resolver configuration and may be slow.
     Asking(Child, u64),
     Connecting(TcpStream, u64),
-    /// With the last moment at which the server took something.
+    /// Connected. Holds the time at which a write last made progress.
     Open(TcpStream, u64),
 }
 
 impl Link {
-    /// It begins with the first turn.
+    /// Creates a connection that starts to connect on the first call to `tick`.
     pub fn new(host: &str, port: u16, poller: &Poller, token: u64, now: u64) -> Link {
         Link {
             host: host.to_string(),
@@ -64,17 +64,17 @@ impl Link {
         }
     }
 
-    /// There is a connection.
+    /// Returns true if the connection is established.
     pub fn is_open(&self) -> bool {
         matches!(self.state, State::Open(..))
     }
 
-    /// The server has taken everything so far.
+    /// Returns true if the connection is open and all buffered data has been written.
     pub fn wants_more(&self) -> bool {
         self.is_open() && self.rest.is_empty()
     }
 
-    /// When to call [`Link::turn`] though nothing happened.
+    /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<u64> {
         match self.state {
             State::Pausing(until) | State::Asking(_, until) | State::Connecting(_, until) => Some(until),
@@ -82,17 +82,18 @@ impl Link {
         }
     }
 
-    /// Gives the server text; only when it [wants more](Link::wants_more).
+    /// Starts sending `data`. Call this only if `is_ready_to_write` returns true.
     pub fn write(&mut self, text: Vec<u8>, now: u64) {
         self.rest = text;
         if let State::Open(_, moved) = &mut self.state {
             *moved = now;
         }
-        // An error comes again in the next turn.
+        // A write error recurs in the next tick and is handled there.
         let _ = self.flush(now);
     }
 
-    /// Gets on. Returns why it has to begin anew, if it has to.
+    /// Advances the connection state machine. If the connection failed and must be reopened, returns the
+    /// reason.
     pub fn turn(&mut self, events: &Events, now: u64) -> Option<String> {
         let event = events.iter().find(|event| event.token == self.token);
         let result = match &self.state {
@@ -122,7 +123,10 @@ impl Link {
         Some(why)
     }
 
-    /// Whether the name no longer has the address of the connection: the old server may go on listening. Without an answer it has.
+    /// Returns true if the host name no longer resolves to the connected address.
+    ///
+    /// This check is needed because the old server may keep accepting data. A failed lookup does not count as
+    /// a change.
     fn has_moved(&mut self, now: u64) -> bool {
         let State::Open(stream, _) = &self.state else {
             return false;
@@ -149,7 +153,7 @@ impl Link {
             _ => None,
         };
         for child in asking.into_iter().chain(&mut recheck) {
-            // It may have ended already.
+            // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -173,18 +177,18 @@ impl Link {
 
     fn connect(&mut self, address: IpAddr, now: u64) -> Result<(), String> {
         let stream = connect::begin(SocketAddr::new(address, self.port)).map_err(|e| e.to_string())?;
-        // Otherwise the kernel keeps what a dead machine does not take for a quarter of an hour.
+        // Without this timeout, the kernel retransmits to a dead server for about 15 minutes.
         let _ = setsockopt(&stream, TcpUserTimeout, &(PATIENCE as u32));
         let added = self.poller.add(&stream, self.token, Interest::Write);
         self.state = State::Connecting(stream, now + PATIENCE);
         added.map_err(|e| e.to_string())
     }
 
-    /// `getent` has answered, or the server.
+    /// Handles an I/O event while the host name is being resolved or the connection is being established.
     fn go_on(&mut self, now: u64) -> Result<(), String> {
         match std::mem::replace(&mut self.state, State::Pausing(now)) {
             State::Asking(child, _) => {
-                // It says everything at once, at its end.
+                // `getent` writes all of its output just before it exits, so this wait is short.
                 let output = child.wait_with_output().map_err(|e| e.to_string())?;
                 let text = String::from_utf8_lossy(&output.stdout);
                 self.untried = names::listed(&text).into_iter().rev().collect();
@@ -216,7 +220,7 @@ impl Link {
         }
     }
 
-    /// Carbon never says anything.
+    /// Handles a readable socket. carbon never sends data, so both data and end of file are errors.
     fn heard(&mut self) -> Result<(), String> {
         let State::Open(stream, _) = &mut self.state else {
             return Ok(());

@@ -1,8 +1,8 @@
-//! Sends numbers to carbon, the store of Graphite.
+//! Exports metrics to carbon, the storage backend of Graphite.
 //!
-//! Nothing waits in a queue: the history has the last hour, and each destination only knows which interval
-//! comes next. So whatever a server missed while it was away is sent when it comes back, one interval at a
-//! time, as fast as it reads.
+//! There is no send queue. The history holds the last hour, and each destination only tracks which interval
+//! to send next. After an outage, the missed intervals are sent one at a time, as fast as the server reads
+//! them.
 
 mod config;
 mod lines;
@@ -22,17 +22,17 @@ use super::history::History;
 use crate::cluster::Now;
 use crate::sys::poller::{Events, Poller};
 
-/// What a connection took so shortly before it broke may be lost, milliseconds; carbon takes the same value
-/// twice.
+/// Data written within this time before a connection broke may have been lost, so it is sent again. carbon
+/// tolerates duplicate values.
 const UNSURE: u64 = 40_000;
 
-/// Everywhere that numbers are sent to.
+/// Exports metrics to all configured carbon servers.
 pub struct Carbon {
     destinations: Vec<Destination>,
-    /// Beginning of all names.
+    /// The prefix of all exported metric names.
     prefix: String,
     poller: Poller,
-    /// Of the next destination.
+    /// The poller token that was last assigned to a destination.
     token: u64,
 }
 
@@ -40,16 +40,16 @@ struct Destination {
     file: PathBuf,
     config: Config,
     link: Link,
-    /// The interval that was written last, counted from the epoch.
+    /// Index of the last interval that was written, counted from the Unix epoch.
     written: u64,
-    /// When intervals were written lately, and `written` before that.
+    /// The monotonic time of each recent write, with the value of `last_written` before that write.
     recent: VecDeque<(u64, u64)>,
-    /// There are more intervals to write: the next turn need not wait.
+    /// True if more intervals may be ready to send, so that the next tick should run without delay.
     more: bool,
 }
 
 impl Carbon {
-    /// Sends nothing yet. Tokens of the poller are used from `token` on.
+    /// Creates an exporter with no destinations. Its connections use the poller tokens above `token`.
     pub fn new(cluster: Option<&str>, host: &str, poller: &Poller, token: u64) -> Carbon {
         Carbon {
             destinations: Vec::new(),
@@ -59,8 +59,10 @@ impl Carbon {
         }
     }
 
-    /// Reads the configuration, for the first time or again. Destinations that stay the same keep their
-    /// connections; one whose file is wrong stays as it was. Returns what is wrong, for the log.
+    /// Loads or reloads the destinations from `dir`, and returns warnings for the log.
+    ///
+    /// An unchanged destination keeps its connection. A destination with an invalid file keeps its previous
+    /// settings.
     pub fn load(&mut self, folder: &Path, now: Now) -> Vec<String> {
         let files = match config::load(folder) {
             Ok(files) => files,
@@ -89,7 +91,7 @@ impl Carbon {
         wrong
     }
 
-    /// Begins with the present interval, or goes on where an older one has stopped.
+    /// Creates a destination that starts at the current interval, or resumes where `old` stopped.
     fn destination(
         &mut self,
         file: PathBuf,
@@ -109,7 +111,7 @@ impl Carbon {
         }
     }
 
-    /// When to call [`Carbon::turn`] though nothing happened.
+    /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
     pub fn deadline(&self) -> Option<u64> {
         let deadline = |to: &Destination| match to.more && to.link.wants_more() {
             true => Some(0),
@@ -118,7 +120,7 @@ impl Carbon {
         self.destinations.iter().filter_map(deadline).min()
     }
 
-    /// Gets on as far as possible without waiting. Returns what the log should say.
+    /// Sends as much data as possible without blocking. Returns warnings for the log.
     pub fn turn(&mut self, events: &Events, history: &History, now: Now) -> Vec<String> {
         let prefix = &self.prefix;
         let turns = self
@@ -128,7 +130,7 @@ impl Carbon {
         turns.collect()
     }
 
-    /// For `/status`.
+    /// Returns the state of each destination for the `/status` response.
     pub fn status(&self, now: Now) -> Json {
         let one = |to: &Destination| {
             json!({
@@ -144,7 +146,7 @@ impl Carbon {
 }
 
 impl Destination {
-    /// The last interval that has certainly arrived.
+    /// Returns the index of the last interval that is assumed to have reached the server.
     fn sure(&self) -> u64 {
         self.recent.front().map_or(self.written, |(_, before)| *before)
     }
@@ -170,12 +172,12 @@ impl Destination {
         broken.map(|why| format!("carbon server {}:{}: {why}", self.config.host, self.config.port()))
     }
 
-    /// The first interval after the last one written, if it was measured: its number, its passes, the date in
-    /// seconds.
+    /// Finds the first interval after `last_written` that has samples. Returns its index, its range of scans
+    /// and its Unix time in seconds.
     fn next(&self, history: &History, now: Now) -> Option<(u64, Window, u64)> {
         let interval = self.config.interval * 1000;
         let number = |at| now.past(at) / interval;
-        // The first pass of all has none before it to compare with.
+        // Skip the oldest scan, which has no earlier scan to compute rates from.
         let known = history.times().len();
         let (newest, at) = history
             .times()
@@ -183,7 +185,7 @@ impl Destination {
             .take(known.saturating_sub(1))
             .take_while(|(_, at)| number(*at) > self.written)
             .last()?;
-        // Passes are a few milliseconds late, more or less.
+        // Shorten the interval by 10% to allow for jitter in the scan times.
         let begun = at.saturating_sub_unsigned(interval - interval / 10);
         let older = || history.times().enumerate().skip(newest + 1);
         let (oldest, before) = older().find(|(_, at)| *at <= begun).or_else(|| older().last())?;
@@ -205,13 +207,13 @@ mod tests {
     use std::io::Read;
     use std::net::{TcpListener, TcpStream};
 
-    /// A clock that jumps: the test need not wait.
+    /// A carbon exporter with a simulated clock that can skip ahead, so that tests do not have to sleep.
     struct World {
         carbon: Carbon,
         history: History,
         poller: Poller,
         skipped: u64,
-        /// Series with long names.
+        /// Number of additional series with long names to record in each scan.
         others: usize,
     }
 
@@ -224,7 +226,8 @@ mod tests {
             }
         }
 
-        /// So many passes two seconds apart, and whatever can be sent.
+        /// Simulates `count` scans two seconds apart, and sends the pending data after each scan. Returns the
+        /// warnings.
         fn pass(&mut self, passes: u64) -> Vec<String> {
             let mut said = Vec::new();
             for _ in 0..passes {
@@ -274,7 +277,7 @@ mod tests {
         }
     }
 
-    /// The dates of the lines that have come.
+    /// Returns the timestamps of the plaintext lines received so far on `stream`.
     fn dates(stream: &mut TcpStream) -> Vec<u64> {
         stream.set_nonblocking(true).unwrap();
         let mut text = Vec::new();
@@ -297,9 +300,9 @@ mod tests {
         world.pass(11);
         let (mut server, _) = listener.accept().unwrap();
         let first = dates(&mut server);
-        // Twenty-two seconds, beginning anywhere in an interval.
+        // 22 seconds cover two or three intervals, depending on their alignment.
         assert!((2..=3).contains(&first.len()), "{first:?}");
-        // It dies, and stays away for five minutes.
+        // The server goes down for five minutes.
         drop((server, listener));
         let said = world.pass(150);
         assert!(
@@ -327,7 +330,7 @@ mod tests {
     fn a_server_that_does_not_read_is_left_and_takes_no_memory() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut world = world(listener.local_addr().unwrap().port());
-        // A megabyte and a half an interval; the kernel takes some of them.
+        // This produces 1.5 MB per interval. The kernel's socket buffers absorb the first few intervals.
         world.others = 10_000;
         let said = world.pass(100);
         assert!(
@@ -357,7 +360,7 @@ mod tests {
             wrong[0]
         );
         assert!(wrong[1].contains("c.carbon.yaml:1") && wrong[1].contains("no metrics are sent"));
-        // The second one goes on where it was.
+        // The reconfigured destination resumes at the same point in time.
         let all: Vec<_> = carbon
             .destinations
             .iter()

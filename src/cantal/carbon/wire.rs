@@ -1,13 +1,14 @@
-//! How carbon is told of points: text or pickles.
+//! Encodes data points in carbon's plaintext and pickle protocols.
 
 use std::fmt::Write;
 
 use super::config::Protocol;
 
-/// Points in a pickle. Carbon takes a megabyte at a time.
+/// Maximum number of points per pickle. carbon limits each message to 1 MB.
 const BATCH: usize = 500;
 
-/// Names, which follow `prefix` and a dot, with their values at a date in seconds.
+/// Encodes `points` in `protocol`. Each name is prefixed with `prefix` and a dot. `timestamp` is Unix time in
+/// seconds.
 pub fn bytes(points: &[(String, f64)], prefix: &str, date: u64, protocol: Protocol) -> Vec<u8> {
     match protocol {
         Protocol::plaintext => plaintext(points, prefix, date).into_bytes(),
@@ -19,7 +20,7 @@ pub fn bytes(points: &[(String, f64)], prefix: &str, date: u64, protocol: Protoc
     }
 }
 
-/// `NAME VALUE SECONDS`, a line each.
+/// Encodes each point as a `NAME VALUE SECONDS` line.
 fn plaintext(points: &[(String, f64)], prefix: &str, date: u64) -> String {
     let mut text = String::new();
     for (name, value) in points {
@@ -28,8 +29,8 @@ fn plaintext(points: &[(String, f64)], prefix: &str, date: u64) -> String {
     text
 }
 
-/// `[(NAME, (SECONDS, VALUE)), …]` as a pickle of version 2, which every Python reads. The letters are its
-/// operations (see the module pickletools).
+/// Encodes `[(NAME, (SECONDS, VALUE)), …]` with pickle protocol 2, which every Python version can read. See
+/// Python's `pickletools` module for the opcodes.
 fn pickle(points: &[(String, f64)], prefix: &str, date: u64) -> Vec<u8> {
     let mut bytes = b"\x80\x02](".to_vec();
     for (name, value) in points {
@@ -41,7 +42,7 @@ fn pickle(points: &[(String, f64)], prefix: &str, date: u64) -> Vec<u8> {
         bytes.extend(date.to_le_bytes());
         bytes.push(b'G');
         bytes.extend(value.to_be_bytes());
-        // Two pairs, one in the other.
+        // Two `TUPLE2` opcodes build the nested pairs.
         bytes.extend(b"\x86\x86");
     }
     bytes.extend(b"e.");
@@ -52,7 +53,7 @@ fn pickle(points: &[(String, f64)], prefix: &str, date: u64) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// As Python's `pickle.loads` reads it: tried once, written down here.
+    /// The expected bytes were verified once with Python's `pickle.loads`.
     #[test]
     fn a_pickle_has_pairs_in_a_list() {
         let points = [("load".to_string(), 0.5)];

@@ -1,7 +1,8 @@
 //! Decides at which addresses this node communicates with its peers.
 //!
-//! verwalter uses the address that gossip has chosen, so the policy also covers elections, schedules and images. None of this traffic
-//! is encrypted, and an outage of a private link must not move it to the internet.
+//! verwalter uses the address that gossip has chosen, so the policy also covers elections, schedules and
+//! images. None of this traffic is encrypted, and an outage of a private link must not move it to the
+//! internet.
 //!
 //! With `--network`, only addresses in those subnets are used. Without it, a peer that has responded at a private address is pinned:
 //! its public addresses are no longer probed or accepted. Pins are per peer because a cluster that spans sites uses private addresses
@@ -42,7 +43,7 @@ impl AddressPolicy {
         }
     }
 
-    /// Explains why [`AddressPolicy::allows`] has rejected an address.
+    /// Returns the reason for which `allows` rejects addresses, for use in messages.
     pub fn rejection_reason(&self) -> String {
         match self.networks.is_empty() {
             true => "this node has reached that peer at a private address, and does not fall back to a public one unless --network includes it".into(),

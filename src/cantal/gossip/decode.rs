@@ -1,5 +1,5 @@
-//! Reading packets, which may come from any sender: any order of names, unknown ones skipped, every list and
-//! text within limits.
+//! Decodes gossip packets from untrusted senders. Map keys may come in any order, unknown keys are skipped,
+//! and the length of every list and string is limited.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::cluster::MachineId;
 type Error = minicbor::decode::Error;
 
 impl Packet {
-    /// Reads a packet. Errors say what is wrong with it.
+    /// Decodes a packet. The error describes why the packet is malformed.
     pub fn decode(bytes: &[u8]) -> Result<Packet, String> {
         let mut d = Decoder::new(bytes);
         let packet = decode_packet(&mut d).map_err(|e| e.to_string())?;
@@ -22,8 +22,8 @@ impl Packet {
         }
     }
 
-    /// For fuzzing: whatever is understood comes back when it is written and read again, but for friends
-    /// without room.
+    /// Checks that a decodable packet survives an encode and decode round trip, except for shared peers that
+    /// do not fit. Used for fuzzing.
     #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn check(bytes: &[u8]) {
@@ -145,7 +145,7 @@ fn decode_report(d: &mut Decoder<'_>) -> Result<Report, Error> {
     })
 }
 
-/// Hexadecimal digits, or the bytes themselves.
+/// Decodes a machine ID from either a hexadecimal string or a byte string.
 fn decode_id(d: &mut Decoder<'_>) -> Result<MachineId, Error> {
     skip_tags(d)?;
     if d.datatype()? == Type::Bytes {
@@ -155,7 +155,7 @@ fn decode_id(d: &mut Decoder<'_>) -> Result<MachineId, Error> {
     text(d, 64)?.parse().map_err(Error::message)
 }
 
-/// What is not an address is left out.
+/// Decodes a list of socket addresses, skipping strings that are not valid addresses.
 fn decode_addresses(d: &mut Decoder<'_>) -> Result<Vec<SocketAddr>, Error> {
     let texts = list(d, MAX_FRIENDS, |d| text(d, MAX_NAME))?;
     let addresses = texts.iter().filter_map(|text| text.parse().ok());
@@ -188,7 +188,7 @@ fn optional<T>(
     }
 }
 
-/// A text in one piece or several, of at most so many bytes.
+/// Decodes a definite-length or chunked string of at most `max_len` bytes.
 fn text(d: &mut Decoder<'_>, most: usize) -> Result<String, Error> {
     skip_tags(d)?;
     let mut whole = String::new();
@@ -201,7 +201,7 @@ fn text(d: &mut Decoder<'_>, most: usize) -> Result<String, Error> {
     Ok(whole)
 }
 
-/// `[time, value]`.
+/// Decodes a `[time, value]` pair.
 fn pair<T>(
     d: &mut Decoder<'_>,
     value: impl FnOnce(&mut Decoder<'_>) -> Result<T, Error>,
@@ -216,7 +216,7 @@ fn pair<T>(
     }
 }
 
-/// The first elements of a list; what is beyond the limit is skipped.
+/// Decodes the first `max_len` elements of an array and skips the rest.
 fn list<T>(
     d: &mut Decoder<'_>,
     most: usize,
@@ -247,7 +247,8 @@ fn each_member(
     Ok(())
 }
 
-/// Whether another element follows, of so many or until a break.
+/// Returns true if an array or map has another element. `remaining` counts down the elements, and is `None`
+/// for an indefinite length.
 fn more(d: &mut Decoder<'_>, left: &mut Option<u64>) -> Result<bool, Error> {
     match left {
         Some(0) => Ok(false),

@@ -1,4 +1,4 @@
-//! Machines that leave the cluster, and those that an operator removes from it.
+//! Handles nodes that leave the cluster and nodes that an operator removes.
 
 use std::net::SocketAddr;
 
@@ -8,11 +8,11 @@ use super::Gossip;
 use crate::cli::units;
 use crate::cluster::{MachineId, Now};
 
-/// Most removed machines that a packet tells of.
+/// Maximum number of removed peers that one packet announces.
 const MOST: usize = 10;
 
 impl Gossip {
-    /// Tells all machines that are alive that this one leaves. A packet may be lost: call it twice.
+    /// Announces this node's departure to all live peers. Call this twice, because a packet may be lost.
     pub fn leave(&mut self, now: Now) {
         let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
         let all: Vec<SocketAddr> = alive.filter_map(|(_, peer)| peer.primary).collect();
@@ -22,8 +22,10 @@ impl Gossip {
         }
     }
 
-    /// Forgets a machine, named by its name, identity or address, until it speaks itself; the others are told
-    /// to do the same. Returns its name. Errors are for the user.
+    /// Removes the peer with the name, machine ID or address `host`, and asks the other nodes to do the same.
+    /// The peer stays removed until it sends a packet itself.
+    ///
+    /// Returns the peer's name. The error is a message for the user.
     pub fn remove_host(&mut self, host: &str, now: Now) -> Result<String, String> {
         let address = host.parse::<SocketAddr>().ok();
         let is_it = |id: &MachineId, peer: &Peer| {
@@ -31,7 +33,8 @@ impl Gossip {
             names.contains(&host) || address.is_some_and(|address| peer.addresses.contains(&address))
         };
         let mut found: Vec<_> = self.peers.iter().filter(|(id, peer)| is_it(id, peer)).collect();
-        // A machine that was installed anew has the name and the address of its former self.
+        // A reinstalled node has the same name and address as its old entry, so prefer entries that are not
+        // alive.
         if found.iter().any(|(_, peer)| !peer.is_alive(now.steady)) {
             found.retain(|(_, peer)| !peer.is_alive(now.steady));
         }
@@ -64,7 +67,8 @@ impl Gossip {
         }
     }
 
-    /// Removes a peer that is down, along with its pin: the peer may join again from another site.
+    /// Removes a peer that is down and clears its private-address pin, because the peer may rejoin from
+    /// another site.
     pub(super) fn remove_peer(&mut self, id: &MachineId, now: Now) {
         self.peers.remove(id, now.steady);
         if self.peers.get_mut(id).is_none() {
@@ -72,7 +76,8 @@ impl Gossip {
         }
     }
 
-    /// Each machine that is alive is asked or answered more than once meanwhile.
+    /// Returns the recently removed peers to announce in a packet. A removal is announced long enough for
+    /// every live peer to receive more than one packet.
     pub(super) fn removed_lately(&mut self, now: Now) -> Vec<MachineId> {
         let peers = &mut self.peers;
         self.removed

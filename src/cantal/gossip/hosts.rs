@@ -1,30 +1,31 @@
-//! Addresses that a request has added, until a packet comes from them or they have been asked often enough.
+//! Tracks seed addresses and manually added addresses. Each is pinged until a packet arrives from it or its
+//! attempts run out.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Most addresses at a time.
 const MAX_HOSTS: usize = 1000;
-/// Questions to an address before it is given up.
+/// Number of unanswered pings after which a non-persistent address is dropped.
 const ATTEMPTS: u32 = 8;
-/// Longest time between two questions to one that is not given up, milliseconds.
+/// Maximum delay between two pings to a persistent address.
 const LONGEST: u64 = 30_000;
 
-/// What became of adding an address.
+/// The retry state of an address that has not responded yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Host {
     attempts: u32,
     next: u64,
-    /// It is never given up.
+    /// True if the address is retried indefinitely.
     lasts: bool,
 }
 
-/// The addresses.
+/// The addresses that were added as possible peers and have not responded yet.
 #[derive(Debug, Default)]
 pub struct Hosts(BTreeMap<SocketAddr, Host>);
 
 impl Hosts {
-    /// Adds one, or begins anew with it. `lasts`: it is asked until it answers. False: there are too many.
+    /// Adds `address` or resets its retry state. A persistent address is pinged until it responds. Returns
+    /// false if there are too many pending addresses.
     pub fn add(&mut self, address: SocketAddr, lasts: bool, now: u64) -> bool {
         let has_room = self.0.len() < MAX_HOSTS || self.0.contains_key(&address);
         if has_room {
@@ -40,17 +41,18 @@ impl Hosts {
         has_room
     }
 
-    /// Forgets an address: a packet came from it, or it is no longer wanted. False: it was not there.
+    /// Stops pinging `address`. Returns false if the address was not pending.
     pub fn remove(&mut self, address: &SocketAddr) -> bool {
         self.0.remove(address).is_some()
     }
 
-    /// Addresses with the number of questions to each so far.
+    /// Iterates over the addresses, each with the number of pings sent to it so far.
     pub fn iter(&self) -> impl Iterator<Item = (SocketAddr, u32)> + '_ {
         self.0.iter().map(|(address, host)| (*address, host.attempts))
     }
 
-    /// Addresses to be asked now, each time after twice as long, and those that are given up.
+    /// Returns the addresses to ping now and the addresses that have run out of attempts. The delay doubles
+    /// after each ping.
     pub fn due(&mut self, now: u64) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
         let (mut ask, mut given_up) = (Vec::new(), Vec::new());
         self.0.retain(|address, host| {

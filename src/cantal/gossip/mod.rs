@@ -1,18 +1,19 @@
-//! Finding the machines of a cluster and seeing which are alive, as a state machine: packets and the time go
-//! in, packets to send and remarks for the log come out ([`Gossip::take`]). Nothing here waits, sends or
-//! reads a clock.
+//! Peer discovery and failure detection by gossip.
 //!
-//! | event | what follows |
+//! The protocol is a state machine that does no I/O and reads no clock. Its inputs are packets and the
+//! current time. Its outputs are packets to send and warnings to log (see `GossipProtocol::take_output`).
+//!
+//! | event | effect |
 //! |---|---|
-//! | a question | an answer; the sender is known at once |
-//! | an answer to ours | the sender is *confirmed* at that address, the time to it and back is known |
-//! | news about a third machine | it is asked at the next tick |
-//! | a machine says that it leaves | it is no longer alive, but not silent either, and is soon asked only rarely |
-//! | a second has passed | machines that were asked 8 s ago are asked again; silent ones every 2 s, then ever more rarely |
+//! | a ping arrives | a pong is sent, and the sender becomes a known peer |
+//! | a pong for our ping arrives | the sender is *confirmed* at that address, and the round-trip time is recorded |
+//! | a packet mentions an unknown node | that node is pinged on the next tick |
+//! | a node announces its departure | the node counts as neither alive nor unreachable, and pings to it back off |
+//! | a tick, once a second | peers last pinged 8 s ago are pinged again; unresponsive peers are pinged every 2 s, with backoff |
 //!
-//! A machine that has not answered a question of ours gets no list of others: a forged sender receives no
-//! more than was sent. Clocks of other machines are compared only with themselves: a report is so old as its
-//! teller says it was when telling.
+//! Only confirmed peers receive the peer list, so a spoofed source address cannot be used for traffic
+//! amplification. A peer's timestamps are compared only with that peer's own clock: the age of a relayed
+//! report is its age when the packet was sent.
 
 mod address_policy;
 mod decode;
@@ -43,25 +44,24 @@ use crate::cluster::subnet::{is_public, Subnet};
 use crate::cluster::Now;
 use crate::cluster::{MachineId, Random};
 
-/// Most answers between two rounds.
+/// Maximum number of pongs to send between two ticks.
 const ANSWERS: u32 = 2000;
-/// Most friends that a packet tells of.
+/// Maximum number of other peers that an outgoing packet describes.
 const FRIENDS: usize = 10;
-/// A machine without a report for this long counts as stale.
+/// A peer counts as stale if no node has had a report from it for this long.
 const STALE: u64 = 600_000;
 
-/// What this machine tells about itself.
+/// The identity and addresses that this node announces to its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Of the machine.
     pub id: MachineId,
-    /// Packets of other clusters are ignored.
+    /// The cluster name. Packets from other clusters are ignored.
     pub cluster: String,
-    /// Name of the kernel.
+    /// The node's host name according to the kernel.
     pub host: String,
-    /// Name by which browsers reach it.
+    /// The name under which browsers reach the node.
     pub name: String,
-    /// Where it can be reached.
+    /// The addresses at which the node accepts gossip packets.
     pub addresses: Vec<SocketAddr>,
 }
 
@@ -75,19 +75,19 @@ pub struct SavedPeers {
     pub pinned_to_private: BTreeSet<MachineId>,
 }
 
-/// A packet to send.
+/// An encoded gossip packet and its destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Datagram {
-    /// Where to.
+    /// The destination address.
     pub to: SocketAddr,
-    /// At most 1400 bytes.
+    /// The encoded packet, at most 1400 bytes long.
     pub bytes: Vec<u8>,
 }
 
-/// What an operator may want to know: the subject, of which one remark in a while is enough, and a sentence.
+/// A log message from the gossip protocol, as `(subject, text)`. Messages are rate-limited per subject.
 pub type Remark = (&'static str, String);
 
-/// All that is known.
+/// The state of the gossip protocol on one node, including its peer table and outgoing packets.
 #[derive(Debug)]
 pub struct Gossip {
     me: Identity,
@@ -98,14 +98,16 @@ pub struct Gossip {
     next_tick: u64,
     ticks: u64,
     answers: u32,
-    /// Machines that were removed here, and until when the others are told.
+    /// Peers that were removed on this node, each with the monotonic time until which the removal is
+    /// announced.
     removed: Vec<(MachineId, u64)>,
     out: Vec<Datagram>,
     log: Vec<Remark>,
 }
 
 impl Gossip {
-    /// Knows no other machine yet. `seed` chooses the machines that packets tell of.
+    /// Creates the protocol state with no known peers. `seed` determines which peers are shared in each
+    /// packet.
     pub fn new(me: Identity, seed: u64, now: Now) -> Gossip {
         Gossip {
             me,
@@ -122,14 +124,14 @@ impl Gossip {
         }
     }
 
-    /// Restricts all gossip to `networks`. An empty list does not restrict it.
+    /// Restricts all gossip to `networks`. An empty list means no restriction.
     pub fn with_networks(mut self, networks: Vec<Subnet>) -> Gossip {
         self.policy.networks = networks;
         self.me.addresses.retain(|own| self.policy.is_in_networks(own));
         self
     }
 
-    /// The subnets given with `--network`.
+    /// Returns the subnets given with `--network`.
     pub fn networks(&self) -> &[Subnet] {
         &self.policy.networks
     }
@@ -150,35 +152,38 @@ impl Gossip {
         }
     }
 
-    /// What there is to send and to say since the last time.
+    /// Removes and returns the queued outgoing packets and warnings.
     pub fn take(&mut self) -> (Vec<Datagram>, Vec<Remark>) {
         (std::mem::take(&mut self.out), std::mem::take(&mut self.log))
     }
 
-    /// Has something said with the next remarks.
+    /// Queues a warning for the log.
     pub fn remark(&mut self, subject: &'static str, text: String) {
         self.log.push((subject, text));
     }
 
-    /// Where the others are that have answered.
+    /// Returns the primary addresses of the peers that have ever responded to a ping.
     fn addresses(&self) -> Vec<SocketAddr> {
         let known = self.peers.iter().filter(|(_, peer)| peer.has_answered());
         known.filter_map(|(_, peer)| peer.primary).collect()
     }
 
-    /// Names of the machines of which something has become since the last time.
+    /// Returns the name and new status of each peer whose status has changed since the last call.
     pub fn changes(&mut self, now: Now) -> Vec<(String, Change)> {
         self.peers.changes(now.steady)
     }
 
-    /// Whether this machine tells what all see: of those that live the one with the smallest identity does.
+    /// Returns true if this node is responsible for cluster-wide notifications. The live node with the
+    /// smallest machine ID has this role.
     pub fn speaks_for_all(&self, now: Now) -> bool {
         let mut others = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
         others.all(|(id, _)| self.me.id < *id)
     }
 
-    /// How far this clock is ahead of those of more than half of the other machines, milliseconds; less than 0: behind. `None`: there
-    /// is no other.
+    /// Returns the offset of this node's clock from the majority of live peers, in milliseconds. A positive
+    /// offset means that this node is ahead.
+    ///
+    /// Returns `None` if no live peer has reported its time.
     pub fn clock_error(&self, now: Now) -> Option<i64> {
         let alive = self.peers.iter().filter(|(_, peer)| peer.is_alive(now.steady));
         let mut ahead: Vec<i64> = alive.filter_map(|(_, peer)| peer.ahead).collect();
@@ -187,23 +192,24 @@ impl Gossip {
         Some(0.clamp(middle[0]?, middle[1]?).saturating_neg())
     }
 
-    /// When [`tick`](Gossip::tick) has something to do, by the steady clock.
+    /// Returns the monotonic time at which `tick` must be called next.
     pub fn deadline(&self) -> u64 {
         self.next_tick
     }
 
-    /// Who this machine is.
+    /// Returns the identity that this node announces.
     pub fn me(&self) -> &Identity {
         &self.me
     }
 
-    /// The machine has other addresses now.
+    /// Replaces the addresses that this node announces, omitting any outside the configured subnets.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
         self.me.addresses = addresses;
         self.me.addresses.retain(|own| self.policy.is_in_networks(own));
     }
 
-    /// How many machines are known, and how many of them have had no report from any machine for ten minutes.
+    /// Returns the number of known peers and the number of stale peers. A peer is stale if no node has had a
+    /// report from it for ten minutes.
     pub fn count(&self, now: Now) -> (usize, usize) {
         let is_stale = |at: u64| now.steady.saturating_sub(at) > STALE;
         let reported = |peer: &peers::Peer| peer.report.map_or(peer.known_since, |(at, _)| at);
@@ -212,7 +218,7 @@ impl Gossip {
         (self.peers.count(), stale.count())
     }
 
-    /// Takes a packet that came from an address.
+    /// Handles a packet received from `from`.
     pub fn receive(&mut self, from: SocketAddr, bytes: &[u8], now: Now) {
         let packet = match Packet::decode(bytes) {
             Ok(packet) => packet,
@@ -244,14 +250,15 @@ impl Gossip {
             self.policy.record_response(packet.me.id, from);
         }
         let is_confirmed = self.hear(from, &packet, now);
-        // A public address that an earlier version saved for a pinned peer would be retried forever.
+        // Drop any public address that an earlier release saved for a pinned peer, because it would be
+        // retried forever.
         for address in &packet.me.addresses {
             if !self.policy.allows(&packet.me.id, address) {
                 self.hosts.remove(address);
             }
         }
         if packet.gone.contains(&packet.me.id) {
-            // The sender leaves the cluster: it would not read an answer.
+            // The sender is leaving the cluster and would not read a pong.
             return;
         }
         for id in packet.gone.iter().filter(|_| is_confirmed) {
@@ -272,7 +279,8 @@ impl Gossip {
         }
     }
 
-    /// A packet of our own comes back, or another machine has our identity.
+    /// Handles a packet that carries this node's machine ID. Either the node has pinged itself, or another
+    /// node has a duplicate ID.
     fn hear_own_id(&mut self, from: SocketAddr, node: &Node) {
         self.hosts.remove(&from);
         if (&node.host, &node.name) != (&self.me.host, &self.me.name) || node.addresses != self.me.addresses {
@@ -286,8 +294,8 @@ impl Gossip {
         }
     }
 
-    /// What a packet says about its sender. True if the sender has answered a question of ours from this
-    /// address.
+    /// Updates the peer table with the sender of `packet`. Returns true if the sender is confirmed, which
+    /// means that it has responded to a ping at the address `from`.
     fn hear(&mut self, from: SocketAddr, packet: &Packet, now: Now) -> bool {
         let Some(peer) = self.peers.known_or_new(packet.me.id, true, now.steady) else {
             let text = format!(
@@ -312,7 +320,7 @@ impl Gossip {
                         at: now.steady,
                         took,
                     });
-                    // It has read its clock at some moment between question and answer.
+                    // The peer read its clock at some time between the ping and the pong.
                     let ours = peer_time.clamp(now.wall.saturating_sub(took), now.wall);
                     peer.ahead = i64::try_from(i128::from(peer_time) - i128::from(ours)).ok();
                     (peer.primary, peer.is_confirmed) = (Some(from), true);
@@ -328,7 +336,7 @@ impl Gossip {
             self.log.push(("renamed nodes", text));
         }
         if peer.is_confirmed && peer.primary != Some(from) {
-            // It answers elsewhere: that is where it is, until it falls silent.
+            // Keep the peer's confirmed address until the peer stops responding there.
             let is_allowed = |primary| self.policy.allows(&packet.me.id, &primary);
             if peer.silence(now.steady) < DOUBT && peer.primary.is_some_and(is_allowed) {
                 return false;
@@ -351,7 +359,8 @@ impl Gossip {
         peer.is_confirmed
     }
 
-    /// What a packet says about another machine. `told` is when, by the clock of the teller.
+    /// Merges the information that `reporter` sent about another peer. `sent_at` is the packet's send time by
+    /// the reporter's clock.
     fn hear_of(&mut self, friend: &Friend, teller: SocketAddr, told: u64, now: Now) {
         let mine = &self.me.addresses;
         let is_allowed = |address: &SocketAddr| self.policy.allows(&friend.id, address);
@@ -406,7 +415,8 @@ impl Gossip {
         self.out.push(Datagram { to, bytes });
     }
 
-    /// Machines to tell another one about: some in a row from a place drawn by lot.
+    /// Selects the peers to describe in a packet to `to`. They are consecutive entries of the peer table,
+    /// starting at a random position.
     fn friends(&mut self, to: SocketAddr, now: Now) -> Vec<Friend> {
         let start = self.random.between(0, self.peers.count() as u64) as usize;
         let worth = |(_, peer): &(&MachineId, &peers::Peer)| {
@@ -432,9 +442,10 @@ fn usable(addresses: &[SocketAddr], mine: &[SocketAddr]) -> Vec<SocketAddr> {
     usable.copied().collect()
 }
 
-/// An address of another machine can lead to it: it is not our own.
+/// Returns true if `address`, as announced for another node, can reach that node and is not one of this
+/// node's addresses.
 fn can_lead(address: &SocketAddr, mine: &[SocketAddr]) -> bool {
-    // The loopback addresses of another machine are ours, unless all of the cluster is on this one.
+    // Another node's loopback address would reach this node, unless the whole cluster runs on this host.
     let is_local = mine.iter().any(|address| address.ip().is_loopback());
     is_usable(address) && (is_local || !address.ip().is_loopback()) && !mine.contains(address)
 }

@@ -1,11 +1,11 @@
-//! Packets between the agents of a cluster: one CBOR item each, `[kind, {…}]`.
+//! The wire format of gossip packets. Each packet is a single CBOR item of the form `[kind, {…}]`.
 //!
 //! ```text
 //! ["Ping", {"cluster", "me": {"id", "addresses", "host", "name", "report"}, "now", "friends": […]}]
 //! ["Pong", {"cluster", "me", "ping_time", "peer_time", "friends"}]
 //! ```
 //!
-//! Both may have `"gone": [id, …]` before the friends, which cantal 0.6 skips.
+//! Either kind may have `"gone": [id, …]` before `"friends"`. cantal 0.6 skips that key.
 
 use std::net::SocketAddr;
 
@@ -14,95 +14,93 @@ use minicbor::Encoder;
 
 use crate::cluster::MachineId;
 
-/// Longest packet that is read, bytes.
+/// Maximum size of a received packet.
 pub const LARGEST: usize = 8192;
-/// Friends are added while a packet stays below this, bytes: one frame of Ethernet, which no router cuts.
+/// Size limit up to which shared peers are added to a packet. A packet of this size fits one Ethernet frame
+/// and is not fragmented.
 const COMFORTABLE: usize = 1400;
-/// Most addresses of a machine.
+/// Maximum number of addresses per node.
 pub const MAX_ADDRESSES: usize = 16;
-/// Most friends that are read from a packet.
+/// Maximum number of entries that are decoded from a list in a packet, such as the shared peers.
 pub(super) const MAX_FRIENDS: usize = 32;
-/// Longest name, bytes: that of a host in the DNS.
+/// Maximum length of a node or cluster name, which equals the limit for a DNS host name.
 pub const MAX_NAME: usize = 255;
 
-/// A packet.
+/// A ping or pong that cantal agents exchange.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Packet {
-    /// Whom it concerns.
+    /// The name of the sender's cluster.
     pub cluster: String,
-    /// The sender.
+    /// The node that sent the packet.
     pub me: Node,
-    /// Question or answer.
     pub kind: Kind,
-    /// Machines that have left: the sender, or others that were removed.
+    /// Nodes that have left the cluster: either the sender itself, or peers that an operator removed.
     pub gone: Vec<MachineId>,
-    /// Others that the sender knows.
+    /// A sample of the other peers that the sender knows.
     pub friends: Vec<Friend>,
 }
 
-/// Question or answer. Times are milliseconds since the epoch by the clock of one of the machines, which may
-/// be wrong.
+/// The type of a gossip packet, with its timestamps. Each timestamp is Unix time in milliseconds by one
+/// node's clock, which may be inaccurate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A question.
+    /// A probe that requests a pong.
     Ping {
-        /// Time of the sender; comes back in the answer.
+        /// The sender's time, which the pong echoes as `ping_time`.
         now: u64,
     },
-    /// An answer.
+    /// The response to a ping.
     Pong {
-        /// `now` of the question.
+        /// The `now` value of the ping.
         ping_time: u64,
-        /// Time of the sender.
+        /// The time at the sender of the pong.
         peer_time: u64,
     },
 }
 
-/// What a machine says about itself.
+/// The description of the sending node in a gossip packet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Node {
-    /// Its identity.
     pub id: MachineId,
-    /// Where it can be reached.
+    /// The addresses at which the node accepts gossip packets.
     pub addresses: Vec<SocketAddr>,
-    /// Name of the kernel.
+    /// The node's host name according to the kernel.
     pub host: String,
-    /// Name by which browsers reach it.
+    /// The name under which browsers reach the node.
     pub name: String,
-    /// What it counts.
     pub report: Report,
 }
 
-/// What a machine counts.
+/// The status summary that a node includes in each gossip packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Report {
-    /// Machines that it knows.
+    /// The number of peers that the node knows.
     pub peers: u32,
-    /// It collects the metrics of others.
+    /// True if the node collects metrics from other nodes.
     pub has_remote: bool,
 }
 
-/// What a machine says about another one.
+/// Second-hand information about a peer, which the sender of a gossip packet passes on.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Friend {
-    /// Whom.
     pub id: MachineId,
-    /// Where the sender reaches it.
+    /// The address at which the packet's sender reaches the peer.
     pub primary: Option<SocketAddr>,
-    /// Where it can be reached.
+    /// All known addresses of the peer.
     pub addresses: Vec<SocketAddr>,
-    /// Name of the kernel.
+    /// The peer's host name according to its kernel.
     pub host: Option<String>,
-    /// Name by which browsers reach it.
+    /// The name under which browsers reach the peer.
     pub name: Option<String>,
-    /// When it was last heard of, by the clock of the sender, and what it counted.
+    /// The time, by the sender's clock, and contents of the peer's latest status report.
     pub report: Option<(u64, Report)>,
-    /// When the sender last measured the time to it and back, and that time, milliseconds.
+    /// The time of the sender's latest round-trip measurement to the peer, and the round-trip time in
+    /// milliseconds.
     pub roundtrip: Option<(u64, u64)>,
 }
 
 impl Packet {
-    /// The time of the sender by its own clock.
+    /// Returns the time at which the packet was sent, by the sender's clock.
     pub fn time(&self) -> u64 {
         match self.kind {
             Kind::Ping { now } => now,
@@ -110,7 +108,7 @@ impl Packet {
         }
     }
 
-    /// The bytes, with as many of the friends as fit comfortably.
+    /// Encodes the packet with as many shared peers as fit in `TARGET_PACKET_BYTES`.
     pub fn encode(&self) -> Vec<u8> {
         let room = COMFORTABLE.saturating_sub(self.with_friends(0, &[]).len());
         let (mut count, mut friends) = (0, Vec::new());
@@ -158,7 +156,7 @@ impl Packet {
 
 type Encoded = Result<(), EncodeError<std::convert::Infallible>>;
 
-/// Memory takes everything.
+/// Runs `encode` with a CBOR encoder that appends to `bytes`. Writing to a `Vec` cannot fail.
 fn write(bytes: &mut Vec<u8>, what: impl FnOnce(&mut Encoder<&mut Vec<u8>>) -> Encoded) {
     let done = what(&mut Encoder::new(bytes));
     debug_assert!(done.is_ok());
@@ -302,8 +300,8 @@ pub(super) mod tests {
 
     #[test]
     fn other_ways_to_write_the_same_are_understood() {
-        // Indefinite lengths, a tag, the identity as bytes, unknown members, absent optional ones, what is
-        // not an address.
+        // The packet uses indefinite lengths, a tag, a machine ID as bytes, an unknown key, omitted optional
+        // keys and an invalid address.
         let mut whole = hex("9f 6450696e67 bf 6178 83010203 67667269656e6473 9f");
         whole.extend(hex(
             "a2 626964 50 11112222333344445555666677778888 69616464726573736573 81 6161 ff",

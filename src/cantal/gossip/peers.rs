@@ -1,5 +1,5 @@
-//! What is known about each machine of the cluster. Moments are milliseconds of the clock that never goes
-//! back.
+//! The peer table and failure detector of the gossip protocol. Unless noted otherwise, all times are
+//! monotonic milliseconds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,110 +8,112 @@ use super::packet::{Friend, Report, MAX_ADDRESSES};
 use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 
-/// Most machines that are remembered.
+/// Maximum number of entries in the peer table.
 pub const MAX_PEERS: usize = 5000;
-/// Without a packet of its own for this long, other addresses are tried, and the machine counts as silent.
+/// Time without a direct packet after which a peer no longer counts as alive and its other addresses are
+/// tried.
 pub const DOUBT: u64 = 20_000;
-/// Without a packet of its own for this long, though others hear it, the way to it counts as cut.
+/// Time without a direct packet after which a peer that other nodes still reach counts as partitioned from
+/// this node.
 const CUT: u64 = 60_000;
-/// Packets do not mention machines without any report for this long.
+/// Time without any report after which a peer is no longer shared with other nodes.
 const FAILED: u64 = 3_600_000;
-/// … and are forgotten after this long.
+/// Time without any report after which a peer is removed from the table.
 const FORGOTTEN: u64 = 48 * 3_600_000;
-/// Time between questions to a machine that answers. The promise is 10 s.
+/// Interval between pings to a responsive peer. It leaves a margin below the guaranteed interval of 10 s.
 const PROBE_INTERVAL: u64 = 8_000;
-/// Shortest and longest time between questions to one that does not.
+/// Minimum and maximum interval between pings to an unresponsive peer.
 const SILENT_INTERVAL: (u64, u64) = (2_000, 60_000);
-/// The same for one that has left: it is found again after at most half as long as it was away.
+/// Minimum and maximum interval between pings to a peer that has left. A returning peer is rediscovered
+/// within half the time that it was away.
 const LEFT_INTERVAL: (u64, u64) = (2_000, 600_000);
 /// While a peer is reached at a public address, one probe in this many tries its private route instead.
 const PRIVATE_ROUTE_PERIOD: u64 = 8;
-/// Reports of others are news if they are newer by this much: time on the way must not make an old report
-/// younger.
+/// A relayed report replaces the stored report only if it is newer by this margin. Otherwise, network latency
+/// would make an old report look newer with each hop.
 const NEWS: u64 = 2_000;
 
-/// A question that was sent.
+/// A ping that this node has sent to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Probe {
-    /// When.
+    /// Monotonic time at which the ping was sent.
     pub at: u64,
-    /// What the answer must repeat: the time of day then, milliseconds since the epoch.
+    /// The value that the pong must echo: the Unix time of the ping in milliseconds.
     pub token: u64,
-    /// Where to.
+    /// The address to which the ping was sent.
     pub to: SocketAddr,
 }
 
-/// A time to a machine and back.
+/// A measurement of the round-trip time to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Roundtrip {
-    /// The machine that answered, or that told.
+    /// The address that sent the pong or, for a relayed measurement, the address of the reporting node.
     pub address: SocketAddr,
-    /// When.
+    /// Monotonic time of the measurement.
     pub at: u64,
-    /// Milliseconds.
     pub took: u64,
 }
 
-/// One machine.
+/// The addresses, liveness and probe statistics that this node tracks for one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// When it was first heard of.
+    /// Monotonic time at which this node first learned of the peer.
     pub known_since: u64,
-    /// Where it can be reached.
+    /// All known addresses of the peer.
     pub addresses: Vec<SocketAddr>,
-    /// Where it is reached.
+    /// The address that this node currently uses for the peer.
     pub primary: Option<SocketAddr>,
-    /// It has answered from there: no forged packet can change that.
+    /// True if the peer has responded to a ping at `primary`. A spoofed packet cannot change a confirmed
+    /// address.
     pub is_confirmed: bool,
-    /// This node or another one communicates with the peer at a public address. Merely announcing such an address does not count.
+    /// True if this node or another node communicates with the peer at a public address. Merely announcing
+    /// such an address does not count.
     pub uses_public_address: bool,
     /// A private address at which another node communicates with the peer.
     pub private_route: Option<SocketAddr>,
-    /// Name of the kernel.
+    /// The peer's host name according to its kernel.
     pub host: String,
-    /// Name by which browsers reach it.
+    /// The name under which browsers reach the peer.
     pub name: String,
-    /// The newest report, its own or told by others.
+    /// The time and contents of the peer's latest status report, whether received directly or relayed.
     pub report: Option<(u64, Report)>,
-    /// When it last sent a packet itself.
+    /// Monotonic time of the last packet received directly from the peer.
     pub heard: Option<u64>,
-    /// The last question.
+    /// The most recent ping to the peer.
     pub probe: Option<Probe>,
-    /// Questions sent.
     pub probes: u64,
-    /// Questions received.
     pub pings: u64,
-    /// Answers received.
     pub pongs: u64,
-    /// Measured here.
+    /// The latest round-trip time that this node measured to the peer.
     pub roundtrip: Option<Roundtrip>,
-    /// Measured by another machine.
+    /// The latest round-trip time that another node measured to the peer.
     pub friends_roundtrip: Option<Roundtrip>,
-    /// How far its clock was ahead of ours at its last answer, at least, milliseconds; less than 0: behind.
+    /// The smallest offset of the peer's clock that is consistent with its last pong. A positive value means
+    /// that the peer is ahead.
     pub ahead: Option<i64>,
-    /// It has said that it leaves, and nothing since.
+    /// True if the peer's last packet announced its departure.
     pub has_left: bool,
-    /// What [`Peers::changes`] has last said of it.
+    /// The status that `take_status_changes` last returned for the peer.
     pub told: Option<Change>,
 }
 
-/// What became of a machine.
+/// The new status of a peer after a change in its reachability or membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// It answers, for the first time or again.
+    /// The peer has responded for the first time or has recovered.
     Answers,
-    /// It does not answer any more, and no other machine hears it either.
+    /// Neither this node nor any other node receives packets from the peer.
     Silent,
-    /// It does not answer here, but others hear it.
+    /// This node cannot reach the peer, but other nodes can.
     Cut,
-    /// It has said that it leaves.
+    /// The peer has announced its departure.
     Left,
-    /// An operator had it removed.
+    /// An operator has removed the peer.
     Removed,
 }
 
 impl Peer {
-    /// A machine that has just been heard of.
+    /// Creates the entry for a newly discovered peer.
     pub fn new(now: u64) -> Peer {
         Peer {
             known_since: now,
@@ -136,23 +138,27 @@ impl Peer {
         }
     }
 
-    /// It has sent a packet in the last 20 seconds, and not to say that it leaves.
+    /// Returns true if the peer has sent a packet in the last 20 seconds and has not left.
     pub fn is_alive(&self, now: u64) -> bool {
         self.heard.is_some() && !self.has_left && self.silence(now) < DOUBT
     }
 
-    /// How long ago it sent a packet itself, or else was first heard of.
+    /// Returns the time since the last direct packet from the peer, or since its discovery if it has never
+    /// sent one.
     pub fn silence(&self, now: u64) -> u64 {
         now.saturating_sub(self.heard.unwrap_or(self.known_since))
     }
 
-    /// It has answered a question of ours, whenever that was: it exists.
+    /// Returns true if the peer has ever responded to a ping, which proves that it exists.
     pub fn has_answered(&self) -> bool {
         self.roundtrip.is_some()
     }
 
-    /// What has become of it; `None`: it never answered, or is silent only here and not for long. Packets get
-    /// lost; that all of the others lose them, too, says more than a question that they were asked would.
+    /// Returns the peer's status, or `None` if it has never sent a packet or only this node has briefly lost
+    /// contact.
+    ///
+    /// Packets can be lost, so a peer counts as unreachable only if no other node reports it either. That is
+    /// stronger evidence than an indirect probe.
     fn becomes(&self, now: u64) -> Option<Change> {
         match self.heard {
             None => None,
@@ -163,32 +169,34 @@ impl Peer {
         }
     }
 
-    /// How long ago any machine had a report of it.
+    /// Returns the time since any node last received a report from the peer.
     fn age(&self, now: u64) -> u64 {
         now.saturating_sub(self.report.map_or(self.known_since, |(at, _)| at))
     }
 
-    /// Worth telling others about.
+    /// Returns true if the peer has a recent report and has not left, so that it should be shared with other
+    /// nodes.
     pub fn is_known_alive(&self, now: u64) -> bool {
         self.age(now) < FAILED && !self.has_left
     }
 
-    /// True when it is time for another question.
+    /// Returns true if the next ping to the peer is due.
     pub fn is_due(&self, now: u64) -> bool {
         let Some(probe) = self.probe else { return true };
         let silence = self.silence(now);
         let interval = match silence < DOUBT / 2 {
             _ if self.has_left => (silence / 2).clamp(LEFT_INTERVAL.0, LEFT_INTERVAL.1),
             true => PROBE_INTERVAL,
-            // A forged sender address makes us ask a stranger: machines that never answered are soon asked
-            // only rarely.
+            // A spoofed source address makes this node ping a third party, so back off faster for peers that
+            // have never responded.
             false => (silence / if self.has_answered() { 8 } else { 2 })
                 .clamp(SILENT_INTERVAL.0, SILENT_INTERVAL.1),
         };
         now.saturating_sub(probe.at) >= interval
     }
 
-    /// Where to ask: where it answered, unless that is in doubt; then its other addresses in turn.
+    /// Returns the address for the next ping. This is normally the primary address. After the liveness
+    /// timeout, the peer's candidate addresses are tried in rotation.
     pub fn next_address(&self, now: u64, is_candidate: impl Fn(&SocketAddr) -> bool) -> Option<SocketAddr> {
         let others = || {
             let last = self.probe.map(|probe| probe.to);
@@ -206,7 +214,8 @@ impl Peer {
         }
     }
 
-    /// Takes over what another machine says. `report` is when that machine had it, by our clock.
+    /// Merges the information that `reporter` relayed about this peer. `age` converts a timestamp of the
+    /// reporter's clock to an age in milliseconds.
     pub fn hear_from(
         &mut self,
         friend: &Friend,
@@ -256,35 +265,37 @@ impl Peer {
     }
 }
 
-/// All machines but this one.
+/// The table of all known nodes except this node.
 #[derive(Debug, Default)]
 pub struct Peers {
     all: BTreeMap<MachineId, Peer>,
-    /// Removed machines, with the moment. What others tell of them counts for nothing until they speak
-    /// themselves.
+    /// Tombstones of removed peers, with the time of removal. Relayed information about such a peer is
+    /// ignored until the peer sends a packet itself.
     removed: BTreeMap<MachineId, u64>,
-    /// Names of those removed since the last time.
+    /// Names of the peers removed since the last call to `take_status_changes`.
     news: Vec<String>,
 }
 
 impl Peers {
-    /// All machines, by identity.
+    /// Iterates over all peers in order of machine ID.
     pub fn iter(&self) -> impl Iterator<Item = (&MachineId, &Peer)> {
         self.all.iter()
     }
 
-    /// How many.
+    /// Returns the number of known peers.
     pub fn count(&self) -> usize {
         self.all.len()
     }
 
-    /// One that is known.
     pub fn get_mut(&mut self, id: &MachineId) -> Option<&mut Peer> {
         self.all.get_mut(id)
     }
 
-    /// One, known or new. `None`: there is no room for another. One that speaks itself (`is_here`) takes the
-    /// place of one that never answered.
+    /// Returns the entry for `id`, creating it if necessary. `is_direct` is true if the peer itself has sent
+    /// a packet.
+    ///
+    /// A direct packet clears the peer's tombstone and, if the table is full, evicts a peer that has never
+    /// responded. Returns `None` if the peer stays removed or the table stays full.
     pub fn known_or_new(&mut self, id: MachineId, is_here: bool, now: u64) -> Option<&mut Peer> {
         if is_here {
             self.removed.remove(&id);
@@ -299,7 +310,8 @@ impl Peers {
         Some(self.all.entry(id).or_insert_with(|| Peer::new(now)))
     }
 
-    /// Forgets a machine until it speaks itself. One that is alive stays: it would be back at once.
+    /// Removes a peer until it sends a packet itself. A live peer is not removed, because it would reappear
+    /// immediately.
     pub fn remove(&mut self, id: &MachineId, now: u64) {
         if self.all.get(id).is_some_and(|peer| peer.is_alive(now)) {
             return;
@@ -310,7 +322,7 @@ impl Peers {
         self.news.extend(self.all.remove(id).map(|peer| peer.name));
     }
 
-    /// Names of the machines of which something has become since the last time.
+    /// Returns the name and new status of each peer whose status has changed since the last call.
     pub fn changes(&mut self, now: u64) -> Vec<(String, Change)> {
         let removed = std::mem::take(&mut self.news).into_iter();
         let mut changes: Vec<_> = removed.map(|name| (name, Change::Removed)).collect();
@@ -322,7 +334,7 @@ impl Peers {
         changes
     }
 
-    /// Machines that should be asked now, those asked longest ago first.
+    /// Returns up to `max_count` peers that are due for a ping, least recently pinged first.
     pub fn due(&self, now: u64, most: usize) -> Vec<MachineId> {
         let due = self.all.iter().filter(|(_, peer)| peer.is_due(now));
         let mut due: Vec<_> = due.map(|(id, peer)| (peer.probe.map(|p| p.at), *id)).collect();
@@ -330,7 +342,7 @@ impl Peers {
         due.into_iter().take(most).map(|(_, id)| id).collect()
     }
 
-    /// Forgets machines without any report for long; those that never answered sooner.
+    /// Drops old tombstones and peers without a recent report. Peers that have never responded expire sooner.
     pub fn forget(&mut self, now: u64) {
         self.removed.retain(|_, at| now.saturating_sub(*at) < FORGOTTEN);
         self.all.retain(|_, peer| {

@@ -1,4 +1,4 @@
-//! Clusters in one process: agents, a network that delays and loses, clocks that disagree.
+//! Tests the gossip protocol on simulated clusters with network latency, packet loss and clock skew.
 
 mod addresses;
 mod datagrams;
@@ -24,21 +24,22 @@ fn identity(number: usize) -> Identity {
     }
 }
 
-/// Everything that happens is counted in milliseconds from the start.
+/// A cluster of gossip nodes on a simulated network. All times are milliseconds since the start of the
+/// simulation.
 struct Cluster {
     nodes: Vec<Gossip>,
-    /// Difference of each clock to the first.
+    /// The wall clock offset of each node, in milliseconds.
     skew: Vec<i64>,
     down: Vec<bool>,
-    /// When, from whom, packet.
+    /// The packets in transit, each with its delivery time and source address.
     on_the_way: Vec<(u64, SocketAddr, Datagram)>,
     time: u64,
-    /// One packet of so many is lost, whichever.
+    /// On average, one in this many packets is dropped.
     loses: u64,
     lot: Random,
-    /// The number of each node's address.
+    /// The argument to `address` that gives each node's current address.
     places: Vec<usize>,
-    /// Pairs that do not reach each other.
+    /// Pairs of nodes that cannot reach each other.
     broken: Vec<(usize, usize)>,
     sent: u64,
     longest: usize,
@@ -121,7 +122,7 @@ impl Cluster {
         }
     }
 
-    /// How many machines each node sees alive.
+    /// Returns the number of live peers that each node sees.
     fn alive(&self) -> Vec<usize> {
         let alive = |n: usize| {
             self.nodes[n]
@@ -133,7 +134,7 @@ impl Cluster {
         (0..self.nodes.len()).map(alive).collect()
     }
 
-    /// The longest time since a node has had a packet of a peer that runs.
+    /// Returns the longest time for which any node has received no direct packet from one of its peers.
     fn oldest_contact(&self) -> u64 {
         let contacts = |n: usize| {
             let now = self.now(n);
@@ -160,7 +161,7 @@ fn a_cluster_forms_after_one_host_was_added_to_each() {
         assert!(cluster.oldest_contact() <= 20_000);
     }
     assert!(cluster.longest <= 1400);
-    // Each asks each every 8 s and is answered.
+    // Each node pings every peer every 8 s, and each ping gets a pong.
     let per_node_and_second = (cluster.sent - before) / 20 / 25;
     assert!((5..=8).contains(&per_node_and_second), "{per_node_and_second}");
     assert!(cluster.log.is_empty(), "{:?}", cluster.log);
@@ -185,14 +186,14 @@ fn the_dead_are_seen_within_20_seconds_and_found_again() {
     cluster.down[3] = true;
     cluster.run(DOUBT + 1000);
     assert_eq!(cluster.alive(), [3, 3, 3, 0, 3]);
-    // What others tell of it does not become younger on the way.
+    // Relaying a report about the dead node must not make the report look newer.
     cluster.run(1_000_000);
     let now = cluster.now(0);
     let view = cluster.nodes[0].view(now);
     let dead = view.iter().find(|p| p.hostname == "n3").unwrap();
     assert!(now.wall - dead.last_report.unwrap() > 1_000_000);
     assert_eq!(cluster.nodes[0].count(now), (4, 1));
-    // It starts anew and knows no other machine.
+    // The node restarts with an empty peer table.
     let now = cluster.now(3);
     cluster.nodes[3] = Gossip::new(identity(3), 1, now);
     cluster.down[3] = false;

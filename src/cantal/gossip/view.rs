@@ -1,4 +1,5 @@
-//! Machines as `all_peers.json` shows them: the members of cantal 0.6, and the flat ones of 0.5 beside them.
+//! The representation of peers in `all_peers.json`. It has the fields of cantal 0.6 as well as the flat
+//! fields of cantal 0.5.
 
 use std::net::SocketAddr;
 
@@ -10,56 +11,54 @@ use super::Gossip;
 use crate::cluster::MachineId;
 use crate::cluster::Now;
 
-/// One machine. Times are milliseconds since the epoch, by this machine's clock as it is set now.
+/// A peer as the HTTP API reports it. All times are Unix milliseconds, converted with this node's current
+/// clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct PeerView<'a> {
-    /// Its identity.
     pub id: MachineId,
-    /// When it was first heard of.
+    /// The time at which this node first learned of the peer.
     pub known_since: u64,
-    /// Where it is reached.
+    /// The address that this node currently uses for the peer.
     pub primary_addr: Option<SocketAddr>,
-    /// Where it can be reached.
+    /// All known addresses of the peer.
     pub addresses: &'a [SocketAddr],
-    /// Name of the kernel.
+    /// The peer's host name according to its kernel.
     pub hostname: &'a str,
-    /// Name by which browsers reach it.
+    /// The name under which browsers reach the peer.
     pub name: &'a str,
-    /// It has sent a packet in the last 20 seconds, and not to say that it leaves.
+    /// True if the peer has sent a packet in the last 20 seconds and has not left.
     pub is_alive: bool,
-    /// It has said that it leaves, and nothing since.
+    /// True if the peer's last packet announced its departure.
     pub has_left: bool,
-    /// The last question: when and where to.
+    /// The time and destination address of the last ping to the peer.
     pub last_probe: Option<(u64, SocketAddr)>,
-    /// Questions sent.
     pub probes_sent: u64,
-    /// Questions received.
     pub pings_received: u64,
-    /// Answers received.
     pub pongs_received: u64,
-    /// The address that answered, when, and after how many milliseconds.
+    /// The source address, time and round-trip time in milliseconds of the last pong from the peer.
     pub last_roundtrip: Option<(SocketAddr, u64, u64)>,
-    /// The same measured by the machine of that address.
+    /// A round-trip measurement to the peer by another node: that node's address, the time, and the
+    /// round-trip time in milliseconds.
     pub random_peer_roundtrip: Option<(SocketAddr, u64, u64)>,
-    /// The newest report from any machine, and when it was made.
+    /// The time and contents of the peer's latest status report, whether received directly or relayed.
     pub report: Option<(u64, ReportView)>,
-    /// When it last sent a packet itself.
+    /// The time of the last packet received directly from the peer.
     pub last_report_direct: Option<u64>,
-    /// As cantal 0.5 called the time of `report`.
+    /// The time from `report`, for cantal 0.5 clients.
     pub last_report: Option<u64>,
-    /// As in `report`.
+    /// The peer count from `report`, for cantal 0.5 clients.
     pub peers: Option<u32>,
-    /// As in `report`.
+    /// The `has_remote` flag from `report`, for cantal 0.5 clients.
     pub has_remote: bool,
-    /// As in `last_probe`.
+    /// The time from `last_probe`, for cantal 0.5 clients.
     pub probe_time: Option<u64>,
-    /// As in `last_probe`.
+    /// The address from `last_probe`, for cantal 0.5 clients.
     pub probe_addr: Option<SocketAddr>,
-    /// As in `last_roundtrip`, milliseconds.
+    /// The round-trip time in milliseconds from `last_roundtrip`, for cantal 0.5 clients.
     pub roundtrip: Option<u64>,
 }
 
-/// What a machine counts.
+/// A peer's gossip status report as the HTTP API shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct ReportView {
     peers: u32,
@@ -67,7 +66,8 @@ pub struct ReportView {
 }
 
 impl Gossip {
-    /// The machines whose names are known: readers of the list take no machine without one.
+    /// Returns the peers for the HTTP API. Peers whose names are still unknown are omitted, because clients
+    /// require a name.
     pub fn view(&self, now: Now) -> Vec<PeerView<'_>> {
         let named = self
             .peers
@@ -76,7 +76,7 @@ impl Gossip {
         named.map(|(id, peer)| view(*id, peer, now)).collect()
     }
 
-    /// Addresses that were added and have not answered yet, with the number of questions to each.
+    /// Returns the added addresses that have not responded yet, each with the number of pings sent to it.
     pub fn pending(&self) -> Vec<(SocketAddr, u32)> {
         self.hosts.iter().collect()
     }

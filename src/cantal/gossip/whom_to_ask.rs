@@ -1,4 +1,4 @@
-//! Whom to ask, and when.
+//! Schedules the pings to known peers and to newly added addresses.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,19 +9,22 @@ use super::{is_usable, Gossip, ANSWERS};
 use crate::cluster::subnet::is_public;
 use crate::cluster::Now;
 
-/// Time between two rounds of questions, milliseconds.
+/// Interval between two rounds of pings.
 const TICK: u64 = 1000;
-/// Most questions in a round: up to 800 machines are asked every 8 s, more of them accordingly less often.
+/// Maximum number of pings per tick. This allows 800 peers to be pinged every 8 s. In a larger cluster, each
+/// peer is pinged less often.
 const QUESTIONS: usize = 100;
-/// Most of them to machines at one address that never answered: an attacker who invents machines cannot have
-/// others flooded with questions.
+/// Maximum number of pings per tick and IP address to peers that have never responded. This stops an attacker
+/// from using fake peers to flood a third party.
 const UNPROVEN: usize = 2;
-/// Rounds between two times of forgetting.
+/// Number of ticks between two sweeps for expired peers.
 const FORGET_EVERY: u64 = 300;
 
 impl Gossip {
-    /// Asks an address now and a few times more, until it answers. The own one is left out: all machines may
-    /// be told the same list. Errors say why it makes no sense.
+    /// Pings `address` immediately, and retries a limited number of times until it responds.
+    ///
+    /// This node's own addresses are ignored, so all nodes can be given the same list. Fails if the address
+    /// is unusable or too many addresses are pending.
     pub fn add_host(&mut self, address: SocketAddr, now: Now) -> Result<(), String> {
         if !is_usable(&address) {
             return Err(format!(
@@ -44,7 +47,8 @@ impl Gossip {
         Ok(())
     }
 
-    /// Asks an address until it answers, however long that takes. The own one is left out here, too.
+    /// Adds a seed address, which is pinged indefinitely until it responds. Unusable addresses and this
+    /// node's own addresses are ignored.
     pub fn join(&mut self, address: SocketAddr, now: Now) {
         if is_usable(&address)
             && self.policy.is_in_networks(&address)
@@ -54,7 +58,7 @@ impl Gossip {
         }
     }
 
-    /// Asks the machines whose time has come.
+    /// Pings the peers and pending addresses that are due. Does nothing before the next tick time.
     pub fn tick(&mut self, now: Now) {
         if now.steady < self.next_tick {
             return;

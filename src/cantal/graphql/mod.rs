@@ -1,4 +1,4 @@
-//! What cantal can be asked in GraphQL: `schema.graphql` has the names of cantal 0.6.
+//! The agent's GraphQL API. `schema.graphql` uses the same names as cantal 0.6.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -13,16 +13,15 @@ use super::scan::Process;
 use crate::cluster::Now;
 use crate::graphql::{Asked, Schema, Source};
 
-/// What there is to ask.
+/// The GraphQL schema of the agent.
 pub static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::new(include_str!("schema.graphql")));
 
-/// What the agent knows at a moment.
+/// Resolves GraphQL queries against the agent's current state.
 pub struct Answers<'a> {
-    /// All of it.
     pub known: &'a Known,
-    /// Whether the client may read command lines.
+    /// The client's access level, which determines whether it may read command lines.
     pub access: Access,
-    /// The moment.
+    /// The time of the query.
     pub now: Now,
 }
 
@@ -41,7 +40,8 @@ impl Source for Answers<'_> {
         }
     }
 
-    /// Groups by the beginning of their name, processes that are not older than so many milliseconds.
+    /// Applies the `filter` argument. `namePrefix` selects cgroups by name, and `maximumUptime` selects
+    /// processes by age in milliseconds.
     fn keeps(&self, item: &Json, arguments: &Json) -> bool {
         let filter = &arguments["filter"];
         let has_prefix = filter["namePrefix"].as_str().is_none_or(|prefix| {

@@ -1,37 +1,39 @@
-//! Bytes that come at the end and go at the front, in blocks of one size: where one series had some, another
-//! finds place. Buffers that grow and move leave holes of half as much memory again.
+//! A FIFO byte queue made of fixed-size blocks.
+//!
+//! Any series can reuse a block that another series has freed. Buffers that grow by reallocation would
+//! fragment the heap and use about 50% more memory.
 
-/// With what the allocator adds it is a quarter of a kilobyte.
+/// Size of a block. Together with the allocator's overhead, a block takes 256 bytes.
 const BLOCK: usize = 248;
 
-/// See the module.
+/// A FIFO queue of bytes, stored in fixed-size blocks to avoid heap fragmentation.
 #[derive(Debug, Clone, Default)]
 pub struct Bytes {
-    /// Full ones. Each has its own place, so that none moves when there are more.
+    /// The full blocks. Each is boxed so that its data does not move when the vector grows.
     #[allow(clippy::vec_box)]
     blocks: Vec<Box<[u8; BLOCK]>>,
-    /// What comes after them, as small as may be.
+    /// The bytes after the last full block. The capacity is kept as small as possible.
     last: Vec<u8>,
-    /// Bytes at the front that are gone, less than a block.
+    /// Number of bytes already removed from the first block. Always less than `BLOCK_BYTES`.
     gone: usize,
 }
 
 impl Bytes {
-    /// Adds one.
+    /// Appends `byte` to the queue.
     pub fn push(&mut self, byte: u8) {
         if self.last.len() == BLOCK {
-            // It has that length, so that nothing is lost.
+            // The conversion cannot fail, because the tail is exactly one block long.
             let full = std::mem::take(&mut self.last).try_into();
             self.blocks.extend(full.ok());
         }
         if self.last.len() == self.last.capacity() {
-            // 24, 56, 120, 248: what the allocator has without a rest.
+            // Grow to 24, 56, 120 and 248 bytes, which fill the allocator's chunks exactly.
             self.last.reserve_exact((self.last.len() + 8).max(24));
         }
         self.last.push(byte);
     }
 
-    /// Drops the first ones.
+    /// Removes `count` bytes from the front of the queue.
     pub fn forget(&mut self, count: usize) {
         self.gone += count;
         let blocks = (self.gone / BLOCK).min(self.blocks.len());
@@ -43,7 +45,7 @@ impl Bytes {
         }
     }
 
-    /// All of them in one piece, which is read far more quickly than blocks.
+    /// Copies the bytes into a contiguous vector, which is much faster to read than the blocks.
     pub fn to_vec(&self) -> Vec<u8> {
         let mut all = Vec::with_capacity(self.blocks.len() * BLOCK + self.last.len());
         self.blocks
@@ -54,7 +56,6 @@ impl Bytes {
         all
     }
 
-    /// To change it.
     pub fn first_mut(&mut self) -> Option<&mut u8> {
         match self.blocks.first_mut() {
             Some(block) => block.get_mut(self.gone),
@@ -62,12 +63,11 @@ impl Bytes {
         }
     }
 
-    /// To change it.
     pub fn last_mut(&mut self) -> Option<&mut u8> {
         self.last.last_mut()
     }
 
-    /// Memory behind the structure.
+    /// Returns the heap memory of the queue in bytes.
     pub fn size(&self) -> usize {
         self.blocks.len() * (BLOCK + 8 + size_of::<Box<[u8; BLOCK]>>()) + self.last.capacity()
     }

@@ -1,8 +1,9 @@
-//! A day of everything that lasts, behind the hour: what was measured in each half minute, summed up.
+//! One day of downsampled history, in 30-second buckets. It extends the full-resolution history of the last
+//! hour.
 //!
-//! Of a count that only grows its last value is kept, from which the growth in any time follows; of a
-//! quantity the sum, the least, the greatest, and how many samples there were. Numbers of single processes
-//! end with the hour: those of their groups are here.
+//! For a counter, each bucket stores the last value, from which the increase over any period can be derived.
+//! For a gauge, it stores the sum, minimum, maximum and sample count. Per-process kernel metrics are only
+//! kept for the hour, but the metrics of their cgroups are included here.
 
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
@@ -10,25 +11,21 @@ use std::rc::Rc;
 use super::samples::{Kind, Samples};
 use super::{Class, Key};
 
-/// Length of a part, milliseconds.
+/// Duration of one bucket.
 const PART: i64 = 30_000;
-/// Parts of a day.
 const PARTS: usize = 2880;
-/// Fewer are left of no series, however little memory there is.
+/// A series with at most this many buckets is never trimmed, even if the memory limit is exceeded.
 const FEWEST: u64 = 60;
 
-/// What of a part is asked for.
+/// The statistic to read from each bucket of a downsampled gauge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Of {
-    /// Of quantities.
     Mean,
-    /// The least.
     Min,
-    /// The greatest.
     Max,
 }
 
-/// The samples of a part that has not ended.
+/// Running count, sum, minimum and maximum of the samples in the current bucket.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Fold {
     count: u32,
@@ -38,12 +35,12 @@ pub struct Fold {
 }
 
 impl Fold {
-    /// Nothing was measured.
+    /// Returns `true` if no sample has been added.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Adds a sample. Of a count the sum is the last value.
+    /// Adds a sample. For a counter, `sum` holds the last value instead of a sum.
     pub fn add(&mut self, kind: Kind, bits: u64) {
         let is_first = self.count == 0;
         self.count = self.count.saturating_add(1);
@@ -69,7 +66,8 @@ impl Fold {
     }
 }
 
-/// A sum of thousandths as such a number, which takes less room: 0.1 + 0.2 is 0.30000000000000004.
+/// Removes floating-point noise from a sum of values with up to three decimals, so that the sum encodes
+/// compactly. For example, 0.1 + 0.2 yields 0.30000000000000004, which is rounded to 0.3.
 fn short(sum: f64) -> f64 {
     let rounded = (sum * 1000.0).round() / 1000.0;
     if (rounded - sum).abs() <= sum.abs() * 1e-14 {
@@ -79,17 +77,19 @@ fn short(sum: f64) -> f64 {
     }
 }
 
+/// The 30-second buckets of one series.
 #[derive(Debug)]
 pub(super) struct Coarse {
-    /// Of a count the last values; else sums, the least, the greatest, and numbers of samples.
+    /// One column (last values) for a counter. Four columns (sums, minimums, maximums, sample counts) for a
+    /// gauge.
     pub(super) samples: Vec<Samples>,
-    /// Number of the last part.
+    /// Sequence number of the last bucket that has data.
     pub(super) last: u64,
     pub(super) class: Class,
 }
 
 impl Coarse {
-    /// Memory, bytes, with an entry of the index, which is half empty at times.
+    /// Returns the memory usage in bytes, including the entry in the hash map, which may be half empty.
     fn size(&self) -> usize {
         let samples = self.samples.iter();
         let all: usize = samples
@@ -103,21 +103,21 @@ impl Coarse {
     }
 }
 
-/// See the module.
+/// The last day of metrics, downsampled to 30-second buckets.
 #[derive(Debug)]
 pub struct Day {
-    /// Memory of the samples, bytes.
+    /// Memory limit for the samples.
     pub(super) most: usize,
-    /// Ends of the parts as times of the history, oldest first.
+    /// End time of each bucket in milliseconds of the monotonic clock, oldest first.
     pub(super) times: VecDeque<i64>,
-    /// Number of the newest part, from 1.
+    /// Sequence number of the newest bucket, starting at 1.
     pub(super) part: u64,
     pub(super) series: HashMap<Rc<[u8]>, Coarse>,
     pub(super) bytes: usize,
 }
 
 impl Day {
-    /// Empty. `most`: memory of the samples, bytes.
+    /// Creates an empty history whose samples may use up to `max_bytes` of memory.
     pub fn new(most: usize) -> Day {
         Day {
             most,
@@ -128,12 +128,12 @@ impl Day {
         }
     }
 
-    /// Whether a part ends between two moments.
+    /// Returns `true` if the two timestamps fall into different buckets.
     pub fn ends_between(before: i64, now: i64) -> bool {
         before.div_euclid(PART) != now.div_euclid(PART)
     }
 
-    /// A part has ended; what is added from here on was in it.
+    /// Appends a bucket that ended at time `at`. Subsequent calls to `add` store their values in this bucket.
     pub fn begin(&mut self, at: i64) {
         self.part += 1;
         self.times.push_back(at);
@@ -151,7 +151,7 @@ impl Day {
         self.shed();
     }
 
-    /// Adds what was measured of a series.
+    /// Stores the accumulated samples of one series in the newest bucket.
     pub fn add(&mut self, key: &Rc<[u8]>, class: Class, kind: Kind, fold: Fold) {
         let whole = if kind == Kind::Float {
             Kind::Float
@@ -200,7 +200,8 @@ impl Day {
         }
     }
 
-    /// Keeps to the limit: numbers of programs are shortened first, then those of the machine.
+    /// Drops old buckets until memory usage is within the limit. Application metrics are trimmed before node
+    /// metrics.
     fn shed(&mut self) {
         self.bytes = self.series.values().map(Coarse::size).sum();
         for class in [Class::Published, Class::Machine] {
@@ -220,22 +221,22 @@ impl Day {
         }
     }
 
-    /// Ends of the parts as times of the history, newest first.
+    /// Returns the end time of each bucket in milliseconds of the monotonic clock, newest first.
     pub fn times(&self) -> impl ExactSizeIterator<Item = i64> + '_ {
         self.times.iter().rev().copied()
     }
 
-    /// Memory of the samples, bytes.
+    /// Returns the memory used by the samples, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Names of all series.
+    /// Returns the keys of all series.
     pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
         self.series.keys().map(|key| Key(key.clone()))
     }
 
-    /// What the values of a series are, and those of the last `most` parts, newest first.
+    /// Returns the value type of a series and the values of its last `max_count` buckets, newest first.
     pub fn samples(&self, key: &Key, of: Of, most: usize) -> Option<(Kind, Vec<Option<u64>>)> {
         let series = self.series.get(&key.0)?;
         let newest = |samples: &Samples| samples.newest(most.min(self.times.len()), self.part - series.last);

@@ -1,30 +1,30 @@
-//! The name of a series: pairs such as `metric=rss`, `pid=42`.
+//! The key that identifies a time series: a set of labels such as `metric=rss`, `pid=42`.
 //!
-//! Canonical form, by which keys are equal, hashed and sent: a CBOR map from text to text, names in the order
-//! of their bytes. Without any pair it is no bytes at all.
+//! Keys are compared, hashed and sent in canonical form: a CBOR map from string to string, with label names
+//! sorted bytewise. A key without labels is encoded as zero bytes.
 
 use std::rc::Rc;
 
 use minicbor::{Decoder, Encoder};
 
-/// A key.
+/// The set of labels that identifies a time series, stored in canonical CBOR form.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key(pub(super) Rc<[u8]>);
 
 impl Key {
-    /// From pairs in any order. Of equal names the last counts.
+    /// Creates a key from labels in any order. If a label name is repeated, the last value wins.
     pub fn new(pairs: &[(&str, &str)]) -> Key {
         let mut bytes = Vec::new();
         write(pairs, &mut bytes);
         Key(bytes.into())
     }
 
-    /// The canonical form.
+    /// Returns the canonical CBOR encoding.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// All pairs, by name.
+    /// Returns all labels as name-value pairs, sorted by name.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         let mut rest = self.texts();
         std::iter::from_fn(move || {
@@ -33,7 +33,7 @@ impl Key {
         })
     }
 
-    /// The value of a name.
+    /// Returns the value of the label `name`.
     pub fn get(&self, name: &str) -> Option<&str> {
         let mut rest = self.texts();
         while let (Some(known), Some(value)) = (text(&mut rest), text(&mut rest)) {
@@ -44,7 +44,7 @@ impl Key {
         None
     }
 
-    /// What follows the head of the map.
+    /// Returns the encoded label names and values that follow the CBOR map header.
     fn texts(&self) -> &[u8] {
         if let Some((0xa0..0xb8, texts)) = self.0.split_first() {
             return texts;
@@ -57,8 +57,8 @@ impl Key {
     }
 }
 
-/// Takes a text from the front. Questions read the keys of all series: short texts, which nearly all are, have
-/// to be quick.
+/// Consumes one CBOR string from the front of `rest`. Queries scan the keys of all series and nearly all
+/// strings are short, so short strings have a fast path.
 fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (text, after) = match rest.split_first()? {
         (head @ 0x60..0x78, after) => after.split_at_checked(usize::from(head - 0x60))?,
@@ -77,13 +77,13 @@ impl serde::Serialize for Key {
     }
 }
 
-/// Writes the canonical form into a buffer that is emptied first.
+/// Replaces the contents of `bytes` with the canonical encoding of `pairs`.
 pub(super) fn write(pairs: &[(&str, &str)], bytes: &mut Vec<u8>) {
     bytes.clear();
     if pairs.is_empty() {
         return;
     }
-    // Nearly all are written in order already, in each pass.
+    // Fast path: this runs on every scan, and nearly all callers pass labels that are already sorted.
     if !pairs.is_sorted_by(|a, b| a.0 < b.0) {
         let unique = pairs
             .iter()
@@ -94,7 +94,7 @@ pub(super) fn write(pairs: &[(&str, &str)], bytes: &mut Vec<u8>) {
         return write(&sorted, bytes);
     }
     let mut encoder = Encoder::new(bytes);
-    // Memory takes everything.
+    // Writing to a `Vec` cannot fail.
     let _ = encoder.map(pairs.len() as u64);
     for (name, value) in pairs {
         let _ = encoder.str(name).and_then(|e| e.str(value));
@@ -131,7 +131,7 @@ mod tests {
             sorted.sort_unstable();
             assert!(key.pairs().eq(sorted), "{length}");
         }
-        // Only a file that another program has written contains such keys.
+        // Malformed keys can only come from a history file written by another program.
         for damaged in [
             &b"\xa1"[..],
             b"\xa1\x61",

@@ -1,9 +1,11 @@
-//! An hour of every number, in memory, and a [`day`](Day) of those that last.
+//! The in-memory time series store. It keeps one hour of every metric, and one day of long-lived metrics (see
+//! `Day`).
 //!
-//! All series share the list of *passes*: the moments at which everything was measured. A series has at most
-//! one sample a pass. Old passes are dropped at once, the samples of a 64th of all series in each pass: no
-//! moment has much to do. Names and numbers of applications are limited here, since any program can choose
-//! them.
+//! All series share one list of *scans*, the times at which metrics were collected. A series has at most one
+//! sample per scan. Expired scans are dropped immediately, but each scan trims the samples of only one 64th
+//! of the series, which spreads the work evenly.
+//!
+//! The store limits the number and size of series, because any application can publish arbitrary metrics.
 
 mod bytes;
 mod day;
@@ -24,36 +26,37 @@ use samples::Samples;
 
 use crate::metrics::values::Value;
 
-/// Each pass one of so many parts of the series loses its old samples.
+/// Number of shards into which the series are divided. Each scan trims the expired samples of one shard.
 const PARTS: u64 = 64;
-/// Series without a sample in so many passes have ended.
+/// Number of scans without a sample after which a series counts as inactive.
 const ENDED: u64 = 5;
-/// What the allocator adds to a key and to samples, and what counts the owners of a key, bytes.
+/// Memory overhead per series: allocator metadata for the key and samples, plus the key's reference counts.
 const OVERHEAD: usize = 48;
-/// A state that was not seen for this long is over, milliseconds.
+/// Time after which an application state that is no longer reported is dropped.
 const STATE_AGE: u64 = 60_000;
 
-/// What is kept at most.
+/// Retention and memory limits of the metric history.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Age of samples, milliseconds.
     pub age: u64,
-    /// Series; those of the machine may be an eighth more.
+    /// Maximum number of series. Node and cgroup metrics may exceed this limit by one eighth.
     pub series: usize,
-    /// Memory of all series, bytes; what is older goes sooner when there is more, of single processes first.
+    /// Memory limit for all series. Above this limit, old samples are evicted early, starting with
+    /// per-process metrics.
     pub bytes: usize,
-    /// The same for the day.
+    /// Memory limit for the one-day history.
     pub day: usize,
 }
 
-/// Whose numbers go first when there is no room for all.
+/// The category of a series, which determines its eviction order when the history is full. Earlier variants
+/// are evicted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// What the kernel counts for a process.
+    /// A metric that the kernel tracks for a single process.
     Process,
-    /// What a program publishes.
+    /// A metric that an application publishes.
     Published,
-    /// The machine's, and those of its groups.
+    /// A metric of the node or of one of its cgroups.
     Machine,
 }
 
@@ -71,59 +74,60 @@ impl Class {
 struct Series {
     key: Key,
     samples: Samples,
-    /// Number of the pass of the last sample.
+    /// Number of the scan that produced the latest sample.
     last: u64,
     class: Class,
-    /// What was measured since the day was last told.
+    /// The aggregate of the samples that have not been added to the one-day history yet.
     fold: Fold,
 }
 
 impl Series {
-    /// Memory beside its place, bytes.
+    /// Returns the heap memory of the series in bytes, excluding its entry in the series table.
     fn size(&self) -> usize {
         OVERHEAD + self.key.0.len() + self.samples.size()
     }
 }
 
-/// Remembers the place of a series, so that it need not be looked up in each pass.
+/// Caches the table index of a series, which avoids a lookup by key in each scan.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Slot(Option<(u32, u64)>);
 
-/// A state of a program: when it was entered (milliseconds since the epoch), its text, and when it was last
-/// seen.
+/// The current value of a state metric that an application publishes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct State {
-    /// Milliseconds since the epoch; 0: in no state.
+    /// Unix time in milliseconds at which the state was entered, or 0 if the application is in no state.
     pub since: u64,
-    /// What the program says.
+    /// The state description that the application published.
     pub text: String,
-    /// By the steady clock.
+    /// Monotonic time of the last scan that saw this state, in milliseconds.
     pub seen: u64,
 }
 
-/// See the module.
+/// The in-memory store of all metric series and application states.
 #[derive(Debug)]
 pub struct History {
     limits: Limits,
-    /// When each pass began, by the steady clock, oldest first; less than 0 before the machine was started.
+    /// Monotonic start time of each retained scan, oldest first. Times from before the last boot are
+    /// negative.
     passes: VecDeque<i64>,
-    /// Number of the newest pass, from 1.
+    /// Number of the current scan, starting at 1.
     pass: u64,
-    /// With the number of the pass in which the place was taken.
+    /// The series table. Each entry holds the number of the scan in which it was allocated, so that reuse can
+    /// be detected.
     series: Vec<(u64, Option<Series>)>,
     free: Vec<u32>,
     places: HashMap<Rc<[u8]>, u32>,
     states: HashMap<Rc<[u8]>, State>,
-    /// Where the series after the last one may be.
+    /// The predicted table index of the next series to be recorded.
     guess: u32,
     buffer: Vec<u8>,
-    /// Memory of keys and samples.
+    /// Total heap memory of the keys and samples of all series.
     bytes: usize,
     refused: u64,
     day: Day,
 }
 
-/// One series for a reader.
+/// A read-only view of one series in the metric history.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     series: &'a Series,
@@ -131,7 +135,7 @@ pub struct View<'a> {
 }
 
 impl History {
-    /// Empty.
+    /// Creates an empty history.
     pub fn new(limits: Limits) -> History {
         History {
             limits,
@@ -149,7 +153,7 @@ impl History {
         }
     }
 
-    /// A pass begins at a moment of the steady clock; what is recorded from here on belongs to it.
+    /// Starts a new scan at the monotonic time `at`. All values recorded from now on belong to this scan.
     pub fn begin(&mut self, at: u64) {
         let now = i64::try_from(at).unwrap_or(i64::MAX);
         let last = self.passes.back().copied();
@@ -164,7 +168,8 @@ impl History {
             self.passes.pop_front();
         }
         self.tidy();
-        // Places are looked at now and then: all of them may be taken by what lives.
+        // Check the series count only every fourth scan, because eviction frees nothing if all series are
+        // active.
         if self.bytes() > self.limits.bytes || (self.pass % 4 == 0 && !self.has_places()) {
             self.shed();
         }
@@ -172,7 +177,7 @@ impl History {
             .retain(|_, state| at.saturating_sub(state.seen) <= STATE_AGE);
     }
 
-    /// Adds what was measured since the last time to the day.
+    /// Adds the aggregates collected since the last flush to the one-day history.
     fn tell_day(&mut self, at: i64) {
         self.day.begin(at);
         for series in self.series.iter_mut().filter_map(|(_, series)| series.as_mut()) {
@@ -184,13 +189,17 @@ impl History {
         }
     }
 
-    /// There may be an eighth more series.
+    /// Returns true if at least one eighth of the series limit is still unused.
     fn has_places(&self) -> bool {
         self.places.len() <= self.limits.series / 8 * 7
     }
 
-    /// Keeps to the limits: series that have ended go, those of the earlier half of the time, and if that is
-    /// not enough memory the older half of all samples. Single processes are the first that lose something.
+    /// Evicts data until the history is within its limits, one class at a time and starting with per-process
+    /// metrics.
+    ///
+    /// Inactive series are removed first, if their last sample lies in the older half of the period since the
+    /// oldest one ended. If memory is still over the limit, the remaining series lose the older half of their
+    /// samples.
     fn shed(&mut self) {
         for class in [Class::Process, Class::Published, Class::Machine] {
             let has_ended = |series: &&Series| series.class == class && series.last + ENDED < self.pass;
@@ -217,7 +226,7 @@ impl History {
         }
     }
 
-    /// Forgets a series; its place is free.
+    /// Removes the series at `index` and frees its table entry.
     fn remove(&mut self, place: usize) {
         let series = self.series.get_mut(place).and_then(|(_, series)| series.take());
         let Some(series) = series else { return };
@@ -226,7 +235,7 @@ impl History {
         self.bytes -= series.size();
     }
 
-    /// Drops what is older than the oldest pass from a part of the series.
+    /// Drops expired samples from one shard of the series, and removes series that have no samples left.
     fn tidy(&mut self) {
         let oldest = self.oldest();
         let part = (self.pass % PARTS) as usize;
@@ -246,12 +255,13 @@ impl History {
         }
     }
 
-    /// Number of the oldest pass.
+    /// Returns the number of the oldest retained scan.
     fn oldest(&self) -> u64 {
         self.pass + 1 - self.passes.len() as u64
     }
 
-    /// Records a value of this pass. Of two for the same key the first counts.
+    /// Records a value for the current scan. If a numeric series is recorded twice in one scan, the first
+    /// value is kept.
     pub fn record(&mut self, pairs: &[(&str, &str)], value: Value) {
         let mut buffer = std::mem::take(&mut self.buffer);
         key::write(pairs, &mut buffer);
@@ -266,7 +276,8 @@ impl History {
         self.buffer = buffer;
     }
 
-    /// The same, asking for the key only if the slot does not lead to it: a slot belongs to one key.
+    /// Records a value like `record`, but calls `key` only if `slot` does not point to an existing series. A
+    /// slot must always be used with the same key.
     pub fn record_at(&mut self, slot: &mut Slot, key: impl FnOnce() -> Key, value: Value) {
         let Some((kind, bits)) = number(&value) else {
             return self.record_state(key().as_bytes(), value);
@@ -282,7 +293,8 @@ impl History {
         self.push(place, kind, bits);
     }
 
-    /// Says of a count that it was 0 in the pass before this one, unless more is known: then its first value is a change, too.
+    /// Creates a counter series with the value 0 in the previous scan, so that its first real value counts as
+    /// an increase. Does nothing if the series exists.
     pub fn begin_at_zero(&mut self, key: &Key, kind: Kind) {
         if self.passes.len() < 2 || self.places.contains_key(key.as_bytes()) {
             return;
@@ -293,7 +305,7 @@ impl History {
         }
     }
 
-    /// Adds a value to a series, unless it has one of this pass.
+    /// Appends a sample to the series at `index`, unless the series already has a sample for this scan.
     fn push(&mut self, place: u32, kind: Kind, bits: u64) {
         let Some((_, Some(series))) = self.series.get_mut(place as usize) else {
             return;
@@ -315,9 +327,11 @@ impl History {
         matches!(self.series.get(place as usize), Some((born, Some(_))) if *born == birth)
     }
 
-    /// Where a series is; a new one begins with the value, and shares the key if it can. `None`: there are too many.
+    /// Returns the table index of the series `key`, or `None` if the series limit has been reached.
+    ///
+    /// A new series starts with the given value and shares the allocation of `key` if possible.
     fn place(&mut self, key: impl AsRef<[u8]> + Into<Rc<[u8]>>, kind: Kind, bits: u64) -> Option<u32> {
-        // Each pass has the same order as a rule.
+        // Series are usually recorded in the same order in every scan.
         let guess = self.guess;
         self.guess += 1;
         let at_guess = self
@@ -331,7 +345,7 @@ impl History {
             self.guess = *place + 1;
             return Some(*place);
         }
-        // Programs leave room for what is new on the machine itself.
+        // Reserve extra capacity for node metrics, so that processes and applications cannot crowd them out.
         let reserve = self.limits.series / 8;
         if self.places.len() >= self.limits.series + reserve {
             self.refused += 1;
@@ -381,17 +395,18 @@ impl History {
         }
     }
 
-    /// Moments of the passes by the steady clock, newest first; less than 0 before the machine was started.
+    /// Iterates over the monotonic start times of the scans, newest first. Times from before the last boot
+    /// are negative.
     pub fn times(&self) -> impl ExactSizeIterator<Item = i64> + '_ {
         self.passes.iter().rev().copied()
     }
 
-    /// What is kept for longer.
+    /// Returns the one-day history.
     pub fn day(&self) -> &Day {
         &self.day
     }
 
-    /// All series of numbers, in no order.
+    /// Iterates over all numeric series in arbitrary order.
     pub fn series(&self) -> impl Iterator<Item = View<'_>> {
         let there = self.series.iter().filter_map(|(_, series)| series.as_ref());
         let oldest = self.oldest();
@@ -402,7 +417,7 @@ impl History {
         })
     }
 
-    /// The series of a key.
+    /// Returns the series with exactly the given labels.
     pub fn get(&self, pairs: &[(&str, &str)]) -> Option<View<'_>> {
         let place = self.places.get(Key::new(pairs).as_bytes())?;
         let series = self.series.get(*place as usize)?.1.as_ref()?;
@@ -412,37 +427,38 @@ impl History {
         })
     }
 
-    /// What was measured for a metric without other names in this pass.
+    /// Returns the raw value that the current scan recorded for `metric`, a series with no other labels.
     pub fn latest(&self, metric: &str) -> Option<u64> {
         let (bits, age) = self.get(&[("metric", metric)])?.last();
         (age == 0).then_some(bits)
     }
 
-    /// All states.
+    /// Iterates over all application states and their keys.
     pub fn states(&self) -> impl Iterator<Item = (Key, &State)> {
         self.states.iter().map(|(key, state)| (Key(key.clone()), state))
     }
 
-    /// Series of numbers and states.
+    /// Returns the total number of numeric series and application states.
     pub fn count(&self) -> usize {
         self.places.len() + self.states.len()
     }
 
-    /// Memory of the hour, bytes.
+    /// Returns the estimated memory use in bytes, excluding the one-day history.
     pub fn bytes(&self) -> usize {
         let places = self.series.len() * size_of::<(u64, Option<Series>)>();
-        // An eighth of the index is empty always. While it grows there is another, twice as large.
+        // One eighth of a hash table is always empty. While the table grows, a second table of twice the size
+        // also exists.
         let index = 3 * self.places.capacity() * 8 / 7 * size_of::<(Rc<[u8]>, u32)>();
         self.bytes + places + index
     }
 
-    /// Values that were not taken since there were too many series already.
+    /// Returns the number of values that were dropped because the series limit had been reached.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 }
 
-/// The bits of a number; `None` for a state.
+/// Returns the type and raw bits of a numeric value, or `None` for a state.
 fn number(value: &Value) -> Option<(Kind, u64)> {
     match value {
         Value::Counter(value) => Some((Kind::Counter, *value)),
@@ -453,23 +469,23 @@ fn number(value: &Value) -> Option<(Kind, u64)> {
 }
 
 impl<'a> View<'a> {
-    /// Its name.
+    /// Returns the labels that identify the series.
     pub fn key(&self) -> &'a Key {
         &self.series.key
     }
 
-    /// What the values are.
+    /// Returns the value type of the series.
     pub fn kind(&self) -> Kind {
         self.series.samples.kind()
     }
 
-    /// The newest value, and how many passes ago it was measured.
+    /// Returns the raw bits of the latest sample and its age in scans.
     pub fn last(&self) -> (u64, u64) {
         (self.series.samples.last(), self.history.pass - self.series.last)
     }
 
-    /// The samples of the last `most` passes, newest first; `None` where there was none. Shorter if the
-    /// series is younger.
+    /// Returns the samples of the last `max_count` scans, newest first, with `None` for each gap. The result
+    /// is shorter if the series is younger.
     pub fn samples(&self, most: usize) -> Vec<Option<u64>> {
         let (_, age) = self.last();
         self.series

@@ -1,16 +1,17 @@
-//! The samples of one series, a few bits or bytes each, without loss.
+//! Lossless compression of the samples of one series, at a few bits or bytes per sample.
 //!
-//! The first sample is kept as it is; each byte string after it says how it goes on, oldest first:
+//! The first sample is stored uncompressed. The remaining samples are encoded as a sequence of tokens, oldest
+//! first:
 //!
 //! | bytes | meaning |
 //! |---|---|
-//! | `00nnnnnn` | n + 1 samples like the one before |
-//! | `01nnnnnn`, n < 56 | n + 1 samples are missing |
-//! | `01111nnn` | the n + 1 upper bytes of the next value follow, the others are zero |
-//! | `1mvvvvvv` | the next value by its difference (zigzag): 6 lower bits; while `m`, 7 more in a byte `mvvvvvvv` |
+//! | `00nnnnnn` | n + 1 repeats of the previous sample |
+//! | `01nnnnnn`, n < 56 | n + 1 missing samples |
+//! | `01111nnn` | raw value: its n + 1 most significant bytes follow, and the other bytes are zero |
+//! | `1mvvvvvv` | zigzag delta: the 6 low bits; while `m` is set, a byte `mvvvvvvv` with 7 more bits follows |
 //!
-//! Differences are taken between whole numbers. Fractions of up to three decimals, as the kernel has them,
-//! are thousandths; any other fraction is written whole, and the next difference is to the last whole number.
+//! Deltas are computed between integers. Floats with up to three decimals, as the kernel reports them, are
+//! scaled to thousandths. Any other float is stored raw, and the next delta is relative to the last integer.
 
 use std::convert::Infallible;
 
@@ -19,14 +20,14 @@ use minicbor::{Decoder, Encoder};
 
 use super::bytes::Bytes;
 
-/// What the 64 bits of a value are.
+/// The numeric type that the 64 bits of a sample represent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// `u64` that only grows.
+    /// A monotonically increasing `u64`.
     Counter,
-    /// `i64`.
+    /// An `i64` gauge.
     Integer,
-    /// `f64`.
+    /// An `f64` gauge.
     Float,
 }
 
@@ -35,10 +36,10 @@ const WHOLE: u8 = 0x78;
 const STEP: u8 = 0x80;
 const LONGEST_RUN: u64 = 64;
 const LONGEST_GAP: u64 = 56;
-/// Beyond this `f64` has no thousandths.
+/// Magnitude above which an `f64` cannot resolve thousandths.
 const LARGEST_DECIMAL: f64 = 9e12;
 
-/// A sample, and the whole number to which the next difference is taken.
+/// State of the delta codec at one sample: the raw bits, and the integer that the next delta is relative to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Place {
     bits: u64,
@@ -52,7 +53,7 @@ impl Place {
     }
 }
 
-/// See the module.
+/// The samples of one series, compressed with delta and run-length encoding.
 #[derive(Debug, Clone)]
 pub struct Samples {
     bytes: Bytes,
@@ -60,12 +61,12 @@ pub struct Samples {
     last: Place,
     count: u32,
     kind: Kind,
-    /// The last byte is a run of equal samples, which may become longer.
+    /// Whether the last byte is a run of repeated samples that can still be extended.
     runs: bool,
 }
 
 impl Samples {
-    /// Begins with a value.
+    /// Creates a series whose first sample is `bits`.
     pub fn new(kind: Kind, bits: u64) -> Samples {
         let place = Place::new(kind, bits);
         Samples {
@@ -78,27 +79,26 @@ impl Samples {
         }
     }
 
-    /// What the values are.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// The newest value.
+    /// Returns the raw bits of the newest sample.
     pub fn last(&self) -> u64 {
         self.last.bits
     }
 
-    /// How many samples there are, missing ones between the first and the last counted.
+    /// Returns the number of samples, including missing ones between the first and the last.
     pub fn count(&self) -> u64 {
         u64::from(self.count)
     }
 
-    /// Memory behind the structure, bytes.
+    /// Returns the heap memory usage in bytes.
     pub fn size(&self) -> usize {
         self.bytes.size()
     }
 
-    /// Adds the newest value, after so many missing ones.
+    /// Appends a gap of `missing` samples, followed by the sample `bits`.
     pub fn push(&mut self, bits: u64, missing: u64) {
         let mut left = missing;
         while left > 0 {
@@ -133,7 +133,7 @@ impl Samples {
         }
     }
 
-    /// The samples after the first `skipped` ones, oldest first; `None` is a missing one.
+    /// Decodes all but the first `skipped` samples, oldest first. `None` marks a missing sample.
     fn after(&self, skipped: usize) -> Vec<Option<u64>> {
         let bytes = self.bytes.to_vec();
         let mut reader = Reader::new(self.kind, self.first, &bytes);
@@ -152,7 +152,8 @@ impl Samples {
         samples
     }
 
-    /// The last `most` samples, newest first, when the newest is `age` passes old.
+    /// Returns up to `max_count` samples, newest first. The newest stored sample is `age` scans old, so the
+    /// result starts with `age` missing samples.
     pub fn newest(&self, most: usize, age: u64) -> Vec<Option<u64>> {
         let age = usize::try_from(age).unwrap_or(usize::MAX).min(most);
         let skipped = (self.count as usize).saturating_sub(most - age);
@@ -162,7 +163,7 @@ impl Samples {
         samples
     }
 
-    /// Writes them as one item of CBOR.
+    /// Encodes the samples as one CBOR item.
     pub fn save(&self, e: &mut Encoder<&mut Vec<u8>>) -> Result<(), Error<Infallible>> {
         e.array(5)?.u8(self.kind as u8)?.u32(self.count)?;
         e.u64(self.first.bits)?
@@ -171,7 +172,8 @@ impl Samples {
         Ok(())
     }
 
-    /// Reads such an item. `None`: it is none, or has more than `most` samples.
+    /// Decodes an item written by `save`. Returns `None` if the item is malformed or has more than
+    /// `max_count` samples.
     pub fn load(d: &mut Decoder<'_>, most: u64) -> Option<Samples> {
         d.array().ok()?.filter(|length| *length == 5)?;
         let kind = [Kind::Counter, Kind::Integer, Kind::Float]
@@ -201,12 +203,13 @@ impl Samples {
         })
     }
 
-    /// Drops the `count` oldest samples, and missing ones after them, but never the last.
+    /// Drops the `count` oldest samples and any gap that follows them. The newest sample is always kept.
     pub fn forget(&mut self, count: u64) {
         let count = count.min(self.count().saturating_sub(1));
         let bytes = self.bytes.to_vec();
         let mut reader = Reader::new(self.kind, self.first, &bytes);
-        // `at` is the index of the sample that the reader stands on, `left` what stays of a run of equal ones.
+        // `at` is the index of the decoder's current sample. `left` is the remaining length of a partly
+        // dropped run.
         let (mut at, mut is_there, mut left) = (0, true, None);
         while at < count || !is_there {
             let before = reader.used;
@@ -235,12 +238,12 @@ struct Reader<'a> {
     kind: Kind,
     place: Place,
     bytes: &'a [u8],
-    /// How many of them were read.
+    /// Number of bytes consumed so far.
     used: usize,
 }
 
 impl Reader<'_> {
-    /// Stands on the first sample.
+    /// Creates a decoder positioned on the first sample.
     fn new(kind: Kind, first: Place, bytes: &[u8]) -> Reader<'_> {
         Reader {
             kind,
@@ -250,7 +253,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The next value or gap and how often it comes.
+    /// Decodes the next value (`None` for a gap) and its repeat count.
     #[inline]
     fn next(&mut self) -> Option<(Option<u64>, u64)> {
         let token = self.take()?;
@@ -304,7 +307,8 @@ fn write_step(bytes: &mut Bytes, step: i64) {
     }
 }
 
-/// The whole number that stands for a value, if it comes back from it exactly.
+/// Converts a sample to the integer used for delta encoding. Returns `None` if the conversion would lose
+/// precision.
 fn whole(kind: Kind, value: u64) -> Option<i64> {
     if kind != Kind::Float {
         return Some(value as i64);
@@ -341,7 +345,7 @@ mod tests {
         samples
     }
 
-    /// Bytes for an hour of samples.
+    /// Returns the compressed size in bytes of one hour of samples.
     fn hour(kind: Kind, value: impl Fn(u64) -> u64) -> usize {
         let values: Vec<_> = (0..1800).map(|n| Some(value(n))).collect();
         let samples = pushed(kind, &values);

@@ -1,12 +1,12 @@
-//! The history as a file, so that it survives a restart.
+//! Saves the history to a file and loads it again, so that it survives a restart.
 //!
-//! `cantal history 1`, a newline, then items of CBOR, then the BLAKE2b digest of all that (64 bytes). Times
-//! are dates in milliseconds:
+//! The file consists of the line `cantal history 1`, a sequence of CBOR items, and a 64-byte BLAKE2b digest
+//! of all preceding bytes. Timestamps are milliseconds since the Unix epoch.
 //!
 //! ```text
-//! [pass, [date…], count]  count × [key, pass of the last sample, [samples…]]     the hour
-//! [part, [date…], count]  the same                                               the day
-//! samples = [kind, count, first value, its whole number, bytes]
+//! hour:   [scan number, [timestamp…], count]    count × [key, scan of the last sample, [samples…]]
+//! day:    [bucket number, [timestamp…], count]  count × [key, bucket of the last sample, [samples…]]
+//! samples = [kind, count, first value, its delta base, bytes]
 //! ```
 
 use std::collections::VecDeque;
@@ -24,16 +24,15 @@ use super::{Class, History, Key, Limits, Series};
 use crate::cluster::Now;
 
 const HEAD: &[u8] = b"cantal history 1\n";
-/// Bytes of the digest.
 const DIGEST: usize = 64;
-/// Larger files are not ours.
+/// Size limit when loading. The agent never writes a history file this large.
 const LARGEST: u64 = 1 << 30;
-/// No agent has had so many passes.
+/// Upper bound on scan and bucket numbers in a valid file. No agent runs long enough to reach it.
 const LAST: u64 = 1 << 48;
 
 type Encoded = Result<(), minicbor::encode::Error<std::convert::Infallible>>;
 
-/// Writes and digests.
+/// Writes the history file and computes its digest at the same time.
 struct Out {
     file: BufWriter<File>,
     digest: Blake2b512,
@@ -46,7 +45,7 @@ impl Out {
         self.file.write_all(bytes)
     }
 
-    /// An item of CBOR. Memory takes everything, so encoding does not fail.
+    /// Writes one CBOR item. The item is encoded into a memory buffer first, so encoding cannot fail.
     fn item(&mut self, write: impl FnOnce(&mut Encoder<&mut Vec<u8>>) -> Encoded) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
@@ -81,13 +80,13 @@ impl Out {
 }
 
 impl History {
-    /// Replaces the file; whatever happens meanwhile, there is the old one or the new one. Returns its size.
+    /// Saves the history to `path`, replacing the previous file atomically. Returns the file size in bytes.
     pub fn save(&self, path: &Path, now: Now) -> io::Result<u64> {
         let temporary = path.with_extension("tmp");
         let written = self.write(&temporary, now);
         let saved = written.and_then(|size| fs::rename(&temporary, path).map(|()| size));
         if saved.is_err() {
-            // A full disk gets its room back.
+            // Free the space used by the partial file, in case the disk is full.
             let _ = fs::remove_file(&temporary);
         }
         File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()?;
@@ -130,13 +129,13 @@ impl History {
         Ok(file.metadata()?.len())
     }
 
-    /// Takes over what was saved, into a history that is empty yet. Errors: there is no such file, or it is
-    /// none of ours; then nothing has changed.
+    /// Loads a saved history into this empty history. If the file is missing or invalid, returns an error and
+    /// leaves `self` unchanged.
     pub fn load(&mut self, path: &Path, now: Now) -> io::Result<()> {
         let wrong = |why| io::Error::new(io::ErrorKind::InvalidData, why);
         let (mut file, mut bytes) = (File::open(path)?, Vec::new());
         (&mut file).take(HEAD.len() as u64).read_to_end(&mut bytes)?;
-        // What is not ours may be of any size.
+        // Check the header before reading the rest, because an unrelated file may be arbitrarily large.
         if bytes != HEAD || file.metadata()?.len() > LARGEST {
             return Err(wrong(
                 "not a cantal history file, or written by an incompatible version",
@@ -156,13 +155,14 @@ impl History {
         Ok(())
     }
 
-    /// The history behind the first line of a file. `None`: it is none.
+    /// Decodes the CBOR items that follow the first line of a history file. Returns `None` if they are
+    /// malformed.
     pub fn decode(items: &[u8], limits: Limits, now: Now) -> Option<History> {
         let mut new = History::new(limits);
         new.read(&mut Decoder::new(items), now).map(|()| new)
     }
 
-    /// `None`: it cannot be.
+    /// Reads the hour and day sections into `self`. Returns `None` if the data is malformed.
     fn read(&mut self, d: &mut Decoder<'_>, now: Now) -> Option<()> {
         let (pass, passes, count) = head(d, now)?;
         (self.pass, self.passes) = (pass, passes);
@@ -198,7 +198,8 @@ impl History {
     }
 }
 
-/// Number of the newest pass, moments of all by the steady clock, and how many series follow.
+/// Reads a section header. Returns the newest scan or bucket number, the timestamps converted to monotonic
+/// time, and the number of series that follow.
 fn head(d: &mut Decoder<'_>, now: Now) -> Option<(u64, VecDeque<i64>, u64)> {
     d.array().ok()?;
     let number = d.u64().ok().filter(|number| *number < LAST)?;
@@ -207,7 +208,8 @@ fn head(d: &mut Decoder<'_>, now: Now) -> Option<(u64, VecDeque<i64>, u64)> {
     for _ in 0..dates {
         let date = i64::try_from(d.u64().ok()?).ok()?;
         let at = now.steady as i64 - (now.wall as i64).checked_sub(date)?;
-        // If the clock was set back meanwhile, the past ends now all the same, and in order.
+        // Keep timestamps in the past and strictly increasing, even if the wall clock was set back since the
+        // save.
         let latest = now.steady as i64 - (dates - times.len() as u64) as i64;
         let after = times.back().map_or(i64::MIN, |last| last + 1);
         times.push_back(at.min(latest).max(after));

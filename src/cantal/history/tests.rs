@@ -1,4 +1,4 @@
-//! Samples of many passes and series.
+//! Tests of the history with many scans and series.
 
 use super::*;
 use crate::cluster::Now;
@@ -56,7 +56,7 @@ fn an_hour_is_kept_and_the_dead_go() {
         (samples.len(), samples[0], samples[1800]),
         (1801, Some(399_900), Some(219_900))
     );
-    // Two bytes for a sample, 64 passes too many at most, some room.
+    // Two bytes per sample, up to 64 scans not yet trimmed, and some slack.
     assert!(
         history.bytes() < (1801 + 64) * 2 * 17 / 16 + 1500,
         "{}",
@@ -98,7 +98,7 @@ fn limits_hold_and_what_was_refused_is_counted() {
             let key = [("group", "web"), ("metric", &*series.to_string()), ("pid", "7")];
             history.record(&key, value);
         }
-        // What is new on the machine has a place beside the numbers of programs.
+        // New node metrics are accepted even when application metrics have reached the series limit.
         if pass > 9 {
             history.record(&[("metric", "x")], Value::Counter(pass));
         }
@@ -129,13 +129,14 @@ fn a_changed_kind_begins_anew_and_states_end() {
     assert_eq!(states, [(Key::new(&[("state", "new")]), 39)]);
 }
 
-/// Memory of this process but for files, bytes.
+/// Returns the anonymous resident memory of this process, in bytes.
 fn memory() -> usize {
     let status = std::fs::read("/proc/self/status").unwrap();
     crate::sys::proc::kilobytes(&status, "RssAnon").unwrap() as usize
 }
 
-/// 60 counters, 20 levels and 20 fractions; half of them change every second.
+/// Of every 100 series, 60 are counters, 20 integer gauges and 20 float gauges. Half of them change every
+/// second.
 #[test]
 fn an_hour_of_busy_series_takes_little_more_than_two_bytes_a_sample() {
     let series = std::env::var("SERIES").map_or(300, |text| text.parse().unwrap());
@@ -163,7 +164,8 @@ fn an_hour_of_busy_series_takes_little_more_than_two_bytes_a_sample() {
     assert!(hour * 10 < series * 1800 * 22, "{hour}");
 }
 
-/// Runs a test of this file in a process of its own, where memory is only what it takes. False: this is it.
+/// Reruns the test `name` in a separate process, so that other tests do not affect its memory usage. Returns
+/// `false` when called in that process, where the test body should run.
 fn is_begun_alone(name: &str) -> bool {
     if std::env::var_os("ALONE").is_some() {
         return false;
@@ -178,7 +180,8 @@ fn is_begun_alone(name: &str) -> bool {
     true
 }
 
-/// A thousand processes a minute, each seen for twelve seconds, beside programs that last.
+/// Simulates 1,000 new processes per minute that live for 12 seconds each, alongside long-running
+/// applications.
 #[test]
 fn memory_keeps_to_its_limit_while_processes_come_and_go() {
     if is_begun_alone("memory_keeps_to_its_limit_while_processes_come_and_go") {
@@ -208,7 +211,7 @@ fn memory_keeps_to_its_limit_while_processes_come_and_go() {
     println!("{most} bytes at most, {} series", history.count());
     assert!(most * 100 < (limits.bytes + limits.day) * 105, "{most}");
     assert_eq!(history.refused(), 0);
-    // Of those that last nothing is missing, and those that have just ended are there.
+    // Long-running series have lost no samples, and recently exited processes are still present.
     let lasts = history.get(&[("group", "web"), ("metric", "7"), ("pid", "1")]);
     assert_eq!(lasts.unwrap().samples(9999).len(), 1800);
     let ended = (pid + 900).to_string();
@@ -325,7 +328,7 @@ fn a_saved_history_comes_back_whole_or_not_at_all() {
     };
     let size = before.save(&file, now).unwrap();
     assert_eq!(size, std::fs::metadata(&file).unwrap().len());
-    // The machine was started anew: its steady clock begins again.
+    // Simulate a reboot, which resets the monotonic clock.
     let later = Now {
         wall: now.wall + 60_000,
         steady: 5000,
@@ -341,7 +344,7 @@ fn a_saved_history_comes_back_whole_or_not_at_all() {
         assert_eq!(samples(&after)[1..], samples(&before), "{name}");
     }
     assert_eq!(after.day().times().len(), before.day().times().len() + 1);
-    // The clock was set back by an hour: all of it is the past all the same.
+    // If the wall clock was set back by an hour, all loaded samples must still be in the past.
     let early = Now {
         wall: now.wall - 3_600_000,
         steady: 5000,
@@ -353,11 +356,11 @@ fn a_saved_history_comes_back_whole_or_not_at_all() {
         times[0] < 5000 && times.windows(2).all(|pair| pair[0] > pair[1]),
         "{times:?}"
     );
-    // An agent that keeps fewer series takes as many.
+    // An agent with a lower series limit loads only that many series.
     let mut smaller = History::new(Limits { series: 1, ..LIMITS });
     smaller.load(&file, later).unwrap();
     assert_eq!((smaller.count(), smaller.day().keys().count()), (1, 2));
-    // Whatever happens to the file, nothing of it is taken.
+    // Nothing is loaded from a truncated or corrupt file.
     let whole = std::fs::read(&file).unwrap();
     for (length, change) in [(0, 0), (10, 0), (whole.len() - 1, 0), (whole.len(), 1)] {
         let mut bytes = whole[..length].to_vec();
@@ -371,7 +374,7 @@ fn a_saved_history_comes_back_whole_or_not_at_all() {
             "{length}"
         );
     }
-    // Nothing is left of a file that cannot take its place.
+    // The temporary file is removed if it cannot be renamed into place.
     std::fs::remove_file(&file).unwrap();
     std::fs::create_dir(&file).unwrap();
     assert!(before.save(&file, now).is_err());

@@ -1,5 +1,5 @@
-//! The pages: each is a frame with a script that asks the agent and draws the answers. The first lines of a
-//! script tell what its page shows.
+//! The web UI of cantal. Each page is an HTML shell with a script that queries the agent and renders the
+//! responses. The comment at the top of each script describes its page.
 
 use std::sync::OnceLock;
 
@@ -22,7 +22,7 @@ const FRAME: Frame<'_> = Frame {
     ],
 };
 
-/// Scripts by their paths, with the page that is drawn by each.
+/// The scripts of the web UI: URL path, path of the page that the script renders (if any), and source code.
 const SCRIPTS: [(&str, Option<&str>, &str); 10] = [
     ("/machine.js", Some("/"), include_str!("machine.js")),
     ("/processes.js", Some("/processes"), include_str!("processes.js")),
@@ -42,7 +42,7 @@ const SCRIPTS: [(&str, Option<&str>, &str); 10] = [
 
 const WAITING: &str = "<p class=\"quiet\">Loading… If this page does not load behind a reverse proxy, add a trailing slash to the URL.</p><noscript>This page requires JavaScript. /api works without it.</noscript>";
 
-/// The answer to a request for a page or one of its files; `None`: it is for something else.
+/// Serves a page or static asset of the web UI. Returns `None` if the request is for anything else.
 pub fn page(request: &Request) -> Option<Response> {
     static PAGES: [OnceLock<Ready>; SCRIPTS.len()] = [const { OnceLock::new() }; SCRIPTS.len()];
     static TEXTS: [OnceLock<Ready>; SCRIPTS.len()] = [const { OnceLock::new() }; SCRIPTS.len()];

@@ -1,4 +1,5 @@
-//! What is no series: which machine answers, and what Prometheus wants to know about whom it asks.
+//! Prometheus metrics that have no series in the history: system information, scrape status and the agent's
+//! own process metrics.
 
 use std::fs;
 
@@ -12,7 +13,7 @@ use crate::cantal::history::History;
 use crate::sys::calendar;
 use crate::sys::proc;
 
-/// What os-release(5) says of a system, in the order of node_exporter.
+/// The os-release(5) fields that are exported as labels, in the same order as in node_exporter.
 const SYSTEM: [&str; 12] = [
     "build_id",
     "id",
@@ -29,7 +30,7 @@ const SYSTEM: [&str; 12] = [
 ];
 
 impl Machine<'_> {
-    /// Adds all of it.
+    /// Adds the system information, scrape status, interrupt counts and agent process metrics to `families`.
     pub fn about_us(&self, families: &mut Families) {
         let kernel = |name| fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
         let (version, domain) = (kernel("version"), kernel("domainname"));
@@ -89,14 +90,14 @@ impl Machine<'_> {
         self.about_agent(families);
     }
 
-    /// What node_exporter calls a chip with sensors.
+    /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
     pub fn chip_label<'a>(&'a self, chip: &'a str) -> &'a str {
         self.kernel_now
             .and_then(|scan| scan.chip_label(chip))
             .unwrap_or(chip)
     }
 
-    /// Those of each processor that has had some.
+    /// Adds the per-CPU interrupt counts, omitting counts of zero.
     fn interrupts(&self, families: &mut Families) {
         let Some(scan) = self.kernel_now else { return };
         let Some(place) = families.place(
@@ -163,7 +164,9 @@ impl Machine<'_> {
     }
 }
 
-/// node_exporter's name beside that of the dashboard. As a counter it would have the other one for its family, in OpenMetrics.
+/// Exports the hung task count under node_exporter's name, in addition to the name that the dashboard uses.
+/// The metric is untyped because, as an OpenMetrics counter, its family name would collide with the other
+/// name.
 pub fn hung_tasks(history: &History, families: &mut Families) {
     let about = "Number of hung tasks that the kernel has detected.";
     let place = families.place("node_kernel_hung_tasks_total", Untyped, about);
@@ -172,7 +175,7 @@ pub fn hung_tasks(history: &History, families: &mut Families) {
     }
 }
 
-/// `NAME="Debian GNU/Linux"`, …
+/// Adds `node_os_info` and `node_os_version` from the contents of an os-release(5) file.
 fn system(text: &str, families: &mut Families) {
     let get = |name: &str| {
         let values = text
@@ -193,7 +196,7 @@ fn system(text: &str, families: &mut Families) {
         &SYSTEM.map(|name| (name, get(name))),
         1.0,
     );
-    // 22.04.1 is 22.04.
+    // Keep only the major and minor version: 22.04.1 becomes 22.04.
     let version: String = get("version_id")
         .splitn(3, '.')
         .take(2)
@@ -211,7 +214,7 @@ fn system(text: &str, families: &mut Families) {
 }
 
 impl Families {
-    /// A quantity without a series.
+    /// Adds one gauge sample. Labels with an empty value are omitted.
     fn tell(&mut self, name: &str, about: &str, labels: &[(&str, &str)], value: f64) {
         if let Some(place) = self.place(name, Gauge, about) {
             self.add_line(

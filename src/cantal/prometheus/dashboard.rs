@@ -1,5 +1,6 @@
-//! The best-known dashboard, "Node Exporter Full", shows a machine of ours whole: `dashboard.txt` has the
-//! metrics that it asks for, `scan/machine.txt` a machine that has all of them.
+//! Tests that cantal exports all metrics needed by the popular Grafana dashboard "Node Exporter Full".
+//! `dashboard.txt` lists the metrics that the dashboard queries. `scan/machine.txt` is a fixture of a host
+//! that has all of them.
 
 use std::path::Path;
 
@@ -8,10 +9,11 @@ use crate::cantal::history::{tests::LIMITS, History};
 use crate::cantal::scan::Scan;
 use crate::sys::fs::tests::Temp;
 
-/// They belong to a service that may not be there, or to the exporter itself.
+/// Prefixes of metrics that come from an optional service or from node_exporter itself, and not from the
+/// kernel.
 const NOT_OF_THE_KERNEL: [&str; 2] = ["node_systemd_", "node_textfile_"];
 
-/// Makes the files of a text in which `==> NAME <==` stands above each.
+/// Extracts a fixture into files below `root`. In `text`, each file starts with a line `==> NAME <==`.
 pub fn unpack(text: &str, root: &Path) {
     for part in text.split("==> ").skip(1) {
         let (name, content) = part.split_once(" <==\n").unwrap();
@@ -21,7 +23,7 @@ pub fn unpack(text: &str, root: &Path) {
     }
 }
 
-/// `/metrics` of the machine in the text.
+/// Returns the `/metrics` response for the fixture host in `scan/machine.txt`.
 pub fn shown(format: Format) -> String {
     let root = Temp::new();
     unpack(include_str!("../scan/machine.txt"), &root.0);
@@ -35,7 +37,7 @@ pub fn shown(format: Format) -> String {
     text_of(&scan, &history, format)
 }
 
-/// `/metrics` after a scan.
+/// Returns the `/metrics` response for a completed scan.
 pub fn text_of(scan: &Scan, history: &History, format: Format) -> String {
     let machine = Machine {
         host: "a",
@@ -65,7 +67,7 @@ fn the_dashboard_finds_everything_that_a_kernel_has() {
         .iter()
         .filter(|name| !NOT_OF_THE_KERNEL.iter().any(|part| name.starts_with(part)))
         .collect();
-    // Some sandboxes refuse to tell the state of the clock.
+    // Some sandboxes block the system call that reads the clock status.
     let is_asked = crate::sys::timex::read().is_ok();
     assert!(
         rest.iter()

@@ -1,5 +1,7 @@
-//! Lines of the answer by their names. A name has one type, and labels come once: one program with odd names
-//! must not spoil the answer for all.
+//! Groups the samples of a `/metrics` response into metric families.
+//!
+//! Each family has exactly one type and each label appears once, so that an application with unusual metric
+//! names cannot make the whole response invalid.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,19 +11,20 @@ use std::ops::Range;
 use super::Format;
 use super::Type::{self, Counter, Gauge, Untyped};
 
-/// The labels of all lines stand in one text, since there may be a hundred thousand.
+/// The metric families of one `/metrics` response. The labels of all samples share one string, because there
+/// may be 100,000 samples.
 #[derive(Default)]
 pub struct Families {
     places: BTreeMap<String, usize>,
     all: Vec<Family>,
     labels: String,
-    /// Room for [`write_labels`].
+    /// Scratch buffer for [`write_labels`].
     names: Vec<Range<usize>>,
 }
 
 struct Family {
     kind: Type,
-    /// One line for people.
+    /// Text of the `# HELP` line.
     about: String,
     lines: Vec<Line>,
 }
@@ -32,9 +35,10 @@ struct Line {
 }
 
 impl Families {
-    /// Where the lines of a name are. `about`: what it is, for the first who asks. `None`: it has another type.
+    /// Returns the index of the family `name`, creating it with the text `help` if necessary. Returns `None`
+    /// if the family already exists with a different type.
     pub(super) fn place(&mut self, name: &str, kind: Type, about: &str) -> Option<usize> {
-        // No quantity may end so.
+        // The `_total` suffix is added to counters when rendering, and gauges must not have it.
         let base = match kind {
             Untyped => name,
             _ => name.trim_end_matches("_total"),
@@ -54,7 +58,7 @@ impl Families {
         (self.all.get(place)?.kind == kind).then_some(place)
     }
 
-    /// Adds a line. Of two with the same labels the last counts.
+    /// Adds a sample to a family. If two samples have the same labels, the last one wins.
     pub fn add_line<'a>(
         &mut self,
         place: usize,
@@ -69,20 +73,21 @@ impl Families {
         }
     }
 
-    /// Whether there is such a name.
+    /// Returns `true` if a family called `name` exists.
     pub fn has(&self, name: &str) -> bool {
         self.places.contains_key(name)
     }
 
-    /// All lines in order.
+    /// Renders all families, sorted by name.
     pub fn print(&mut self, format: Format) -> String {
         let (places, all, labels) = (&self.places, &mut self.all, &self.labels);
         let labels = |line: &Line| labels.get(line.labels.clone()).unwrap_or_default();
-        // Not to be copied while it grows: a guess at the length of a name and a value.
+        // Preallocate from an estimated length of name and value, to avoid copying while the string grows.
         let count: usize = all.iter().map(|family| family.lines.len() + 4).sum();
         let mut text = String::with_capacity(self.labels.len() + 48 * count);
         for (name, place) in places {
-            // OpenMetrics would take it for the time at which a count began.
+            // Skip `X_created` if `X` is a counter, because OpenMetrics would read it as the counter's
+            // creation time.
             let counted = name.strip_suffix("_created").and_then(|name| places.get(name));
             if counted.is_some_and(|place| all.get(*place).is_some_and(|family| family.kind == Counter)) {
                 continue;
@@ -116,21 +121,21 @@ impl Families {
     }
 }
 
-/// Ends a line.
+/// Appends the sample value and a newline.
 fn write_value(text: &mut String, value: f64) {
-    /// Up to here a float has every whole number.
+    /// Bound below which an `f64` represents every integer exactly.
     const EXACT: i64 = 1 << 53;
     let whole = value as i64;
     let _ = match value {
         f64::INFINITY => writeln!(text, " +Inf"),
         f64::NEG_INFINITY => writeln!(text, " -Inf"),
-        // Most are, and the search for the shortest digits of a float takes several times as long.
+        // Most values are integers, which format several times faster than floats.
         _ if whole as f64 == value && (-EXACT..EXACT).contains(&whole) => writeln!(text, " {whole}"),
         _ => writeln!(text, " {value}"),
     };
 }
 
-/// A name of letters, digits and underscores: `Active(anon)` is `Active_anon`.
+/// Restricts a name to letters, digits and underscores. For example, `Active(anon)` becomes `Active_anon`.
 pub fn clean(name: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
     if name.bytes().all(|byte| is_plain(byte.into())) {
@@ -140,7 +145,8 @@ pub fn clean(name: &str) -> Cow<'_, str> {
     all.trim_end_matches('_').to_string().into()
 }
 
-/// Adds `{name="value",…}`, or nothing without labels. `known` gets the places of the names.
+/// Appends `{name="value",…}` to `text`, or nothing if there are no labels. `name_ranges` is a scratch buffer
+/// for the positions of the label names in `text`.
 pub fn write_labels<'a>(
     text: &mut String,
     known: &mut Vec<Range<usize>>,
@@ -149,7 +155,7 @@ pub fn write_labels<'a>(
     known.clear();
     for (name, value) in labels {
         let name = clean(name);
-        // A name comes once, and begins with a letter.
+        // Label names must be unique and start with a letter.
         let is_it = |place: &Range<usize>| text.get(place.clone()) == Some(&name);
         if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || known.iter().any(is_it) {
             continue;

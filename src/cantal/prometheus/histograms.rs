@@ -1,4 +1,5 @@
-//! Histograms: the counts of their buckets come as series of their own, and are shown as one family.
+//! Exports application histograms. The history stores each bucket as a separate series, and this module
+//! combines them into one metric family.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,15 +8,15 @@ use super::Format;
 use crate::cantal::history::{History, Key, Kind, View};
 use crate::metrics::meta::{BOUND, SUM};
 
-/// Counts by upper bound, and the sum of all values.
+/// The buckets of one histogram as (upper bound, count), and the sum of all observed values.
 type Buckets = (Vec<(f64, u64)>, f64);
 
-/// By name and labels.
+/// The histograms of one `/metrics` response, indexed by name and then by labels.
 #[derive(Default)]
 pub struct Histograms(BTreeMap<String, BTreeMap<String, Buckets>>);
 
-/// Whether a series with an upper bound is part of a histogram, which has a sum: any program may use the
-/// dimension.
+/// Returns `true` if a series with a bucket bound label has a matching sum series and is therefore part of a
+/// histogram. The label alone is not enough, because any application may use it.
 pub fn has_sum(key: &Key, history: &History) -> bool {
     let pairs = key
         .pairs()
@@ -25,7 +26,7 @@ pub fn has_sum(key: &Key, history: &History) -> bool {
 }
 
 impl Histograms {
-    /// Adds a part. `labels`: without the bound.
+    /// Adds one bucket or the sum of a histogram. `labels` must not include the bucket bound.
     pub fn add(&mut self, name: &str, labels: &str, bound: &str, view: &View<'_>) {
         let (value, _) = view.last();
         let family = self.0.entry(name.to_string()).or_default();
@@ -37,7 +38,7 @@ impl Histograms {
         }
     }
 
-    /// Prints those whose names are free.
+    /// Appends all histograms to `text`, except those whose name collides with another metric family.
     pub fn print(mut self, text: &mut String, format: Format, is_taken: impl Fn(&str) -> bool) {
         for (name, family) in &mut self.0 {
             if ["", "_bucket", "_count", "_sum"]
@@ -70,7 +71,8 @@ impl Histograms {
     }
 }
 
-/// A bound is a label, and so compared as a text: OpenMetrics has one way to write each ("Canonical Numbers").
+/// Formats a bucket bound. Bounds are label values and are compared as strings, so OpenMetrics prescribes one
+/// spelling for each ("Canonical Numbers").
 fn written(bound: f64, format: Format) -> String {
     if bound.is_infinite() {
         return if bound > 0.0 { "+Inf" } else { "-Inf" }.into();
@@ -120,7 +122,7 @@ mod tests {
         ] {
             history.record(&[(BOUND, bound), ("metric", "latency")], value);
         }
-        // No histogram: it has no sum.
+        // This series has no matching sum, so it is not a histogram.
         history.record(&[(BOUND, "10"), ("metric", "other")], Value::Counter(7));
         let (mut histograms, mut others) = (Histograms::default(), 0);
         for view in history.series() {

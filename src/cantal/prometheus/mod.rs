@@ -1,8 +1,8 @@
-//! The newest numbers as Prometheus reads them, with the names of its node_exporter where those exist, so
-//! that its dashboards work.
+//! Exports the latest metrics in the Prometheus text format. Metrics use the names of node_exporter where
+//! those exist, so that its dashboards work.
 //!
-//! What has no name there: `cantal_cgroup_…` for control groups, `cantal_app_GROUP_METRIC` for what programs
-//! publish, with their process as a label.
+//! Other metrics are named `cantal_cgroup_…` for cgroups and `cantal_app_GROUP_METRIC` for applications.
+//! Application metrics have the process as a label.
 
 mod about;
 #[cfg(test)]
@@ -24,12 +24,13 @@ use crate::metrics::meta::BOUND;
 use families::{clean, write_labels, Families};
 use histograms::Histograms;
 
-/// Values that are older than so many passes belong to something that is gone.
+/// Series whose last sample is more than this many scans old are stale and not exported.
 const FRESH: u64 = 5;
-/// Clock ticks of a second; they are divided by, so that 0.1 stays 0.1.
+/// Clock ticks per second. Values are divided by this instead of multiplied by 0.01, so that 0.1 prints as
+/// 0.1.
 const TICKS: f64 = 100.0;
 
-/// How a family is announced.
+/// The type of a metric family, as declared in its `# TYPE` line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Type {
     Counter,
@@ -39,20 +40,21 @@ enum Type {
 
 use Type::{Counter, Gauge, Untyped};
 
-/// The name of a family, its type, what to divide by, and a label that was part of our name.
+/// The Prometheus family of a cantal metric: family name, type, unit divisor, and an optional label derived
+/// from the cantal metric name.
 type Family<'a> = (Cow<'a, str>, Type, f64, Option<(&'static str, &'a str)>);
 
-/// Which of the two formats.
+/// The text format of the `/metrics` response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// Version 0.0.4, which every client reads.
+    /// Prometheus text format 0.0.4, which every client supports.
     Text,
-    /// OpenMetrics 1.0, for those who ask for it.
+    /// OpenMetrics 1.0, used if the client requests it.
     OpenMetrics,
 }
 
 impl Format {
-    /// What a client takes, by its header `Accept`.
+    /// Selects the format from the `Accept` header of a request.
     pub fn of(accept: Option<&str>) -> Format {
         match accept.is_some_and(|types| types.contains("application/openmetrics-text")) {
             true => Format::OpenMetrics,
@@ -60,7 +62,7 @@ impl Format {
         }
     }
 
-    /// For `Content-Type`.
+    /// Returns the value of the `Content-Type` header.
     pub fn kind(self) -> &'static str {
         match self {
             Format::Text => "text/plain; version=0.0.4; charset=utf-8",
@@ -69,34 +71,36 @@ impl Format {
     }
 }
 
-/// What is not a series.
+/// Data for a Prometheus scrape that does not come from the metric history.
 pub struct Machine<'a> {
-    /// Name and release.
+    /// Host name of this node.
     pub host: &'a str,
+    /// Kernel release.
     pub kernel: &'a str,
-    /// Seconds since the epoch.
+    /// Boot time, in seconds since the Unix epoch.
     pub boot_time: u64,
     pub time: f64,
-    /// How long the last scan took, seconds.
+    /// Duration of the last scan, in seconds.
     pub scan: f64,
-    /// This agent.
+    /// The process of the agent itself.
     pub own: Option<&'a Process>,
-    /// What the kernel says at this moment; everything else is as it was measured last.
+    /// Values read from the kernel during this scrape. All other series report their last sample.
     pub fresh: HashMap<Key, f64>,
-    /// Who can be asked for more of that.
+    /// The scanner, for reading further live data from the kernel.
     pub kernel_now: Option<&'a Scan>,
 }
 
-/// What all series of a metric have in common.
+/// Export settings shared by all series of one metric.
 struct Metric<'a> {
     name: Cow<'a, str>,
     unit: f64,
     label: Option<(&'static str, &'a str)>,
-    /// Where its lines go. `None`: another metric has the name already, or they are a part of a histogram.
+    /// Index of the metric family. `None` if another metric already uses the name, or if the metric is part
+    /// of a histogram.
     place: Option<usize>,
 }
 
-/// What of a key decides where its series goes.
+/// The labels of a series key that determine how the series is exported.
 #[derive(Default)]
 struct Names<'a> {
     metric: &'a str,
@@ -107,7 +111,7 @@ struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    /// `None`: it has no metric.
+    /// Extracts the relevant labels. Returns `None` if there is no `metric` label.
     fn of(pairs: &[(&str, &'a str)]) -> Option<Names<'a>> {
         let (mut names, mut metric) = (Names::default(), None);
         for &(name, value) in pairs {
@@ -126,11 +130,11 @@ impl<'a> Names<'a> {
     }
 }
 
-/// What tells metrics apart: metric, group and whether it is of a process; its kind; whether it is a part of a histogram.
+/// Identity of a metric: (name, group, has a PID), value type, and whether it is part of a histogram.
 #[derive(PartialEq, Eq)]
 struct MetricId<'a>((&'a str, Option<&'a str>, bool), Kind, bool);
 
-/// It is computed for each series, and the rest seldom differs.
+/// Hashes only the name and group. The hash is computed for every series, and the other fields rarely differ.
 impl Hash for MetricId<'_> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let (metric, group, _) = self.0;
@@ -139,7 +143,7 @@ impl Hash for MetricId<'_> {
     }
 }
 
-/// The whole text.
+/// Renders the body of the `/metrics` response.
 pub fn text(history: &History, machine: &Machine<'_>, format: Format) -> String {
     let (mut families, mut histograms) = (Families::default(), Histograms::default());
     machine.about_us(&mut families);
@@ -179,13 +183,15 @@ fn add_series(
             metric.starts_with("disk.")
                 && device.is_some_and(|name| is_partition(name) && !is_whole(name, history))
         };
-        // Two of one thing with different words, of before and after a change, would spoil questions that join them.
+        // Export only the current `.info` series. Two with different labels, from before and after a change,
+        // would break PromQL joins.
         let is_over = || metric.ends_with(".info") && view.last().1 > 0;
-        // Interrupts are told of each processor, and single processes not at all.
+        // Interrupts are exported per CPU elsewhere. Per-process kernel metrics are not exported.
         if group.is_none() && (pid.is_some() || metric == "interrupts" || is_part() || is_over()) {
             continue;
         }
-        // Files that workers share go from one of them to another, and would count twice for some passes.
+        // Metric files shared by workers are attributed to one process after another. Exporting the old
+        // series too would count the values twice for a few scans.
         let is_late = |pid: &str| {
             machine
                 .kernel_now
@@ -231,7 +237,7 @@ fn add_series(
             let now = (!names.2)
                 .then(|| machine.fresh.get(view.key()).copied())
                 .flatten();
-            // Whether a count has really begun anew is for the scan to tell.
+            // Ignore a live counter value of zero. Only the scan decides whether a counter was really reset.
             let now = now.filter(|now| *now != 0.0 || kind != Kind::Counter);
             let value = now.unwrap_or_else(|| Number::new(kind, view.last().0).float());
             families.add_line(place, labels, value / metric.unit);
@@ -239,7 +245,7 @@ fn add_series(
     }
 }
 
-/// What a metric is, and how cantal calls it.
+/// Returns the `# HELP` text of a metric, which includes its cantal name and description.
 fn help(metric: &str, is_of_program: bool) -> String {
     match describe(metric).filter(|_| !is_of_program) {
         Some(about) => format!("cantal metric {metric}: {about}."),
@@ -247,8 +253,8 @@ fn help(metric: &str, is_of_program: bool) -> String {
     }
 }
 
-/// Whether a device is a part of another one that has numbers, too: sums over all devices would have each byte twice. As
-/// node_exporter tells it, by the name.
+/// Returns `true` if the device name denotes a disk partition, using the same name patterns as node_exporter.
+/// Partitions are skipped because a sum over all devices would count each byte twice.
 fn is_partition(device: &str) -> bool {
     let stem = device.trim_end_matches(|c: char| c.is_ascii_digit());
     let is_numbered = stem.len() < device.len();
@@ -262,7 +268,7 @@ fn is_partition(device: &str) -> bool {
     is_numbered && (has_disk || ["hd", "sd", "vd", "xvd"].into_iter().any(has_letters))
 }
 
-/// Xen gives its guests whole disks under the names of partitions.
+/// Returns `true` for a whole disk that is named like a partition, which happens in Xen guests.
 fn is_whole(device: &str, history: &History) -> bool {
     device.starts_with("xvd")
         && history
@@ -270,8 +276,8 @@ fn is_whole(device: &str, history: &History) -> bool {
             .is_some()
 }
 
-/// Where a series belongs, by its metric, its group, and whether it has a process; `None`: it is not shown here,
-/// as those of single processes.
+/// Maps a cantal metric to its Prometheus family. Returns `None` for metrics that are not exported, such as
+/// per-process kernel metrics.
 fn family<'a>((metric, group, has_pid): (&'a str, Option<&str>, bool), kind: Kind) -> Option<Family<'a>> {
     if let Some(group) = group {
         let name = match group == "cantal" && !has_pid {
@@ -291,7 +297,7 @@ fn family<'a>((metric, group, has_pid): (&'a str, Option<&str>, bool), kind: Kin
     }
     let (room, rest) = metric.split_once('.')?;
     Some(match (room, rest) {
-        // Guests are counted twice, as the kernel does it.
+        // Guest time is also included in user and nice time, as the kernel reports it.
         ("core", "guest") => (
             "node_cpu_guest_seconds_total".into(),
             Counter,

@@ -1,11 +1,12 @@
-//! Names that follow no rule.
+//! Lookup table for metrics whose Prometheus name cannot be derived from their cantal name.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
 use super::Type::{self, Counter, Gauge, Untyped};
 
-/// Ours, that of node_exporter or of Prometheus' own rules, the type, and how many of ours are one of theirs.
+/// Columns: cantal name, Prometheus name (from node_exporter or following Prometheus conventions), type, and
+/// the divisor that converts to the Prometheus unit.
 const NAMES: &str = "
 load_avg_1min                     node_load1                                    gauge    1
 load_avg_5min                     node_load5                                    gauge    1
@@ -148,10 +149,11 @@ cgroup.io.pressure                cantal_cgroup_io_waiting_seconds_total        
 uptime                            cantal_uptime_seconds                         gauge    1
 ";
 
-/// A name for Prometheus, its type, and what to divide by: so 0.1 stays 0.1.
+/// A Prometheus metric name, its type, and the unit divisor. Dividing instead of multiplying keeps values
+/// such as 0.1 free of rounding noise.
 pub type Name = (&'static str, Type, f64);
 
-/// The name of one of our metrics, if it is in the table.
+/// Looks up the Prometheus name of a cantal metric. Returns `None` if the metric is not in the table.
 pub fn find(metric: &str) -> Option<Name> {
     static TABLE: OnceLock<HashMap<&str, Name>> = OnceLock::new();
     TABLE
@@ -176,7 +178,7 @@ mod tests {
     use super::*;
     use crate::cantal::query::describe;
 
-    /// The rest of `docs/reference/metrics.md`.
+    /// Checks that `docs/reference/metrics.md` ends with the name table.
     #[test]
     fn the_manual_has_the_table() {
         let lines = NAMES.lines().filter_map(line);

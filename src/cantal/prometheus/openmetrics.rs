@@ -1,7 +1,7 @@
-//! Checks a text by the rules of OpenMetrics 1.0, as far as ours needs them: counters, gauges, and what has
-//! no type.
+//! A test-only validator for the subset of OpenMetrics 1.0 that cantal needs: counters, gauges and untyped
+//! metrics.
 //!
-//! The checker itself is tested with the texts of the OpenMetrics project, in `tests/data/openmetrics`.
+//! The validator itself is tested against the OpenMetrics project's test cases in `tests/data/openmetrics`.
 
 use std::collections::BTreeSet;
 
@@ -13,15 +13,16 @@ const NAME: &str = "[a-zA-Z_:][a-zA-Z0-9_:]*";
 const LABEL: &str = r#"([a-zA-Z_][a-zA-Z0-9_]*)="(?:[^"\\]|\\.)*""#;
 const NUMBER: &str = r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?";
 
-/// The family whose lines are being read.
+/// Validation state for the metric family that is currently being parsed.
 #[derive(Default)]
 struct Family {
     name: String,
-    /// What was said about it: TYPE, HELP, UNIT.
+    /// The metadata keywords seen so far: `TYPE`, `HELP` or `UNIT`.
     told: BTreeSet<String>,
     kind: String,
-    /// Label sets, and the time of the last sample.
+    /// The samples seen so far, each as its name followed by its labels.
     seen: BTreeSet<String>,
+    /// Name and labels of the previous sample, and its timestamp.
     last: Option<(String, Option<f64>)>,
 }
 
@@ -68,7 +69,7 @@ impl Family {
     }
 }
 
-/// Errors say what is wrong.
+/// Validates an OpenMetrics document. The error describes the first violation.
 pub fn check(text: &str) -> Result<(), String> {
     let sample = Regex::new(&format!(
         r"^({NAME})(\{{(?:{LABEL}(?:,{LABEL})*)?\}})? ({NUMBER}|NaN|[+-]?Inf)(?: ({NUMBER}))?$"
@@ -138,7 +139,7 @@ fn our_text_keeps_the_rules() {
 #[test]
 fn the_checker_agrees_with_the_openmetrics_project() {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/openmetrics");
-    // What we never print.
+    // Skip test cases with features that the validator does not support.
     let others = ["histogram", "summary", "info", "stateset", " # {", "exemplar"];
     for (folder, is_valid, least) in [("valid", true, 20), ("invalid", false, 80)] {
         let mut count = 0;

@@ -1,4 +1,4 @@
-//! Answers for histories that are made up.
+//! Tests of the `/metrics` response for synthetic histories.
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
@@ -108,7 +108,7 @@ fn parts_of_disks_are_left_out() {
     let series: &[(&[(&str, &str)], Value)] = &[
         (&written("sda"), Value::Counter(5)),
         (&written("sda1"), Value::Counter(5)),
-        // What is asked for now counts, not what was measured.
+        // The live value takes precedence over this recorded sample.
         (&[("metric", "load_avg_1min")], Value::Float(0.5)),
     ];
     let expected = "# TYPE node_disk_written_bytes_total counter

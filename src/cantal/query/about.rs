@@ -1,12 +1,14 @@
-//! What the metrics are, in words: for the page Graph, for Prometheus, and for the manual.
+//! Descriptions of the built-in metrics, used by the Graph page, the Prometheus exporter and the reference
+//! documentation.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
-/// A metric and a sentence. One that ends with a dot stands for all that begin so and have none of their own.
+/// One metric name and its description per line. A name that ends with a dot is the fallback for all metrics
+/// with that prefix.
 const TEXT: &str = include_str!("about.txt");
 
-/// What a metric of the system is. `None`: programs call theirs as they like.
+/// Returns the description of a built-in metric, or `None` for other names, such as application metrics.
 pub fn describe(metric: &str) -> Option<&'static str> {
     static TABLE: OnceLock<HashMap<&str, &str>> = OnceLock::new();
     let table = TABLE.get_or_init(|| lines().collect());
@@ -18,7 +20,7 @@ pub fn describe(metric: &str) -> Option<&'static str> {
         .or_else(|| kinds.find_map(|kind| table.get(kind).copied()))
 }
 
-/// The metrics that have a sentence of their own, whether this machine has them or not.
+/// Returns the names of all metrics that have their own description, whether or not this node collects them.
 pub fn described<'a>() -> impl Iterator<Item = &'a str> {
     lines()
         .map(|(metric, _)| metric)
@@ -30,7 +32,7 @@ fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     TEXT.lines().filter_map(split)
 }
 
-/// Whether a metric is a number of bytes.
+/// Returns `true` if the metric is measured in bytes.
 pub fn is_size(metric: &str) -> bool {
     let group = metric.strip_prefix("cgroup.memory.");
     metric.ends_with("bytes")

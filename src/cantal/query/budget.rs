@@ -1,23 +1,23 @@
-//! What one request may cost: the agent measures and answers others with the same processor.
+//! Cost limits for one query request. The agent collects metrics and serves other clients on the same thread.
 
 use crate::sys::monotonic;
 
-/// Samples in one answer.
+/// Maximum number of samples in one response.
 const SAMPLES: usize = 1_000_000;
-/// Processor time to find them and to compute with them, milliseconds.
+/// Maximum CPU time for selecting and processing the samples of one request.
 const TIME: u64 = 500;
 
-/// What is left of it.
+/// The samples and CPU time that a query request may still use.
 #[derive(Debug)]
 pub struct Budget {
-    /// Samples.
+    /// Number of samples that may still be returned.
     pub samples: usize,
-    /// Processor time of this thread when all is used, milliseconds.
+    /// CPU time of this thread, in milliseconds, at which the budget is exhausted.
     pub until: u64,
 }
 
 impl Budget {
-    /// For one request.
+    /// Creates the budget for one request.
     pub fn new() -> Budget {
         Budget {
             samples: SAMPLES,
@@ -25,7 +25,7 @@ impl Budget {
         }
     }
 
-    /// Takes the samples of an answer. Errors: there are not so many.
+    /// Deducts `series * samples` samples from the budget. Returns an error if not enough remain.
     pub fn take(&mut self, series: usize, samples: usize) -> Result<(), String> {
         let rest = self.samples.checked_sub(series.saturating_mul(samples));
         self.samples = rest.ok_or_else(|| {
@@ -34,7 +34,7 @@ impl Budget {
         Ok(())
     }
 
-    /// To be asked again and again. Errors: it takes too long.
+    /// Returns an error if the CPU time is used up. Long computations must call this periodically.
     pub fn check(&self) -> Result<(), String> {
         match monotonic::processor_millis() <= self.until {
             true => Ok(()),

@@ -1,8 +1,7 @@
-//! Answers to questions about the history: [`rule`] is the question, [`budget`] what it may cost; what follows
-//! from it is computed here.
+//! Evaluates queries against the metric history. [`rule`] parses a query and [`budget`] limits its cost.
 //!
-//! All series have the times of the passes in common, so that sums are always possible: where one has no
-//! sample, the others count. Newest first everywhere.
+//! All series share the same scan timestamps, so they can always be summed. A series that lacks a sample is
+//! skipped for that timestamp. Samples and timestamps are always ordered newest first.
 
 mod about;
 mod budget;
@@ -24,82 +23,83 @@ use rule::{Extract, Function, Source};
 use super::history::{History, Key, Kind, Of, State, View};
 use crate::cluster::Now;
 
-/// A sample. In JSON it is the mere number.
+/// The numeric value of one sample. It is serialized as a plain JSON number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Number {
-    /// It only grows.
+    /// A monotonically increasing counter.
     Counter(u64),
-    /// A quantity.
+    /// An integer gauge.
     Integer(i64),
-    /// A quantity, or a rate.
+    /// A floating-point gauge, or a computed rate.
     Float(f64),
 }
 
-/// Samples of a series, newest first, at the times of the answer. Shorter if the series is younger.
+/// One series in a query result. Its samples are ordered newest first and aligned with the timestamps of the
+/// result. A recently created series has fewer samples than there are timestamps.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Series {
-    /// Whose they are; of a sum what its parts have in common.
+    /// Labels of the series. For a sum, the labels that it was grouped by.
     pub key: Key,
-    /// Missing ones are `null`.
+    /// Sample values. Missing samples are serialized as `null`.
     pub values: Vec<Option<Number>>,
 }
 
-/// A single value of a series.
+/// The latest value of a series, or its change over a period.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Tip {
-    /// Whose it is.
+    /// Labels of the series.
     pub key: Key,
-    /// The value, or the change.
+    /// The latest value or, for a difference query, the change.
     pub value: Number,
-    /// When it was measured, milliseconds since the epoch.
+    /// Time of the latest sample, in milliseconds since the Unix epoch.
     pub time: u64,
-    /// When that was measured from which the change is taken.
+    /// For a difference query, the time of the oldest sample used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
 }
 
-/// What a program says it is doing.
+/// The latest value of a state metric, a text in which an application reports its current activity.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct StateTip {
-    /// Which program.
+    /// Labels that identify the state metric and its process.
     pub key: Key,
-    /// The state.
+    /// The state text reported by the application.
     pub text: String,
-    /// When it was entered, milliseconds since the epoch; 0: it is in no state.
+    /// Time at which the state was entered, in milliseconds since the Unix epoch, or 0 if no state is set.
     pub since: u64,
-    /// When it was last seen.
+    /// Time at which the state was last observed, in milliseconds since the Unix epoch.
     pub time: u64,
 }
 
-/// An answer.
+/// The result of one metric query.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Answer {
-    /// Samples.
+    /// Sample history of the matching series.
     Series {
-        /// Milliseconds since the epoch.
+        /// Sample timestamps, in milliseconds since the Unix epoch.
         times: Vec<u64>,
-        /// In no order.
+        /// The matching series, in unspecified order.
         series: Vec<Series>,
-        /// All that was found is summed up in at most one series.
+        /// Whether the query summed all matches into at most one series.
         #[serde(skip)]
         is_sum: bool,
     },
-    /// Single values.
+    /// One value for each matching series.
     Tips {
-        /// In no order.
+        /// The values, in unspecified order.
         tips: Vec<Tip>,
     },
-    /// States.
+    /// The matching application states.
     States {
-        /// In no order.
+        /// The states, in unspecified order.
         states: Vec<StateTip>,
     },
 }
 
 impl Number {
-    /// From the bits of a history.
+    /// Converts the raw bits of a stored sample.
     pub fn new(kind: Kind, bits: u64) -> Number {
         match kind {
             Kind::Counter => Number::Counter(bits),
@@ -108,7 +108,7 @@ impl Number {
         }
     }
 
-    /// As a fraction, which may be less exact.
+    /// Converts the value to `f64`, which may lose precision.
     pub fn float(self) -> f64 {
         match self {
             Number::Counter(n) => n as f64,
@@ -125,8 +125,10 @@ impl Number {
         }
     }
 
-    /// How much it has changed since another sample. A counter that is far lower than before has begun anew,
-    /// and has grown by what it is; one that is a little lower was corrected, and nothing is known of its growth.
+    /// Returns the change since the earlier sample `before`.
+    ///
+    /// A counter that dropped sharply was reset, so its increase is its current value. A counter that dropped
+    /// by less than an eighth was only corrected, so its increase is unknown and reported as zero.
     pub fn change(self, before: Number) -> Number {
         match (self, before) {
             (Number::Counter(new), Number::Counter(old)) if new >= old => Number::Counter(new - old),
@@ -139,7 +141,7 @@ impl Number {
 }
 
 impl StateTip {
-    /// From the history.
+    /// Converts a state stored in the history.
     pub fn new(key: Key, state: &State, now: Now) -> StateTip {
         StateTip {
             key,
@@ -151,7 +153,8 @@ impl StateTip {
 }
 
 impl Rule {
-    /// The answer at a moment. Errors say why there is none.
+    /// Evaluates the query at time `now`. Returns an error message if the query is invalid or exceeds
+    /// `budget`.
     pub fn answer(&self, history: &History, now: Now, budget: &mut Budget) -> Result<Answer, String> {
         if let Source::Day(of) = self.source {
             return self.day(of, history, now, budget);
@@ -167,7 +170,7 @@ impl Rule {
         }
         let times: Vec<u64> = history.times().map(|at| now.past(at)).collect();
         let count = self.extract.count(&times);
-        // A query for some minutes returns no series that had ended before them.
+        // A query for a time range omits series that ended before the range began.
         let reach = match self.extract {
             Extract::Tip | Extract::Difference(_) => u64::MAX,
             Extract::Samples(_) | Extract::Time(_) => count as u64,
@@ -193,7 +196,7 @@ impl Rule {
         self.applied(times.into_iter().take(count).collect(), series.collect(), budget)
     }
 
-    /// Those for whose keys the condition holds.
+    /// Returns the items whose key matches the query's condition.
     fn find<T>(
         &self,
         all: impl Iterator<Item = T>,
@@ -201,7 +204,8 @@ impl Rule {
         budget: &Budget,
     ) -> Result<Vec<T>, String> {
         let mut found = Vec::new();
-        // A look at the clock takes longer than a simple condition.
+        // Check the time budget only periodically, because reading the clock costs more than a simple
+        // condition.
         let pause = (1024 / self.condition.weight()).max(1);
         for (number, one) in all.enumerate() {
             if number % pause == 0 {
@@ -228,7 +232,7 @@ impl Rule {
         })
     }
 
-    /// The same from what is kept for a day.
+    /// Evaluates the query against the downsampled history of the last day.
     fn day(&self, of: Of, history: &History, now: Now, budget: &mut Budget) -> Result<Answer, String> {
         if matches!(self.extract, Extract::Tip | Extract::Difference(_)) {
             return Err(
@@ -264,7 +268,7 @@ impl Rule {
 }
 
 impl Extract {
-    /// How many of the times, newest first, are asked for.
+    /// Returns how many of `times`, counted from the newest, the query selects.
     fn count(self, times: &[u64]) -> usize {
         match self {
             Extract::Tip | Extract::Difference(_) => 0,
@@ -278,7 +282,7 @@ impl Extract {
     }
 }
 
-/// The newest value of a series.
+/// Returns the latest value of a series.
 pub fn tip(view: &View<'_>, times: &[u64]) -> Option<Tip> {
     let (bits, age) = view.last();
     Some(Tip {
@@ -289,7 +293,8 @@ pub fn tip(view: &View<'_>, times: &[u64]) -> Option<Tip> {
     })
 }
 
-/// The change from the oldest of so many samples to the newest, step by step.
+/// Returns the change over the last `max_samples` intervals. Adding up the individual steps handles counter
+/// resets.
 fn difference(view: &View<'_>, most: usize, times: &[u64]) -> Option<Tip> {
     let samples = view.samples(most.saturating_add(1)).into_iter().zip(times);
     let there = samples.filter_map(|(bits, time)| Some((Number::new(view.kind(), bits?), *time)));
@@ -334,7 +339,7 @@ fn apply((times, series): Samples, function: &Function) -> Samples {
     }
 }
 
-/// Change per second between neighbours, at the time of the newer one.
+/// Computes the per-second rate between adjacent samples. Each rate gets the timestamp of the newer sample.
 fn derivative(times: Vec<u64>, series: Vec<Series>) -> Samples {
     let rate = |values: &[Option<Number>], times: &[u64]| {
         let (&[newer, older], &[end, start]) = (values, times) else {
@@ -362,7 +367,8 @@ fn derivative(times: Vec<u64>, series: Vec<Series>) -> Samples {
     )
 }
 
-/// Sample by sample; what is missing or no finite number is nothing, unless all are.
+/// Sums the series sample by sample, skipping missing and non-finite values. A sum is missing only if all its
+/// inputs are skipped.
 fn sum(series: &[&Series], key: Key) -> Series {
     let longest = series.iter().map(|one| one.values.len()).max().unwrap_or(0);
     let at = |index: usize| {

@@ -1,4 +1,4 @@
-//! Which metrics there are, for those who want to ask about them.
+//! Lists the available metrics and their label names, so that clients can build queries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,29 +7,29 @@ use serde_derive::Serialize;
 use super::about::describe;
 use crate::cantal::history::{History, Kind};
 
-/// What the series of a metric have in common.
+/// Summary of all series that have the same metric name.
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub struct Metric {
-    /// What it is, in words; programs call theirs as they like.
+    /// Description of a built-in metric. Application metrics have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     about: Option<&'static str>,
-    /// It only grows: its change a second is what says something.
+    /// Whether the metric is a counter, which is best displayed as a per-second rate.
     is_counted: bool,
-    /// How many series there are.
+    /// Number of series.
     series: usize,
-    /// By what else they are told apart.
+    /// Names of the labels, other than `metric`, that distinguish the series.
     names: BTreeSet<String>,
 }
 
-/// All metrics of the last hour by their names.
+/// Returns a summary of each metric of the last hour, by metric name.
 pub fn metrics(history: &History) -> BTreeMap<String, Metric> {
     let mut all: BTreeMap<String, Metric> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
-        // Older clients publish some numbers without one.
+        // Older client libraries publish some values without a `metric` label.
         let Some(name) = key.get("metric") else { continue };
         let metric = all.entry(name.into()).or_default();
-        // A program may call its own as the kernel does.
+        // An application metric may have the same name as a built-in metric.
         let is_own = key.get("group").is_some() || key.get("state").is_some();
         metric.about = metric.about.or_else(|| describe(name).filter(|_| !is_own));
         metric.is_counted |= view.kind() == Kind::Counter;

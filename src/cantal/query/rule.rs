@@ -1,4 +1,5 @@
-//! Questions to the history as they are sent, in JSON: enumerations are lists `["Name", argument, …]`.
+//! Parses the JSON query language for the metric history. Enum values are written as arrays: `["Name",
+//! argument, …]`.
 //!
 //! ```json
 //! {"series": {"source": "Fine", "condition": ["And", ["Eq", "metric", "rss"], ["Has", "cgroup"]]},
@@ -12,34 +13,34 @@ use serde_json::{json, Value as Json};
 use super::Budget;
 use crate::cantal::history::{Key, Of};
 
-/// Memory of a compiled expression, bytes: expressions come from any client.
+/// Memory limit for a compiled regular expression. Any client can submit one.
 const REGEX_SIZE: usize = 1 << 20;
 
-/// A question.
+/// A parsed query against the metric history.
 #[derive(Debug)]
 pub struct Rule {
-    /// Where from.
+    /// The data set to query.
     pub source: Source,
-    /// Which series.
+    /// The filter that selects series by their labels.
     pub condition: Condition,
-    /// What of them.
+    /// The samples to take from each selected series.
     pub extract: Extract,
-    /// What is done with it, from the first to the last.
+    /// Functions to apply to the result, in order.
     pub functions: Vec<Function>,
 }
 
-/// What there is to ask.
+/// The data set that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// Numbers of the last hour.
+    /// Full-resolution metrics of the last hour.
     Fine,
-    /// States of programs.
+    /// State metrics of applications.
     States,
-    /// Numbers of the last day, each half minute one.
+    /// Metrics of the last day, with one value per 30 seconds.
     Day(Of),
 }
 
-/// Which series. A comparison with a name that the key lacks is false, also [`Condition::NotEq`].
+/// A filter on the labels of a series. Every comparison with a missing label is false, including `NotEq`.
 #[derive(Debug)]
 pub enum Condition {
     Eq(String, String),
@@ -51,32 +52,32 @@ pub enum Condition {
     Not(Box<Condition>),
 }
 
-/// What of a series.
+/// The samples that a query takes from each series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extract {
-    /// The newest value.
+    /// The latest value.
     Tip,
-    /// How much it has changed over so many samples.
+    /// The change over the given number of samples.
     Difference(usize),
-    /// So many samples.
+    /// The given number of most recent samples.
     Samples(usize),
-    /// The samples of so many milliseconds.
+    /// The samples of the given time span, in milliseconds.
     Time(u64),
 }
 
-/// What is done with the result.
+/// A function that transforms the series in a query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Function {
-    /// Change per second.
+    /// The rate of change per second.
     Derivative,
-    /// The sum of all.
+    /// The sum of all series.
     Sum,
-    /// The sums of those with the same value of a name, and that of all if wanted.
+    /// One sum for each value of the given label. If the flag is `true`, a grand total is added.
     SumBy(String, bool),
 }
 
 impl Rule {
-    /// Reads a question. Errors say what is wrong with it.
+    /// Parses a query from JSON. The error message describes the invalid part.
     pub fn parse(json: &Json, budget: &Budget) -> Result<Rule, String> {
         let series = json.get("series").ok_or("\"series\" is missing")?;
         let source = match series.get("source").and_then(Json::as_str) {
@@ -104,7 +105,7 @@ impl Rule {
     }
 }
 
-/// Name and arguments of a list.
+/// Splits a JSON array `["Name", argument, …]` into its name and arguments.
 fn call(json: &Json) -> Option<(&str, &[Json])> {
     let (name, arguments) = json.as_array()?.split_first()?;
     Some((name.as_str()?, arguments))
@@ -139,7 +140,7 @@ fn condition(json: &Json, budget: &Budget) -> Result<Condition, String> {
             budget.check()?;
             let built = RegexBuilder::new(&expression).size_limit(REGEX_SIZE).build();
             let wrong = |e: regex::Error| {
-                // The lines before repeat the expression.
+                // Use only the last line of the error, because the earlier lines repeat the expression.
                 let why = e.to_string();
                 let why = why
                     .lines()
@@ -193,7 +194,7 @@ fn function(json: &Json) -> Result<Function, String> {
 }
 
 impl Condition {
-    /// How long it takes at most, with a comparison as the unit.
+    /// Returns the worst-case cost of evaluating the condition, in units of one string comparison.
     pub fn weight(&self) -> usize {
         match self {
             Condition::Eq(..) | Condition::NotEq(..) | Condition::Has(_) => 1,
@@ -203,7 +204,7 @@ impl Condition {
         }
     }
 
-    /// Whether it is true for a key.
+    /// Returns `true` if `key` satisfies the condition.
     pub fn holds(&self, key: &Key) -> bool {
         match self {
             Condition::Eq(name, value) => key.get(name).is_some_and(|v| v == value),

@@ -1,4 +1,4 @@
-//! Questions about a short history.
+//! Tests of queries against a short history.
 
 use super::*;
 use crate::cantal::history::tests::LIMITS;
@@ -11,7 +11,7 @@ const NOW: Now = Now {
     steady: 10_000,
 };
 
-/// More time than any test takes.
+/// Returns a budget of `samples` samples without a time limit.
 fn budget(samples: usize) -> Budget {
     Budget {
         samples,
@@ -58,7 +58,7 @@ fn samples_and_rates_have_common_times() {
         all,
         json!({"times": times, "series": [{"key": {"metric": "count", "pid": "2"}, "values": [16, 12, 8]}]})
     );
-    // The first counter begins anew, the second is younger.
+    // The first counter is reset, and the second counter starts later.
     let functions = json!([["NonNegativeDerivative"], ["SumBy", "metric", "Ignore", true]]);
     let rates = ask(count(), json!(["HistoryByNum", 99]), functions);
     assert_eq!(
@@ -165,7 +165,7 @@ fn nothing_found_is_no_error_and_estimates_that_fall_are_still() {
     );
 }
 
-/// The clock of the machine is set an hour forward, and then two hours back.
+/// The wall clock jumps one hour forward and then two hours back.
 #[test]
 fn a_clock_that_jumps_parts_no_samples() {
     const HOUR: i64 = 3_600_000;

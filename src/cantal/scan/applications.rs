@@ -1,12 +1,15 @@
-//! Metrics that programs publish in files: `CANTAL_PATH` in the environment of a process names them, inside
-//! its own root. Of several processes with one path each may have files of its own, `CANTAL_PATH.PID`.
+//! Collects the metrics that applications publish in files. The `CANTAL_PATH` environment variable of a
+//! process gives the path prefix of its files, relative to its own root directory. Processes that share a
+//! path may each have separate files at `CANTAL_PATH.PID`.
 //!
-//! Everything here may be hostile. Files are opened beneath the root of the process, without a link at the
-//! end, and read only if they are regular ones of its user (or of root, under a single name: a link to a file
-//! that the user may not read is no metric). Reading has limits, and says nothing but the fields that the
-//! description names. What this agent knows about a process is not taken from its files.
+//! All of this input is untrusted. Files are resolved inside the root of the process, and a symlink in the
+//! last component is not followed. Only regular files are read. They must belong to the user of the process,
+//! or belong to root and have a single hard link, so that a user cannot link to a file that they may not
+//! read. Reads are size-limited and expose only the fields declared in the `.meta` file. Labels that identify
+//! the process come from the agent, never from the files.
 //!
-//! The agent itself only reads what is on disks of this machine. The helper asks all others, see `opener`.
+//! The agent itself only reads files on local file systems. The helper process accesses all others (see
+//! `opener`).
 
 mod files;
 pub mod opener;
@@ -28,71 +31,72 @@ use super::program::Started;
 use crate::cantal::history::History;
 use crate::sys::proc::{field, numbers, Proc};
 
-/// Largest values file that is read, bytes.
+/// Maximum size of the values that are read from one `.values` file.
 const MAX_VALUES: usize = 1 << 20;
-/// Most values of all processes of one user, root apart, in a pass.
+/// Maximum number of values per scan from all processes of one user. Root is exempt.
 const MAX_OF_USER: usize = 20_000;
-/// Files that are not there are looked for every so many passes at least.
+/// Maximum number of scans between attempts to open metric files that do not exist yet.
 const OFTEN: u64 = 5;
 
-/// What a process says about where its files are.
+/// A process that publishes metrics, with the location and state of its metric files.
 #[derive(Debug)]
 struct Application {
     prefix: PathBuf,
-    /// Process id as it sees it itself: files with this ending are its own.
+    /// PID in the process's own PID namespace. Files with this suffix belong to this process alone.
     inside: u32,
-    /// Tells the process from a later one with its number.
+    /// Start time of the process, used to detect PID reuse.
     start_time: u64,
     name: Option<String>,
     files: Option<Files>,
-    /// Those that it has removed or replaced in this pass.
+    /// Files that the process removed or replaced during the current scan.
     former: Option<Files>,
-    /// It has had some.
+    /// Whether the process has ever had metric files.
     had_files: bool,
-    /// They have to be opened: there are none yet, or others, or another process has the same ones.
+    /// Whether the files must be opened: they are missing, were replaced, or are shared with another process.
     is_waiting: bool,
-    /// They are on a disk of the network, and come as copies.
+    /// Whether the files are on a non-local file system, so that the helper process sends copies of them.
     is_remote: bool,
-    /// The helper has been asked, and has not answered yet.
+    /// Whether a request to the helper process is outstanding.
     is_asked: bool,
-    /// Pass of its last answer.
+    /// Number of the scan in which the helper process last responded.
     taken: u64,
-    /// Pass in which to ask it next, and passes between the last two questions.
+    /// Number of the scan in which the next request to the helper process is due.
     next: u64,
+    /// Current number of scans between requests.
     pause: u64,
-    /// Why its files are not read, as it was last remarked.
+    /// The most recently logged problem with the metric files.
     wrong: Option<String>,
 }
 
-/// See the module.
+/// Collects the metrics that applications publish through `CANTAL_PATH` files.
 #[derive(Default)]
 pub struct Applications {
     known: BTreeMap<u32, Application>,
-    /// Answers of the helper that were not looked at yet.
+    /// Responses from the helper process that have not been processed yet.
     answers: Vec<(Wanted, io::Result<Found>)>,
     seen: Seen,
-    /// Files of processes that have ended since the last pass.
+    /// Files of processes that have exited since the last scan.
     ended: Vec<Files>,
     pass: u64,
     buffer: Vec<u8>,
-    /// Processes with readable files.
+    /// Number of processes with readable metric files.
     pub readable: usize,
-    /// Values beyond the limit of their user, since the start.
+    /// Total number of values rejected by the per-user limit.
     pub refused: u64,
-    /// For the log: whose files cannot be read, and why; once for each reason.
+    /// Pending log messages about unreadable metric files. Each problem is reported once.
     pub remarks: Vec<String>,
 }
 
-/// What one pass has read so far.
+/// The metric files and per-user value counts that the current scan has read so far.
 #[derive(Default)]
 struct Seen {
     files: BTreeSet<(u64, u64)>,
-    /// Values by user.
+    /// Number of values read, by UID.
     counts: BTreeMap<u32, usize>,
 }
 
 impl Applications {
-    /// Takes what the environment of a process says.
+    /// Registers or unregisters a process according to `CANTAL_PATH` and `CANTAL_APPNAME` in its environment.
     pub fn see(&mut self, proc: &mut Proc, process: &Process, started: &Started<'_>) {
         let Started { path, name, .. } = *started;
         if !(1..=opener::LONGEST).contains(&path.len()) {
@@ -122,8 +126,9 @@ impl Applications {
         self.known.insert(process.pid, application);
     }
 
-    /// Records the values of all processes. Of several that share a file, such as the workers of a server,
-    /// the one with the lowest PID counts. The helper is asked for the files that are not open.
+    /// Records the metrics of all processes, and asks the helper process to open any files that are not open
+    /// yet. A file shared by several processes, such as the workers of a server, is attributed to the lowest
+    /// PID.
     pub fn record(&mut self, processes: &BTreeMap<u32, Tracked>, helper: &mut Helper, history: &mut History) {
         self.pass += 1;
         let start_time = |pid: &u32| processes.get(pid).map(|tracked| tracked.process.start_time);
@@ -151,12 +156,12 @@ impl Applications {
         self.seen = seen;
     }
 
-    /// Keeps an answer of the helper for [`Applications::record_answered`].
+    /// Queues a response from the helper process for `record_responses`.
     pub fn take(&mut self, wanted: Wanted, answer: io::Result<Answer>) {
         self.answers.push((wanted, answer.and_then(Found::new)));
     }
 
-    /// Records the values of the files that the helper has opened, at the end of a pass.
+    /// Records the metrics from the files that the helper process has opened. Called at the end of a scan.
     pub fn record_answered(&mut self, processes: &BTreeMap<u32, Tracked>, history: &mut History) {
         let mut seen = std::mem::take(&mut self.seen);
         for (wanted, found) in std::mem::take(&mut self.answers) {
@@ -173,14 +178,14 @@ impl Applications {
                     let why = "the path must be absolute".to_string();
                     self.remarks.extend(application.remark(process, Some(why)));
                 }
-                // Not there yet, or not any more.
+                // The files do not exist yet, or were removed.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => self
                     .remarks
                     .extend(application.remark(process, Some(e.to_string()))),
             }
         }
-        // Last, so that files that another process goes on with count only once.
+        // Handle exited processes last, so that files taken over by another process are counted only once.
         for files in self
             .ended
             .drain(..)
@@ -192,19 +197,21 @@ impl Applications {
         self.readable = all.filter(|application| application.files.is_some()).count();
     }
 
-    /// Files of this machine are read in every pass, those of the network when they answer.
+    /// Returns `true` if the process's metrics can miss a scan. Local files are read on every scan, but
+    /// remote files only when their file system responds.
     pub fn may_be_late(&self, pid: u32) -> bool {
         self.known.get(&pid).is_some_and(|known| known.is_remote)
     }
 
-    /// Records the values of a process whose files are open.
+    /// Records the metrics of a process whose files are already open.
     fn read(&mut self, process: &Process, seen: &mut Seen, history: &mut History) {
         let Some(application) = self.known.get_mut(&process.pid) else {
             return;
         };
         let wrong = match application.read(&mut seen.files, &mut self.buffer, self.pass) {
             Ok(None) => {
-                // Before the next ones are opened: the master of a server has those of one worker after another.
+                // Record the final values before new files are opened. A server's master process is
+                // attributed the files of one worker after another.
                 if let Some(former) = application.former.take() {
                     former.record_last(&mut self.buffer, history);
                 }
@@ -258,7 +265,8 @@ impl Application {
         }
     }
 
-    /// Reads the bytes of the values. `None`: there are no files, or not these any more, or another process has the same ones.
+    /// Reads the `.values` file into `buffer`. Returns `None` if there are no files, they were replaced, or
+    /// they were already read for another process.
     fn read(
         &mut self,
         seen: &mut BTreeSet<(u64, u64)>,
@@ -266,13 +274,13 @@ impl Application {
         pass: u64,
     ) -> io::Result<Option<&mut Files>> {
         self.is_waiting = true;
-        // Copies are those of one moment.
+        // A copy is only valid for the scan in which it arrived.
         let is_old = |files: &Files| files.is_copy && self.taken != pass;
         let Some(files) = self.files.take().filter(|files| !is_old(files)) else {
             return Ok(None);
         };
         if seen.contains(&files.identity) {
-            // It may make files of its own.
+            // Keep `needs_open` set, because the process may create its own files later.
             self.files = Some(files);
             return Ok(None);
         }
@@ -286,7 +294,8 @@ impl Application {
         Ok(Some(self.files.insert(files)))
     }
 
-    /// Takes what the helper has found. Errors are its own, and those of the description.
+    /// Adopts the files that the helper process opened. Returns the helper's error, or an error if the
+    /// `.meta` file is invalid.
     fn take(&mut self, found: io::Result<Found>, process: &Process, pass: u64) -> io::Result<()> {
         (self.is_asked, self.taken) = (false, pass);
         let is_silent = found.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::TimedOut);
@@ -311,7 +320,7 @@ impl Application {
         Ok(())
     }
 
-    /// The line for the log about what is wrong, unless it was the last one, too.
+    /// Returns a log message for `problem`, unless the same problem was reported last time.
     fn remark(&mut self, process: &Process, wrong: Option<String>) -> Option<String> {
         let news = wrong.clone().filter(|_| wrong != self.wrong);
         self.wrong = wrong;
@@ -320,7 +329,7 @@ impl Application {
     }
 }
 
-/// `PREFIX` with an ending; a prefix may have dots itself.
+/// Appends `suffix` to a path. Unlike `Path::with_extension`, this preserves any dots in `prefix`.
 fn with(prefix: &Path, ending: &str) -> PathBuf {
     let mut name = prefix.as_os_str().to_os_string();
     name.push(ending);

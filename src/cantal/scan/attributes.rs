@@ -1,8 +1,10 @@
-//! Numbers that have a file each: sensors, frequencies, batteries, network interfaces, limits of the kernel.
+//! Collects metrics from single-value files in `/sys` and `/proc/sys`: sensors, CPU frequencies, batteries,
+//! network interfaces and kernel limits.
 //!
-//! There may be hundreds, and none is in a hurry: each is read every eighth pass, and each pass records what is known of all.
-//! Drivers may take seconds for one, or never answer, so the helper reads them, a device at a time. Once a minute it is looked
-//! which there are, with the words that the kernel has at hand.
+//! There may be hundreds of these files and none is urgent. Each file is read on every eighth scan, and every
+//! scan records the cached values. A driver may take seconds to respond, or hang, so the helper process reads
+//! the files, one device at a time. Once a minute the set of files is rediscovered, together with the
+//! descriptive attributes that the kernel has cached.
 
 mod about;
 mod chips;
@@ -24,34 +26,36 @@ use crate::metrics::values::Value;
 use crate::sys::monotonic;
 use crate::sys::proc::{number, Served};
 
-/// Passes between two looks at which files there are.
+/// Number of scans between two searches for attribute files.
 const LOOK: u64 = 30;
-/// Passes in which all are read once.
+/// Number of scans between two reads of the same file.
 const ROUND: u64 = 8;
-/// A slow device is left alone for a pass for each so many milliseconds that it took: a hundred times as long, as a rule.
+/// A slow device is skipped for one scan per this many milliseconds of read time. With the default scan
+/// interval, the pause is 100 times the read time.
 const SLOW: u64 = 20;
-/// Most files, and most of them in one question.
+/// Maximum number of attribute files to track.
 const MOST: usize = 5000;
+/// Maximum number of attribute files in one request to the helper process.
 const AT_ONCE: usize = 16;
 
-/// How the number in a file is meant.
+/// The conversion from the contents of an attribute file to a metric value.
 #[derive(Debug, Clone, Copy)]
 enum Unit {
-    /// As it is.
+    /// The integer is used unchanged.
     Whole,
-    /// So many are one.
+    /// The integer is divided by this divisor.
     Parts(f64),
-    /// This one is so many.
+    /// The integer is multiplied by this factor.
     Times(i64),
-    /// `up`.
+    /// The value is 1 if the file contains `up`, and 0 otherwise.
     IsUp,
-    /// No number, but a word of the key, under the name of the file; the value is 1.
+    /// The contents become a label that is named after the file. The value is always 1.
     Word,
 }
 
 use Unit::{IsUp, Parts, Times, Whole, Word};
 
-/// Files below `/proc/sys`.
+/// Attribute files below `/proc/sys`, and their metric names.
 const LIMITS: [(&str, &str); 7] = [
     ("kernel/random/entropy_avail", "entropy.available"),
     ("kernel/random/poolsize", "entropy.size"),
@@ -62,26 +66,26 @@ const LIMITS: [(&str, &str); 7] = [
     ("net/netfilter/nf_conntrack_max", "conntrack.limit"),
 ];
 
-/// Files of a network interface.
+/// Attribute files of a network interface, with metric name and conversion.
 const LINK: [(&str, &str, Unit); 5] = [
     ("carrier", "link.carrier", Whole),
     ("mtu", "link.mtu", Whole),
     ("operstate", "link.up", IsUp),
-    // Megabits.
+    // The kernel reports Mbit/s, and the metric is in bytes per second.
     ("speed", "link.speed", Times(125_000)),
     ("statistics/rx_nohandler", "link.rx_nohandler", Whole),
 ];
 
-/// Below `/sys`.
+/// Directory of the CPUs, relative to `/sys`.
 const PROCESSORS: &str = "devices/system/cpu";
-/// Files of a processor's frequency, kilohertz.
+/// The cpufreq attribute files of a CPU. The kernel reports kHz.
 const FREQUENCY: [(&str, &str, Unit); 3] = [
     ("scaling_cur_freq", "frequency.current", Times(1000)),
     ("scaling_max_freq", "frequency.max", Times(1000)),
     ("scaling_min_freq", "frequency.min", Times(1000)),
 ];
 
-/// A file with a number.
+/// A single-value file in `/sys` or `/proc/sys`, with its series key and cached value.
 #[derive(Debug)]
 struct Attribute {
     file: Box<str>,
@@ -91,60 +95,61 @@ struct Attribute {
     value: Option<Value>,
 }
 
-/// Its directory, and which part of it if there are many files.
+/// The directory of a device, and a batch index if its files need more than one request.
 type Place = (PathBuf, usize);
 
-/// Files that are read together.
+/// The attribute files of one device that are read in a single request.
 #[derive(Debug, Default)]
 struct Device {
     attributes: Vec<Attribute>,
-    /// Passes between two questions at least.
+    /// Minimum number of scans between two requests.
     least_pause: u64,
     sleeper: Option<Sleeper>,
     turns: Turns,
 }
 
-/// When a device is asked, in passes.
+/// The polling state of a device. All times are scan numbers.
 #[derive(Debug, Default, Clone, Copy)]
 struct Turns {
-    /// Not before this one; 0: it never was.
+    /// Earliest scan for the next request, or 0 if the device has never been read.
     next: u64,
-    /// Since when the helper has the question.
+    /// The scan in which the outstanding request was sent, if there is one.
     asked: Option<u64>,
-    /// The pause after the last question, if that had no answer; else 0.
+    /// Current backoff in scans if the last request got no response, otherwise 0.
     silence: u64,
 }
 
-/// A question for the helper.
+/// A request to the helper process to read the attribute files of one device.
 #[derive(Debug)]
 pub struct Reading {
     place: Place,
     files: Vec<Box<str>>,
 }
 
-/// What there is.
+/// The devices and attribute files discovered in `/sys` and `/proc/sys`.
 #[derive(Debug, Default)]
 struct Found {
     devices: BTreeMap<Place, Device>,
-    /// Files of all of them.
+    /// Total number of attribute files of all devices.
     count: usize,
-    /// Numbers that were known when they were found.
+    /// Series whose value was determined during discovery.
     notes: Vec<(Key, Slot, i64)>,
-    /// What node_exporter calls each chip.
+    /// The node_exporter label of each hwmon chip, by chip name.
     chips: BTreeMap<String, String>,
 }
 
-/// See the module.
+/// Collects metrics from single-value files in `/sys` and `/proc/sys`.
 #[derive(Debug, Default)]
 pub struct Attributes {
     root: PathBuf,
-    /// lxcfs serves the directory of the processors: that may hang, and `/proc/stat` has other numbers for them.
+    /// Whether lxcfs serves the CPU directory. It is skipped then, because reads may hang and `/proc/stat`
+    /// numbers the CPUs differently.
     lacks_processors: bool,
     found: Found,
 }
 
 impl Attributes {
-    /// `root` is `/`, but for tests.
+    /// Creates a collector. `root` is `/` except in tests.
     pub fn new(root: &Path) -> Attributes {
         Attributes {
             root: root.into(),
@@ -152,13 +157,13 @@ impl Attributes {
         }
     }
 
-    /// The same without what a program serves.
+    /// Excludes directories that a FUSE server such as lxcfs provides.
     pub fn without(mut self, served: &Served) -> Attributes {
         self.lacks_processors = served.has(Path::new("/sys").join(PROCESSORS));
         self
     }
 
-    /// Asks for those whose turn it is.
+    /// Sends read requests to the helper process for all devices that are due.
     pub fn ask(&mut self, helper: &mut Helper, pass: u64) {
         if pass % LOOK == 1 {
             self.look();
@@ -186,7 +191,8 @@ impl Attributes {
         }
     }
 
-    /// Takes an answer. Returns a line for the log, if the device has just fallen silent.
+    /// Handles a response from the helper process. Returns a log message if the device has just become
+    /// unresponsive.
     pub fn take(&mut self, reading: &Reading, answer: io::Result<Answer>, pass: u64) -> Option<String> {
         let device = self.found.devices.get_mut(&reading.place)?;
         let before = std::mem::take(&mut device.turns).silence;
@@ -205,7 +211,7 @@ impl Attributes {
         let took: u64 = texts.next().and_then(number).unwrap_or(0);
         device.turns.next = pass + (took / SLOW).max(device.least_pause).max(1);
         for (file, text) in reading.files.iter().zip(texts) {
-            // The files may be others by now.
+            // Match by name, because discovery may have changed the device's files since the request.
             if let Some(attribute) = device.attributes.iter_mut().find(|one| one.file == *file) {
                 attribute.take(&String::from_utf8_lossy(text));
             }
@@ -213,7 +219,7 @@ impl Attributes {
         None
     }
 
-    /// Records what is known of all.
+    /// Records the cached values of all attributes.
     pub fn record(&mut self, history: &mut History) {
         for attribute in self
             .found
@@ -230,12 +236,12 @@ impl Attributes {
         }
     }
 
-    /// What node_exporter calls a chip.
+    /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
     pub fn chip_label(&self, chip: &str) -> Option<&str> {
         self.found.chips.get(chip).map(String::as_str)
     }
 
-    /// Finds the files. What is known of those that were there already stays.
+    /// Rediscovers the attribute files. Files that were already tracked keep their state.
     fn look(&mut self) {
         let (mut found, sys) = (Found::default(), self.root.join("sys"));
         let limits = self.root.join("proc/sys");
@@ -243,7 +249,7 @@ impl Attributes {
             found.add(&limits, file, Whole, &[("metric", metric)]);
         }
         for (name, dir) in entries(&sys.join("class/net"), "") {
-            // `bonding_masters` is none.
+            // Skip regular files such as `bonding_masters`, which are not interfaces.
             if !dir.is_dir() {
                 continue;
             }
@@ -281,12 +287,12 @@ impl Attributes {
 }
 
 impl Device {
-    /// What was not measured is a gap.
+    /// Clears the cached values, so that the series show a gap instead of stale data.
     fn forget(&mut self) {
         self.attributes.iter_mut().for_each(|one| one.value = None);
     }
 
-    /// Goes on with what was known before the last look.
+    /// Carries over the schedule and cached values from before the last discovery.
     fn inherit(&mut self, old: Device) {
         self.turns = old.turns;
         self.sleeper = self.sleeper.take().map(|new| old.sleeper.unwrap_or(new));
@@ -303,14 +309,15 @@ impl Device {
 }
 
 impl Attribute {
-    /// Takes the text of its file, which is empty if it could not be read: sensors without a wire give errors.
+    /// Updates the value from the file contents. `text` is empty if the read failed, as it does for
+    /// unconnected sensors.
     fn take(&mut self, text: &str) {
         let number = || text.parse::<i64>().ok();
         self.value = match self.unit {
             IsUp => (!text.is_empty()).then(|| Value::Integer(i64::from(text == "up"))),
             Whole => number().map(Value::Integer),
             Parts(parts) => number().map(|n| Value::Float(n as f64 / parts)),
-            // An interface without a cable has a speed of -1.
+            // An interface without a link reports a speed of -1.
             Times(times) => number()
                 .filter(|n| *n >= 0)
                 .map(|n| Value::Integer(n.saturating_mul(times))),
@@ -326,7 +333,7 @@ impl Attribute {
 }
 
 impl Reading {
-    /// The question for the helper.
+    /// Serializes the request for the helper process.
     pub fn to_message(&self) -> Vec<u8> {
         let files = self.files.iter().map(|file| file.as_bytes());
         let all: Vec<&[u8]> = [self.place.0.as_os_str().as_bytes()]
@@ -336,7 +343,8 @@ impl Reading {
         all.join(&0)
     }
 
-    /// The helper's answer to it: the milliseconds that it took, and the texts.
+    /// Handles a serialized request in the helper process. The response contains the elapsed milliseconds and
+    /// the contents of each file, separated by NUL bytes.
     pub fn answer(message: &[u8]) -> Answer {
         let mut names = message.split(|b| *b == 0).map(OsStr::from_bytes);
         let dir = Path::new(names.next().unwrap_or_default());
@@ -356,7 +364,7 @@ impl Reading {
 }
 
 impl Found {
-    /// A file that a device may have.
+    /// Registers an attribute file of the device in `dir`. The file does not have to exist.
     fn add(&mut self, dir: &Path, file: &str, unit: Unit, key: &[(&str, &str)]) {
         if self.count >= MOST {
             return;
@@ -381,7 +389,7 @@ impl Found {
         });
     }
 
-    /// A number that is known already.
+    /// Registers a series whose value is already available.
     fn note(&mut self, value: i64, key: &[(&str, &str)]) {
         if self.notes.len() < MOST {
             self.notes.push((Key::new(key), Slot::default(), value));
@@ -389,7 +397,8 @@ impl Found {
     }
 }
 
-/// What is in a directory, without the prefix that all of its kind have and a number after it.
+/// Lists the entries of `dir` as (name, path). If `prefix` is not empty, only entries named `prefix` plus a
+/// number are listed, and the name is that number.
 fn entries(dir: &Path, prefix: &str) -> Vec<(String, PathBuf)> {
     let list = fs::read_dir(dir).into_iter().flatten().flatten();
     let named = list.filter_map(|entry| {

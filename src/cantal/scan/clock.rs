@@ -1,16 +1,17 @@
-//! How right the clock is: whole numbers in the units of the kernel, so that they take little room.
+//! Records the clock synchronization status from adjtimex(2). Values are stored as integers in the kernel's
+//! units, which compress well.
 
 use crate::cantal::history::History;
 use crate::metrics::values::Value;
 use crate::sys::timex;
 
-/// Records what the kernel says about its clock, if it may be asked.
-// They are other types on machines of 32 bits.
+/// Records the kernel's clock status, if the system call is permitted.
+// The casts are needed because the field types differ on 32-bit targets.
 #[allow(clippy::unnecessary_cast, clippy::useless_conversion)]
 pub fn record(history: &mut History) {
     let Ok(clock) = timex::read() else { return };
     let about = &clock.numbers;
-    // Nanoseconds, whichever the kernel has.
+    // Converts to nanoseconds, whether the kernel reports microseconds or nanoseconds.
     let nano = |part: i64| part.saturating_mul(1_000_000_000 / clock.precision);
     let levels = [
         ("clock.synchronized", i64::from(clock.is_synchronized)),
@@ -36,7 +37,7 @@ pub fn record(history: &mut History) {
         ("clock.pps.errors", about.errcnt),
         ("clock.pps.instabilities", about.stbcnt),
     ];
-    // Parts of 2¹⁶ in a million.
+    // `freq` is in parts per million, scaled by 2¹⁶.
     history.record(
         &[("metric", "clock.rate")],
         Value::Float(1.0 + about.freq as f64 / 65536e6),

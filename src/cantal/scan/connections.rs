@@ -1,6 +1,7 @@
-//! The TCP connections of this machine, for `/all_sockets`: read on request.
+//! Lists the TCP connections of this node for `/all_sockets`. They are read on request.
 //!
-//! A socket is passive if a program listens at its port, else this machine has opened the connection.
+//! A socket is passive if a process listens on its local port. Otherwise it is active, which means that this
+//! node opened the connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,17 +12,18 @@ use super::machine::words;
 use super::sockets::{each_line, hexadecimal, state};
 use crate::sys::proc::{number, Proc};
 
-/// Longer lists are `null`; their counts are right all the same.
+/// Longer socket lists are serialized as `null`. Their statistics remain correct.
 const MOST: usize = 1000;
 
-/// One socket.
+/// One TCP socket from `/proc/net/tcp` or `/proc/net/tcp6`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Socket {
     pub local_address: SocketAddr,
     pub remote_address: SocketAddr,
     pub state: String,
-    /// Bytes to be sent and to be read.
+    /// Bytes in the send queue.
     pub tx_queue: u64,
+    /// Bytes in the receive queue.
     pub rx_queue: u64,
     pub uid: u32,
 }
@@ -54,10 +56,11 @@ struct Active {
     connections: Option<Vec<Socket>>,
 }
 
-/// By users and ports: those of this machine where it is passive, else the other ends'.
+/// Sockets grouped by UID and then by port: the local port for passive sockets, the remote port for active
+/// ones.
 type Ports<T> = BTreeMap<u32, BTreeMap<u16, T>>;
 
-/// All sockets.
+/// All TCP sockets of this node, grouped by user and port.
 #[derive(Debug, Default, PartialEq, Serialize)]
 pub struct Connections {
     global: Stats,
@@ -67,7 +70,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// `None`: the kernel does not let us see them.
+    /// Reads all TCP sockets. Returns `None` if `/proc/net/tcp` is not accessible.
     pub fn read(proc: &Proc) -> Option<Connections> {
         let mut sockets = Vec::new();
         each_line(proc.keep("net/tcp").ok()?.into(), |line| {
@@ -131,7 +134,8 @@ fn push(list: &mut Option<Vec<Socket>>, socket: Socket) {
     }
 }
 
-/// `0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000 33 …`
+/// Parses a line of `/proc/net/tcp`: `0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000
+/// 00000000 33 …`
 pub fn socket(line: &[u8]) -> Option<Socket> {
     let words: Vec<&[u8]> = words(line).collect();
     let (tx, rx) = words.get(4)?.split_at_checked(8)?;
@@ -145,7 +149,7 @@ pub fn socket(line: &[u8]) -> Option<Socket> {
     })
 }
 
-/// Words of 32 bits, each as this machine has it in memory, and the port.
+/// Parses `ADDRESS:PORT` in hexadecimal. The address consists of 32-bit words in native byte order.
 fn address(text: &[u8]) -> Option<SocketAddr> {
     let colon = text.iter().position(|b| *b == b':')?;
     let (host, port) = text.split_at_checked(colon)?;
@@ -174,7 +178,7 @@ mod tests {
         };
         let all = [
             line("00000000:0050", "00000000:0000", "0A"),
-            // The same over IPv6, as the kernel shows clients of IPv4 there.
+            // An IPv4 client of an IPv6 socket, which the kernel shows as an IPv4-mapped address.
             line(
                 "0000000000000000FFFF00000100000A:0050",
                 "0000000000000000FFFF00000900000A:9CA8",

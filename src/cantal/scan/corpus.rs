@@ -1,7 +1,7 @@
-//! Files of many kernels, from 2.6 to 6.18, read as those of this machine are.
+//! Runs the parsers on a corpus of `/proc` and `/sys` files from kernels 2.6 to 6.18.
 //!
-//! They are not part of the repository: `$SHARED_DIR/corpus/proc`, by default `../shared/corpus/proc` beside
-//! it, with a table of what a correct reader gets. Without them the tests are skipped.
+//! The corpus is not in the repository. It is expected in `$SHARED_DIR/corpus/proc`, by default
+//! `../shared/corpus/proc`, together with a table of the expected values. Without it, the tests are skipped.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use crate::metrics::values::Value;
 use crate::sys::fs::tests::Temp;
 use crate::sys::proc::{field as line, kilobytes, numbers, Stat};
 
-/// A folder of the files that are no part of the repository.
+/// Returns the corpus directory `name`, if it exists.
 fn folder(name: &str) -> Option<PathBuf> {
     let beside = || {
         Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -28,7 +28,7 @@ fn folder(name: &str) -> Option<PathBuf> {
     Some(shared.join("corpus").join(name)).filter(|dir| dir.is_dir())
 }
 
-/// Files of control groups: their fields in the table, and our names for them.
+/// The cgroup files to check: file name, field name in the table of expected values, and metric name.
 const GROUPS: [(&str, &str, &str); 20] = [
     ("cpu.stat", "usage_usec", "cpu.usage"),
     ("cpu.stat", "nr_throttled", "cpu.throttled"),
@@ -52,7 +52,8 @@ const GROUPS: [(&str, &str, &str); 20] = [
     ("cpuacct.usage", "value", "cpu.usage"),
 ];
 
-/// A number that the kernel has for one processor or interrupt each, as the table sums it up.
+/// Returns the sum and the number of all per-CPU or per-interrupt values of `metric`, as the table of
+/// expected values lists them.
 fn sum(parse: fn(&[u8], &mut super::machine::Emit<'_>), metric: &str, text: &[u8]) -> (u64, usize) {
     let (mut sum, mut count) = (0, 0);
     parse(text, &mut |pairs, value| {
@@ -63,7 +64,7 @@ fn sum(parse: fn(&[u8], &mut super::machine::Emit<'_>), metric: &str, text: &[u8
     (sum, count)
 }
 
-/// What our readers get for a field of a file of a process.
+/// Returns the value that the parsers extract for `field` from a file in `/proc/PID`.
 fn process(file: &str, field: &str, text: &[u8]) -> Option<String> {
     if file.ends_with("/stat") {
         let stat = Stat::parse(text)?;
@@ -78,14 +79,14 @@ fn process(file: &str, field: &str, text: &[u8]) -> Option<String> {
         "Uid (real)" => numbers(line(text, "Uid")?).next()?.to_string(),
         "VmSwap" => kilobytes(text, "VmSwap").map_or("absent".into(), |n| format!("{} kB", n / 1024)),
         "read_bytes" | "write_bytes" => numbers(line(text, field)?).next()?.to_string(),
-        // Where the table says none, there may be the group of a manager without systemd, which is found
-        // here.
+        // Where the table expects `none`, cantal may still find the cgroup of a container manager that does
+        // not use systemd.
         name if name.starts_with("group name") => groups::name(text).unwrap_or("none".into()),
         _ => return None,
     })
 }
 
-/// The same for what a scan reads in each pass.
+/// Returns the value that a system-wide parser extracts for `field`.
 fn of_source((name, parse): Source, field: &str, text: &[u8]) -> Option<String> {
     let wanted = match (name, field.split_once(' ')) {
         ("diskstats", Some((metric, device))) if metric.starts_with("disk.") => (metric.into(), device),
@@ -136,7 +137,8 @@ fn of_source((name, parse): Source, field: &str, text: &[u8]) -> Option<String> 
     Some(found)
 }
 
-/// What our readers get for a field of a file. `None`: nothing here reads that.
+/// Returns the value that the parsers extract for `field` from `file`, or `None` if cantal does not read that
+/// field.
 fn read(file: &str, field: &str, text: &[u8]) -> Option<String> {
     let mut sources = SOURCES.iter();
     if let Some(source) = sources.find(|(name, _)| file.ends_with(&format!("proc/{name}"))) {
@@ -163,7 +165,7 @@ fn read(file: &str, field: &str, text: &[u8]) -> Option<String> {
     {
         let found = groups::find(&format!("cgroup.{metric}"), name, field, text);
         return Some(match (name, found) {
-            // The table has nanoseconds.
+            // The table lists nanoseconds, but cantal records microseconds.
             ("cpuacct.usage", _) => return None,
             (_, found) => found.map_or("absent".into(), |n| n.to_string()),
         });
@@ -228,7 +230,7 @@ fn chips_of_many_machines_are_read_right() {
         value("zone.temperature", &[("type", "bcm2835_thermal"), ("zone", "0")]),
         Some(49.925)
     );
-    // The second one of that name has 55 °C.
+    // A second chip with the same name reports 55 °C.
     assert!(
         value("sensor.temperature", &[("chip", "coretemp"), ("sensor", "temp1")]).is_some_and(|t| t > 53.0)
     );

@@ -1,6 +1,10 @@
-//! Times that the kernel estimates, and corrects downwards now and then (proc(5), `iowait`). Whoever computes rates from
-//! a count takes a fall for a new beginning, and adds all of it: so the largest value stays until it is reached again.
-//! Other counts leap for a moment, or with a processor that is switched off, and would give a rate that no machine has.
+//! Corrects kernel counters that can decrease or jump.
+//!
+//! The kernel only estimates some CPU times and occasionally revises them downwards (see `iowait` in
+//! proc(5)). Rate calculations treat a decrease as a counter reset and count the whole value as growth. This
+//! module therefore holds the highest value until the counter catches up.
+//!
+//! Other counters jump briefly, or when a CPU goes offline, and would produce impossible rates.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,50 +13,54 @@ use crate::cantal::history::History;
 use crate::metrics::values::Value;
 use crate::sys::monotonic;
 
-/// What is estimated.
+/// A CPU time counter that the kernel only estimates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Mode {
     Idle,
     Waiting,
-    /// In virtual machines it may fall all the time once the machine has moved to another host.
+    /// Steal time. It may decrease continuously after a virtual machine has migrated to another host.
     Stolen,
 }
 
-/// Largest correction, clock ticks. What falls by more has begun anew, as when a virtual machine has moved: to wait until it has
-/// its former value would take days.
+/// Largest decrease that is treated as a correction. A larger decrease is a reset, for example after a VM
+/// migration, and waiting for the counter to catch up would take days.
 const CORRECTION: u64 = 300;
 
-/// Passes after which an interface that has counted nothing any more is believed.
+/// Number of scans after which an interface's all-zero counters are accepted as real.
 const BLANK: u64 = 30;
 
-/// See the module.
+/// Removes spurious decreases and jumps from the kernel's CPU time and network interface counters.
 #[derive(Debug, Default)]
 pub struct Estimates {
-    /// The largest values so far, by the processor; `None`: all together. Those that only a scrape has seen count, too.
+    /// Highest value so far, by mode and CPU (`None` for the total). It includes values that were only read
+    /// for a Prometheus scrape.
     highest: RefCell<BTreeMap<(Mode, Option<u32>), u64>>,
     sums: BTreeMap<Mode, Sum>,
-    /// The interface whose line is being read has lost its counts.
+    /// Whether the interface that is currently being parsed has temporarily lost its counters.
     is_blank: bool,
 }
 
-/// A time of all processors together. The kernel takes that of one that is off from another count, and the sum leaps by hours.
+/// A CPU time summed over all CPUs. The kernel takes the time of an offline CPU from a different counter, so
+/// the raw total can jump by hours.
 #[derive(Debug, Default)]
 struct Sum {
-    /// What the kernel said last, and when, milliseconds.
+    /// The last raw value, and the time at which it was read in milliseconds.
     last: Option<(u64, u64)>,
-    /// What undoes all leaps so far, with wrapping.
+    /// Wrapping offset that cancels all jumps so far.
     shift: u64,
     highest: u64,
-    /// The last growth, which stands in for that of a leap: without any idle time the machine would seem busy.
+    /// The last plausible increase. It replaces the increase during a jump, because without any idle time the
+    /// node would appear busy.
     growth: u64,
-    /// Its last growth was possible. Where none is, the processors that are listed are not all that it counts.
+    /// Whether the last increase was plausible. If none ever is, the total includes more CPUs than the kernel
+    /// lists.
     was_possible: bool,
 }
 
 impl Sum {
     fn go_on(&mut self, new: u64, now: u64, processors: u64) -> u64 {
         if let Some((old, then)) = self.last.replace((new, now)) {
-            // Twice the ticks that have passed.
+            // Allow twice the number of ticks that have elapsed.
             let most = (now.saturating_sub(then) / 5 + CORRECTION) * processors;
             let is_possible = new.saturating_sub(old) <= most;
             if old.saturating_sub(new) > CORRECTION || (self.was_possible && !is_possible) {
@@ -72,10 +80,11 @@ impl Sum {
 }
 
 impl Estimates {
-    /// Records a value of the kernel as it is to be believed.
+    /// Corrects a value read from the kernel and records it.
     pub fn record(&mut self, history: &mut History, pairs: &[(&str, &str)], value: Value) {
         if let [("interface", _), ("metric", metric)] = pairs {
-            // Some drivers have a line of zeros while they reset their card, and then go on with the old counts.
+            // Some drivers report all zeros while they reset the network card, and then continue with the old
+            // counters.
             let is_zero = value == Value::Counter(0);
             if *metric == "net.interface.rx.bytes" {
                 let before = || history.get(pairs).map(|view| view.last());
@@ -103,7 +112,8 @@ impl Estimates {
         Value::Counter(sum.go_on(new, monotonic::millis(), processors as u64))
     }
 
-    /// What to record or to show for a value.
+    /// Returns the value to record or export. A slightly decreased CPU time is replaced by its previous
+    /// maximum.
     pub fn correct(&self, pairs: &[(&str, &str)], value: Value) -> Value {
         let (Value::Counter(new), Some(name)) = (&value, name(pairs)) else {
             return value;
@@ -141,7 +151,7 @@ fn larger(mode: Mode, highest: u64, new: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// What is shown of values that come one after another.
+    /// Returns the corrected values for a sequence of raw values.
     fn shown(metric: &str, values: &[u64]) -> Vec<u64> {
         let (estimates, pairs) = (Estimates::default(), [("core", "0"), ("metric", metric)]);
         let one = |value: &u64| match estimates.correct(&pairs, Value::Counter(*value)) {
@@ -160,7 +170,7 @@ mod tests {
         assert_eq!(shown("core.user", &[7000, 6999]), [7000, 6999]);
     }
 
-    /// performancecopilot/pcp#1507, facebookincubator/below#8190
+    /// See performancecopilot/pcp#1507 and facebookincubator/below#8190.
     #[test]
     fn a_processor_that_goes_and_comes_is_no_leap_of_the_sum() {
         let all = |processors, values: [u64; 6]| {
@@ -181,10 +191,10 @@ mod tests {
 
     #[test]
     fn virtual_machines_move_to_other_hosts() {
-        // Idle again from another number on, or less of all with a processor that was taken away.
+        // Idle time restarts from a different value, or drops because a CPU was removed.
         let moved = [328_322_278, 318_472_610, 318_472_700];
         assert_eq!(shown("core.idle", &moved), moved);
-        // Some kernels count stolen time backwards from then on.
+        // Some kernels count steal time backwards after a migration.
         let wild = [194_028, 1_844_674_407_370, 1_843_841_949_937, 1_843_445_541_635];
         assert_eq!(shown("core.steal", &wild), [wild[0], wild[1], wild[1], wild[1]]);
     }

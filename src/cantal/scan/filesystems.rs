@@ -1,7 +1,8 @@
-//! How full the disks are.
+//! Collects the size and usage of mounted file systems.
 //!
-//! File systems of the network are left to their servers. Disks that several machines share, and those that are reached through the
-//! network, may never answer: the helper asks them, and their numbers are one pass late.
+//! Network file systems are skipped, because their servers monitor them. Cluster file systems, and disks
+//! mounted below a network file system, may hang. The helper process queries those, so their metrics lag by
+//! one scan.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -16,17 +17,18 @@ use crate::sys::mount::unescape;
 use crate::sys::poll::wait_change;
 use crate::sys::proc::Kept;
 
-/// The list is read again after so many passes: that the kernel has made a disk read-only is not told as a change of it.
+/// Number of scans between forced rereads of the mount table. The kernel sends no change notification when it
+/// makes a file system read-only.
 const LOOK: u64 = 15;
 
-/// Kinds of this machine whose source is no device.
+/// Local file system types whose mount source is not a device.
 const WITHOUT_DEVICE: [&str; 5] = ["bcachefs", "jffs2", "tmpfs", "ubifs", "zfs"];
-/// Kinds that count only as the root.
+/// File system types that are only measured when mounted at `/`.
 const ROOTS: [&str; 4] = ["lxfs", "overlay", "simfs", "wslfs"];
-/// Images are always full.
+/// Read-only image formats. They are skipped because they are always full.
 const IMAGES: [&str; 5] = ["cramfs", "erofs", "iso9660", "romfs", "squashfs"];
-/// How the names of those begin that ask another machine or program; those of clusters do for their locks, though they have a device.
-/// What is mounted below them is reached through them.
+/// Name prefixes of the file system types that depend on another host or process and may hang. Cluster file
+/// systems have a device, but need the network for locking. Mounts below any of these may hang too.
 const ASKING: [&str; 17] = [
     "9p",
     "acfs",
@@ -47,53 +49,55 @@ const ASKING: [&str; 17] = [
     "virtiofs",
 ];
 
-/// A mounted disk.
+/// A mounted file system whose usage is measured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Mounted {
-    /// `8:1`, by which the kernel tells file systems apart.
+    /// Device number, such as `8:1`, which identifies the file system.
     number: String,
     device: String,
     place: PathBuf,
     kind: String,
     is_readonly: bool,
-    /// It is mounted for writing, and yet the kernel refuses that: so it is after errors.
+    /// Whether the file system is read-only although it is mounted read-write, which happens after errors.
     has_failed: bool,
     may_hang: bool,
 }
 
-/// How a disk was in the last pass.
+/// Usage of a file system in the last scan.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
-    /// Where it is mounted.
     pub place: String,
-    /// Bytes.
+    /// Used space in bytes.
     pub used: u64,
+    /// Space available to unprivileged users, in bytes.
     pub available: u64,
-    /// Inodes; 0 where there is no limit.
+    /// Total number of inodes, or 0 if there is no limit.
     pub files: u64,
     pub files_free: u64,
     pub is_readonly: bool,
-    /// It is meant to be written to: it is mounted so, or was when it was seen first.
+    /// Whether the file system is meant to be writable: it is mounted read-write, or was when it was first
+    /// seen.
     pub is_for_writing: bool,
 }
 
-/// All of them.
+/// Collects the usage of all mounted local file systems.
 #[derive(Debug)]
 pub struct Filesystems {
     list: Option<Kept>,
-    /// As the first process sees them: a service manager may show this one all disks as read-only.
+    /// The mount table of PID 1. A service manager may present all file systems as read-only to the agent
+    /// itself.
     first: Option<Kept>,
     mounted: Vec<Mounted>,
-    /// Whether each was read-only when it was seen first, by its number and place.
+    /// Whether each file system was read-only when it was first seen, by device number and mount point.
     at_first: BTreeMap<(String, PathBuf), bool>,
     pub remote: Remote,
     pub disks: Vec<Disk>,
-    /// `/proc` is mounted so that users see only their own processes.
+    /// Whether `/proc` is mounted with `hidepid`, so that users see only their own processes.
     pub hides_processes: bool,
 }
 
 impl Filesystems {
-    /// `list` and `first`: the kernel's `self/mountinfo` and `1/mountinfo`.
+    /// Creates a collector from the open files `/proc/self/mountinfo` and `/proc/1/mountinfo`.
     pub fn new(list: Option<Kept>, first: Option<Kept>) -> Filesystems {
         Filesystems {
             list,
@@ -106,9 +110,9 @@ impl Filesystems {
         }
     }
 
-    /// Records sizes, bytes, and numbers of files.
+    /// Records the space and inode usage of each file system.
     pub fn record(&mut self, history: &mut History, pass: u64, buffer: &mut Vec<u8>) {
-        // The place of a disk that is gone has the numbers of the one below it.
+        // Refresh promptly: after an unmount, the mount point reports the usage of the parent file system.
         let has_changed = |list: &Kept| wait_change(list.as_fd(), Some(Instant::now())).unwrap_or(false);
         if self.list.as_ref().is_some_and(has_changed) || pass % LOOK == 1 {
             self.look(buffer);
@@ -131,7 +135,7 @@ impl Filesystems {
             };
             let Some(space) = space else { continue };
             record("filesystem.error", u64::from(space.is_none()));
-            // Without a size there is nothing that could be full.
+            // A file system without a size cannot fill up.
             let Some(space) = space.filter(|space| space.size > 0) else {
                 continue;
             };
@@ -153,7 +157,7 @@ impl Filesystems {
         }
     }
 
-    /// Reads which there are.
+    /// Rereads the mount table.
     fn look(&mut self, buffer: &mut Vec<u8>) {
         let text = self.list.as_ref().and_then(|list| list.all(buffer).ok());
         let text = text.unwrap_or_default().to_vec();
@@ -177,14 +181,15 @@ impl Mounted {
     }
 }
 
-/// Whether options of a mount have `ro`. ext4 of Linux 6.15 and later has a word of its own for what it does after errors.
+/// Returns `true` if the mount options contain `ro`, or `emergency_ro`, which ext4 sets after errors since
+/// Linux 6.15.
 fn is_readonly(options: &[u8]) -> bool {
     options
         .split(|b| *b == b',')
         .any(|option| option == b"ro" || option == b"emergency_ro")
 }
 
-/// A line of mountinfo (`proc_pid_mountinfo(5)`), as it is written there.
+/// One line of a mountinfo file (`proc_pid_mountinfo(5)`), with its fields still escaped.
 struct Line<'a> {
     id: &'a [u8],
     parent: &'a [u8],
@@ -192,8 +197,9 @@ struct Line<'a> {
     place: &'a [u8],
     kind: &'a [u8],
     device: &'a [u8],
-    /// This place, and the file system at all of them.
+    /// Whether this mount is read-only.
     is_readonly: bool,
+    /// Whether the file system itself is read-only, at all of its mount points.
     is_all_readonly: bool,
 }
 
@@ -218,10 +224,12 @@ fn lines(mountinfo: &[u8]) -> impl Iterator<Item = Line<'_>> {
     })
 }
 
-/// Which mount is on which. The order of the lines does not tell: one that was moved is listed before the one that it is on.
+/// The parent relationships between mounts. They cannot be inferred from the line order, because a moved
+/// mount is listed before its parent.
 struct Tree<'a> {
     by_id: BTreeMap<&'a [u8], &'a Line<'a>>,
-    /// The id of the last mount at each place of a parent. What is mounted over the root covers nothing: paths begin below it.
+    /// ID of the last mount for each (parent ID, mount point). Mounts on top of `/` are excluded: they hide
+    /// nothing, because path lookup starts beneath them.
     on: BTreeMap<(&'a [u8], &'a [u8]), &'a [u8]>,
 }
 
@@ -236,14 +244,14 @@ impl<'a> Tree<'a> {
         }
     }
 
-    /// A mount, and those that it is reached through.
+    /// Returns a mount and its ancestors, excluding the root.
     fn way(&self, line: &'a Line<'a>) -> impl Iterator<Item = &'a Line<'a>> + '_ {
         let parent = |line: &&Line<'a>| self.by_id.get(line.parent).copied();
         let all = std::iter::successors(Some(line), parent).take(self.by_id.len());
         all.take_while(|line| line.place != b"/")
     }
 
-    /// Whether its place leads to another mount, which is on it or on a directory above it.
+    /// Returns `true` if the mount is hidden by another mount on the same directory or on a parent directory.
     fn is_covered(&self, line: &'a Line<'a>) -> bool {
         let has_cover = |line: &Line<'a>| {
             let places = (1..=line.place.len()).filter(|end| line.place.get(*end).is_none_or(|b| *b == b'/'));
@@ -254,9 +262,11 @@ impl<'a> Tree<'a> {
     }
 }
 
-/// Those of mountinfo that are on this machine, each at the shortest of its places. `first`: the mountinfo of the first process.
+/// Returns the local file systems in `mountinfo`, each once, at its shortest mount point. `init_mountinfo` is
+/// the mount table of PID 1.
 fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
-    // One place to write is enough to fill a disk, even a covered one: Nix and ostree show theirs read-only, and write elsewhere.
+    // One writable mount is enough to fill a disk, even a hidden one. Nix and ostree expose read-only mounts
+    // and write through others.
     let (mut is_sealed, mut places) = (BTreeMap::new(), BTreeMap::new());
     for line in lines(first) {
         *is_sealed.entry(line.number).or_insert(true) &= line.is_readonly;
@@ -271,9 +281,10 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
         let is_of = |kinds: &[&str]| kinds.iter().any(|kind| kind.as_bytes() == line.kind);
         let has_device = line.device.starts_with(b"/dev/") && !line.kind.starts_with(b"fuse");
         let is_root = Some(line.id) == root;
-        // In containers, on routers and in WSL 1 the root is of a kind that is no disk elsewhere.
+        // In containers, on routers and in WSL 1, the root has a type that is not measured at other mount
+        // points.
         let is_local = has_device || (is_root && is_of(&ROOTS)) || is_of(&WITHOUT_DEVICE);
-        // Secrets of services have a file system each.
+        // Skip systemd credentials, which use one small file system per service.
         let is_small = line.place == b"/run/credentials" || line.place.starts_with(b"/run/credentials/");
         let is_hidden = || (line.place == b"/" && !is_root) || tree.is_covered(line);
         (is_local && !is_small && !is_of(&IMAGES) && !is_hidden()).then(|| Mounted {
@@ -332,7 +343,7 @@ mod tests {
         ];
         let expected = expected.map(|(device, place, is)| (device.to_string(), place.to_string(), is));
         assert_eq!(all(text, text), expected);
-        // systemd shows them so with `ProtectSystem=strict`.
+        // With `ProtectSystem=strict`, systemd presents all mounts as read-only.
         let strict = String::from_utf8_lossy(text).replace(" rw - ", " ro - ");
         let strict = strict.replace(" rw,relatime", " ro,relatime");
         assert_eq!(all(strict.as_bytes(), text), expected);
@@ -354,7 +365,7 @@ mod tests {
         }
     }
 
-    /// prometheus/node_exporter#3261
+    /// See prometheus/node_exporter#3261.
     #[test]
     fn a_disk_is_read_only_when_all_its_places_are() {
         let nix =
@@ -366,7 +377,7 @@ mod tests {
         }
     }
 
-    /// `?` marks those that may hang.
+    /// In `mounts.txt`, a `?` marks the mount points that may hang.
     #[test]
     fn disks_of_machines_of_many_kinds() {
         for machine in include_str!("mounts.txt").split("==> ").skip(1) {

@@ -1,5 +1,5 @@
-//! Control groups: the names of the groups that processes are in, and what the kernel counts for each
-//! (cgroups(7)).
+//! Determines the cgroup name of each process and collects the kernel's per-cgroup statistics (see
+//! cgroups(7)).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,15 +11,15 @@ use crate::sys::cgroup::layout::{below_mount, group_in, memberships, mounts, Mem
 use crate::sys::cgroup::Version;
 use crate::sys::proc::{field, number, Kept};
 
-/// Passes without a process after which a group is forgotten.
+/// Number of scans without a process after which a cgroup is dropped.
 const GONE: u64 = 2;
-/// Passes between two looks for files that a group did not have: controllers are switched on while it runs.
+/// Number of scans between searches for files that a cgroup lacks. Controllers can be enabled at runtime.
 const LOOK: u64 = 30;
 
-/// Files that are read every so many passes: limits seldom change, and the kernel has to add up a lot for
-/// `memory.stat`.
+/// Number of scans between two reads of the files in `SLOW_FILES`.
 const SLOW: u64 = 8;
-/// … these ones.
+/// Files that are not read on every scan. Limits rarely change, and `memory.stat` is expensive for the kernel
+/// to compute.
 const SLOW_FILES: [&str; 5] = [
     "memory.stat",
     "memory.max",
@@ -27,34 +27,36 @@ const SLOW_FILES: [&str; 5] = [
     "memory.events",
     "pids.max",
 ];
-/// A group whose memory has changed by more than a sixteenth and this since `memory.stat` was read has that read again, bytes.
+/// `memory.stat` is reread early if a cgroup's memory usage has changed by more than one sixteenth plus this
+/// amount.
 const MOVED: u64 = 4 << 20;
-/// What version 1 has for "no limit", rounded down to pages.
+/// Values from this threshold up mean "no limit". cgroup v1 reports that as a huge number rounded down to
+/// whole pages.
 const NO_LIMIT: u64 = 1 << 62;
 
-/// Where a number is in a file.
+/// The location of a value within a cgroup file.
 #[derive(Debug, Clone, Copy)]
 enum Place {
-    /// Version 1 does not have it.
+    /// The value does not exist in cgroup v1.
     Nowhere,
-    /// There is nothing else.
+    /// The file contains only the value.
     Alone,
-    /// A count of nanoseconds and nothing else.
+    /// The file contains only the value, in nanoseconds.
     Nanoseconds,
-    /// On the line that begins so.
+    /// The value is on the line that starts with this key.
     Line(&'static str),
-    /// On the first of these lines, or where the kernel is too old for it on the second.
+    /// The value is on the line with the first key or, on older kernels, with the second key.
     Either(&'static str, &'static str),
-    /// After this word, or as `word=123`, of every device: the sum.
+    /// The value is the sum over all devices of `key 123` or `key=123`.
     Devices(&'static str),
-    /// `some avg10=0.00 … total=123`
+    /// The value is the `total` of the PSI line `some avg10=0.00 … total=123`.
     Pressure,
 }
 
 use Place::{Alone, Devices, Either, Line, Nanoseconds, Nowhere, Pressure};
 
-/// What is measured: its name, whether it only grows, the controller of version 1 with its file, the file of
-/// version 2, and the places in both.
+/// Definition of a cgroup metric: its name, whether it is a counter, its cgroup v1 source (controller, file,
+/// location) and its cgroup v2 source (file, location).
 type Measure = (
     &'static str,
     bool,
@@ -94,7 +96,7 @@ const MEASURES: [Measure; 23] = [
 ];
 
 impl Place {
-    /// `None`: it is not there, or there is no limit.
+    /// Extracts the value from `text`. Returns `None` if it is missing or means "no limit".
     fn find(self, text: &[u8]) -> Option<u64> {
         match self {
             Nowhere => None,
@@ -108,7 +110,8 @@ impl Place {
     }
 }
 
-/// Over all devices: `8:0 Read 123` of version 1, `8:0 rbytes=123 wbytes=4` of version 2.
+/// Sums a field over all devices. The format is `8:0 Read 123` in cgroup v1 and `8:0 rbytes=123 wbytes=4` in
+/// v2.
 fn sum(text: &[u8], name: &[u8]) -> u64 {
     let mut words = words(text).peekable();
     let mut sum = 0u64;
@@ -122,8 +125,9 @@ fn sum(text: &[u8], name: &[u8]) -> u64 {
     sum
 }
 
-/// The name of the group from `/proc/PID/cgroup`: the parts of its path with dots between them, without the
-/// endings of systemd. `None`: no group, or one of a login of a user, of which there is no end.
+/// Derives a cgroup name from the contents of `/proc/PID/cgroup`, by joining the path components with dots
+/// and removing systemd suffixes. Returns `None` for the root cgroup and for login sessions, whose number is
+/// unbounded.
 pub fn name(text: &[u8]) -> Option<String> {
     named(&memberships(&String::from_utf8_lossy(text)))
 }
@@ -134,7 +138,7 @@ fn named(all: &[Membership]) -> Option<String> {
         found.map(|m| m.path.as_str())
     };
     let is_named = |m: &Membership| m.controllers.iter().any(|c| c.starts_with("name="));
-    // Container managers without systemd make groups in the hierarchies of controllers only.
+    // Container managers that do not use systemd create cgroups only in the controller hierarchies.
     let has_unit = all.iter().any(|m| is_named(m) || m.controllers.is_empty());
     let found = path(&is_named)
         .or_else(|| path(&|m| m.controllers.is_empty()))
@@ -147,9 +151,10 @@ fn named(all: &[Membership]) -> Option<String> {
     };
     let last = parts.last()?;
     let is_unlisted = last.ends_with(".swap") || last.ends_with(".mount");
-    // What a user has started to last, such as containers without root, is below the manager of the user.
+    // Long-running user services, such as rootless containers, are below the user's service manager
+    // (`user@UID`).
     let is_login = stem(parts.first()?) == "user" && !parts.iter().any(|part| part.starts_with("user@"));
-    // Seen from another namespace, a path climbs above its root.
+    // A path that contains `..` is outside the agent's cgroup namespace.
     if parts.contains(&"..") || is_login || is_unlisted {
         return None;
     }
@@ -159,17 +164,17 @@ fn named(all: &[Membership]) -> Option<String> {
 #[derive(Default)]
 struct Group {
     files: Vec<GroupFile>,
-    /// Its memory when `memory.stat` was read last, bytes.
+    /// Memory usage in bytes when `memory.stat` was last read.
     memory: u64,
-    /// Of `cgroup.memory.working_set`.
+    /// History slot of `cgroup.memory.working_set`.
     working_set: Slot,
-    /// Pass in which a process was last in it.
+    /// The last scan in which the cgroup contained a process.
     seen: u64,
-    /// Pass in which its files were last looked for.
+    /// The last scan in which missing files were searched for.
     looked: u64,
 }
 
-/// An open file with what is in it.
+/// An open cgroup file and the cached values of the metrics in it.
 struct GroupFile {
     path: PathBuf,
     file: Kept,
@@ -178,7 +183,8 @@ struct GroupFile {
 }
 
 impl GroupFile {
-    /// Takes its numbers. Returns whether it was opened anew: a service that restarts gets a new group of the same name.
+    /// Rereads the values. Returns `true` if the file had to be reopened, which happens when a restarted
+    /// service gets a new cgroup with the same name.
     fn read(&mut self, buffer: &mut Vec<u8>) -> bool {
         let mut text = self.file.all(buffer);
         let is_gone = text
@@ -198,7 +204,7 @@ impl GroupFile {
     }
 }
 
-/// The groups with processes in them.
+/// Collects the statistics of all cgroups that contain processes.
 #[derive(Default)]
 pub struct Groups {
     mounts: Vec<Mount>,
@@ -207,7 +213,7 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Finds the hierarchies in the text of `/proc/self/mountinfo`.
+    /// Creates a collector for the cgroup hierarchies listed in the contents of `/proc/self/mountinfo`.
     pub fn new(mountinfo: &[u8]) -> Groups {
         Groups {
             mounts: mounts(mountinfo),
@@ -215,7 +221,8 @@ impl Groups {
         }
     }
 
-    /// A process is in a group. `text`: its `/proc/PID/cgroup`, if the group may be new.
+    /// Notes that the cgroup `name` contains a process. `text` is the process's `/proc/PID/cgroup`, which is
+    /// needed if the cgroup may be new.
     pub fn see(&mut self, name: &str, text: Option<&[u8]>, pass: u64) {
         if let Some(group) = self.known.get_mut(name) {
             group.seen = pass;
@@ -251,7 +258,7 @@ impl Groups {
         self.known.insert(name.to_string(), group);
     }
 
-    /// The file of a measure, in the first hierarchy that has it.
+    /// Returns the file that holds a metric, from the first hierarchy in which it exists.
     fn file(&self, measure: &Measure, all: &[Membership]) -> Option<(PathBuf, Place)> {
         let (_, _, (controller, v1, old), (v2, new)) = *measure;
         let files = self.mounts.iter().filter_map(|mount| {
@@ -266,12 +273,13 @@ impl Groups {
         files.into_iter().find(|(path, _)| path.exists())
     }
 
-    /// Records what the kernel counts for each group, and forgets those without processes.
+    /// Records the statistics of each cgroup and drops cgroups that no longer contain processes.
     pub fn record(&mut self, history: &mut History, pass: u64) {
         self.known.retain(|_, group| pass - group.seen < GONE);
         for (index, (name, group)) in self.known.iter_mut().enumerate() {
             let (mut memory, mut cache) = (None, 0);
-            // The last process may have been killed, which only a slow file tells.
+            // Read all files when a cgroup becomes empty. Its last process may have been OOM-killed, which
+            // only a slow file reports.
             let mut wants_all = group.seen != pass || (pass + index as u64) % SLOW == 0;
             for file in &mut group.files {
                 let is_new = file.measures.iter().all(|(.., value)| value.is_none());
@@ -296,7 +304,7 @@ impl Groups {
                     }
                 }
             }
-            // What the kernel could give back at once is no need of the group.
+            // The working set excludes inactive file cache, which the kernel can reclaim immediately.
             if let Some(memory) = memory {
                 let key = || Key::new(&[("cgroup", name), ("metric", "cgroup.memory.working_set")]);
                 history.record_at(&mut group.working_set, key, level(memory.saturating_sub(cache)));
@@ -305,8 +313,8 @@ impl Groups {
     }
 }
 
-/// What is found for a measure in a file of either version, for tests. `line`: the one that it has to be on,
-/// if it is on one.
+/// Extracts `metric` from the contents of a cgroup v1 or v2 file, for tests. For line-based files, `line`
+/// must be the key of the metric.
 #[cfg(test)]
 pub fn find(metric: &str, file: &str, line: &str, text: &[u8]) -> Option<u64> {
     let (_, _, (_, v1, old), (v2, new)) = MEASURES.iter().find(|(name, ..)| *name == metric)?;
@@ -331,7 +339,7 @@ mod tests {
         assert_eq!(kernel("kernel_stack 20\nslab_reclaimable 7\nslab 80\n"), Some(80));
     }
 
-    /// google/cadvisor#3015
+    /// See google/cadvisor#3015.
     #[test]
     fn a_limit_that_is_set_later_and_the_kill_of_the_last_process_are_seen() {
         let top = crate::sys::fs::tests::Temp::new();

@@ -1,9 +1,13 @@
-//! The process that reads whatever may never answer: files of programs, whose disk may be dead; command lines and environments,
-//! which lie in memory that their process may have locked; sensors, whose drivers talk to hardware; disks that wait for other machines;
-//! files of `/proc` that a program serves.
+//! A helper process for all reads that may block forever:
 //!
-//! The agent asks it one question after another, and never waits long. A process that does not answer is given up, and the next
-//! one goes on with the other questions.
+//! * application metric files, whose disk may have failed
+//! * command lines and environments, which are in memory that their process may have locked
+//! * sensors, whose drivers access hardware
+//! * disks that depend on other hosts
+//! * `/proc` files that a FUSE server provides
+//!
+//! The agent sends requests in sequence and never waits long. If the helper process does not respond, it is
+//! killed, and a new one handles the remaining requests.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,52 +25,54 @@ use crate::sys::proc::Proc;
 use crate::sys::process::{wait, Child, WaitOptions};
 use crate::sys::{descriptors, handover, memory, poll};
 
-/// Name of the process, which is this same executable.
+/// Process name of the helper, which runs the same executable as the agent.
 pub const NAME: &str = "cantal_files";
-/// Its end of the connection.
+/// File descriptor of the helper's end of the socket pair.
 const DESCRIPTOR: i32 = 3;
-/// A process that takes longer for one question is given up.
+/// A helper process that takes longer than this for one request is killed.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Questions on their way: they fit into the connection.
+/// Maximum number of outstanding requests. This many fit into the socket buffer.
 const AHEAD: usize = 16;
-/// A process that was killed waits on for its file system or driver, which may be for ever. So many may there be before those that
-/// had no answer are asked again, and before anything is.
+/// Limits on the number of killed helper processes that are still blocked in a file system or driver,
+/// possibly forever. At the first limit, requests that timed out are no longer retried. At the second, no
+/// requests are sent at all.
 const STUCK: (usize, usize) = (4, 100);
-/// What had no answer is asked again after so many passes, then after twice as many each time, up to these.
+/// Initial and maximum backoff, in scans, for a request that timed out. The backoff doubles after each
+/// failure.
 const SELDOM: (u64, u64) = (30, 480);
-/// Longest text of an answer, bytes.
+/// Maximum size of the payload of a response.
 const LARGEST: u64 = 1 << 24;
 
-/// What it can be asked.
+/// A request from the agent to the scan helper process.
 #[derive(Debug)]
 pub enum Question {
-    /// To open the metric files of a program.
+    /// Open the metric files of an application.
     Files(Wanted),
-    /// What a process was started with.
+    /// Read the command line and environment of a process.
     Program(Program),
-    /// What is in files of a device.
+    /// Read the attribute files of a device.
     Device(Reading),
-    /// How full the disk at this place is.
+    /// Get the usage of the file system at this mount point.
     Disk(PathBuf),
-    /// What is in files of `/proc` that a program serves.
+    /// Read `/proc` files that a FUSE server such as lxcfs provides.
     Served(Vec<PathBuf>),
 }
 
-/// What it has found.
+/// A response from the scan helper process: a payload and any file descriptors.
 #[derive(Debug, Default)]
 pub struct Answer {
     pub text: Vec<u8>,
     pub files: Vec<OwnedFd>,
 }
 
-/// The agent's side.
+/// The agent's client for the scan helper process. It queues requests and replaces the process when it hangs.
 #[derive(Debug, Default)]
 pub struct Helper {
     running: Option<Running>,
     waiting: VecDeque<Question>,
-    /// Those that may well get no answer: all others come before them.
+    /// Requests that are likely to hang. They are sent only after all other requests.
     doubtful: VecDeque<Question>,
-    /// Given up, and not yet let go by the kernel.
+    /// Helper processes that were killed but have not exited yet.
     ending: Vec<Child>,
 }
 
@@ -74,19 +80,20 @@ pub struct Helper {
 struct Running {
     child: Child,
     passage: Passage,
-    /// In the order of the answers, and whether each is doubtful.
+    /// Outstanding requests in response order, each with a flag for whether it is likely to hang.
     asked: VecDeque<(Question, bool)>,
-    /// Of the last answer, or of the question after a rest.
+    /// Time of the last response, or of the first request after an idle period.
     moved: Instant,
 }
 
-/// Passes until something that had no answer is asked again, by the pause before.
+/// Returns the next retry backoff in scans for a request that timed out, given the previous backoff.
 pub fn longer_pause(pause: u64) -> u64 {
     (pause * 2).clamp(SELDOM.0, SELDOM.1)
 }
 
 impl Helper {
-    /// Each question gets one answer, in this scan or a later one. `is_doubtful`: it had none the last time.
+    /// Queues a request. Each request gets exactly one response, in this scan or a later one. Set `may_hang`
+    /// if the request timed out last time.
     pub fn ask(&mut self, question: Question, is_doubtful: bool) {
         match is_doubtful {
             true => self.doubtful.push_back(question),
@@ -94,8 +101,8 @@ impl Helper {
         }
     }
 
-    /// The next answer, if it comes before the deadline. Errors in it: NotFound, if there is no such thing, and TimedOut, if it
-    /// does not answer.
+    /// Returns the next request with its response, if one arrives before `deadline`. The response is a
+    /// `NotFound` error if the target does not exist, and a `TimedOut` error if the read hung.
     pub fn answer(&mut self, deadline: Instant) -> Option<(Question, io::Result<Answer>)> {
         if let Err(e) = self.send() {
             let question = self.waiting.pop_front().or_else(|| self.doubtful.pop_front())?;
@@ -125,7 +132,7 @@ impl Helper {
         Some((question, Err(io::Error::new(io::ErrorKind::TimedOut, why))))
     }
 
-    /// Forgets those that were given up and have ended.
+    /// Reaps the killed helper processes that have exited.
     pub fn reap(&mut self) {
         let options = || WaitOptions {
             nohang: true,
@@ -135,7 +142,7 @@ impl Helper {
         self.ending.retain(is_there);
     }
 
-    /// Sends as many questions as may be on their way, to a new process if there is none.
+    /// Sends queued requests up to the in-flight limit, starting a helper process if necessary.
     fn send(&mut self) -> io::Result<()> {
         loop {
             let is_doubtful = self.waiting.is_empty();
@@ -163,14 +170,15 @@ impl Helper {
             if running.asked.is_empty() {
                 running.moved = Instant::now();
             }
-            // One that has ended is seen when its answer does not come.
+            // Ignore send errors. A helper process that has exited is detected when its response does not
+            // arrive.
             let _ = running.passage.send(&question.to_message(), &[]);
             running.asked.push_back((question, is_doubtful));
         }
     }
 
-    /// Ends the process; what it had still to do waits for the next one. After files of a program those of all others that waited
-    /// are doubtful, and most of all those in the same directory.
+    /// Kills the helper process and requeues its outstanding requests. If the hung request was for metric
+    /// files, all other metric file requests become suspect, and those for the same directory go last.
     fn give_up(&mut self, silent: &Question) {
         let waiting = self.waiting.drain(..).map(|question| (question, false));
         let waiting: Vec<_> = waiting.collect();
@@ -184,7 +192,7 @@ impl Helper {
         }
     }
 
-    /// Ends the process, and returns what it had still to do.
+    /// Kills the helper process and returns its outstanding requests.
     fn end(&mut self) -> VecDeque<(Question, bool)> {
         let Some(running) = self.running.take() else {
             return VecDeque::new();
@@ -216,7 +224,7 @@ impl Question {
         [&kind[..], &text].concat()
     }
 
-    /// Where the files of a program are.
+    /// Returns the directory of the metric files, if this request is for metric files.
     fn folder(&self) -> Option<&Path> {
         match self {
             Question::Files(wanted) => Some(wanted.prefix.parent().unwrap_or(Path::new(""))),
@@ -237,7 +245,8 @@ impl Running {
     }
 }
 
-/// This same executable, even if another one has taken its place on the disk: a copy of the agent would keep its memory.
+/// Starts the helper by executing `/proc/self/exe`, which works even if the binary was replaced on disk. A
+/// plain fork would keep a copy of the agent's memory.
 #[cfg(not(test))]
 fn start(passage: Passage) -> io::Result<Child> {
     crate::sys::process::spawn(&crate::sys::process::Start {
@@ -249,7 +258,7 @@ fn start(passage: Passage) -> io::Result<Child> {
     })
 }
 
-/// The executable of the tests would run them.
+/// Forks the helper instead of executing it, because executing the test binary would run the tests.
 #[cfg(test)]
 fn start(passage: Passage) -> io::Result<Child> {
     use crate::sys::process::{exit_now, fork, Fork, Namespaces};
@@ -263,10 +272,11 @@ fn start(passage: Passage) -> io::Result<Child> {
     }
 }
 
-/// Entry point of the process; returns its exit code.
+/// Entry point of the helper process. Returns its exit code.
 pub fn main() -> i32 {
     let _ = nix::sys::prctl::set_name(c"cantal_files");
-    // The code of the start is most of what it would have. Failing, it only stays larger.
+    // Release the pages of the startup code, which are most of this process's memory. A failure only leaves
+    // the process larger.
     let _ = memory::give_back();
     match descriptors::inherited(DESCRIPTOR) {
         Some(fd) => drop(serve(&Passage::from(fd))),
@@ -277,8 +287,8 @@ pub fn main() -> i32 {
     0
 }
 
-/// Answers until the agent ends, or gives up. An answer begins with `=`, or is `>` with its text in a file, `?` for "there is none",
-/// or `!` and what is wrong.
+/// Serves requests until the agent closes the socket. The first byte of a response gives its type: `=` for an
+/// inline payload, `>` for a payload in a passed file, `?` for "not found", and `!` for an error message.
 fn serve(passage: &Passage) -> io::Result<()> {
     let mut proc = Proc::open(Path::new("/proc"))?;
     while let Some((text, _)) = passage.receive()? {

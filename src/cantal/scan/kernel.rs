@@ -1,5 +1,5 @@
-//! What the kernel does: events, waiting for want of something, sockets, packets, interrupts. Texts go in,
-//! names and values come out, as in `machine`.
+//! Parsers for kernel activity in `/proc`: events, pressure (PSI), sockets, packets and interrupts. As in the
+//! `system` module, each parser takes the file contents and emits labels and values.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::processes::units;
 use crate::metrics::values::Value;
 use crate::sys::proc::{number, numbers};
 
-/// Lines of `stat` with one number, or with one in front of many.
+/// Lines of `/proc/stat` whose first number is recorded: key, metric name, and whether it is a counter.
 const EVENTS: [(&[u8], &str, bool); 5] = [
     (b"ctxt", "kernel.context_switches", true),
     (b"intr", "kernel.interrupts", true),
@@ -17,7 +17,7 @@ const EVENTS: [(&[u8], &str, bool); 5] = [
     (b"procs_blocked", "kernel.blocked", false),
 ];
 
-/// Times of one processor, clock ticks.
+/// Metric names of the per-CPU time columns of `/proc/stat`. The unit is clock ticks.
 const CORE: [&str; 10] = [
     "core.user",
     "core.nice",
@@ -31,7 +31,7 @@ const CORE: [&str; 10] = [
     "core.guest_nice",
 ];
 
-/// Lines of `stat` but the first: a processor that is off has none.
+/// Parses the per-CPU times and event counters in `/proc/stat`. Offline CPUs have no line.
 pub fn events(content: &[u8], emit: &mut Emit<'_>) {
     for line in lines(content) {
         let mut words = line.splitn(2, |b| *b == b' ');
@@ -58,7 +58,7 @@ pub fn events(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Those called `nr_` that count since the start.
+/// The `nr_` fields of `/proc/vmstat` that are counters instead of gauges.
 const COUNTS: [&[u8]; 6] = [
     b"nr_dirtied",
     b"nr_foll_pin_acquired",
@@ -68,7 +68,8 @@ const COUNTS: [&[u8]; 6] = [
     b"nr_written",
 ];
 
-/// `vmstat`: `pgfault 123`. Most of those called `nr_` are numbers of pages that there are now.
+/// Parses `/proc/vmstat`, with lines such as `pgfault 123`. Most `nr_` fields are gauges of current page
+/// counts.
 pub fn memory_events(content: &[u8], emit: &mut Emit<'_>) {
     let mut name = String::new();
     for line in lines(content) {
@@ -88,7 +89,7 @@ pub fn memory_events(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// `net/snmp6`: `Ip6InReceives 123`, where the protocol ends with the 6.
+/// Parses `/proc/net/snmp6`, with lines such as `Ip6InReceives 123`. The protocol name ends at the `6`.
 pub fn protocols6(content: &[u8], emit: &mut Emit<'_>) {
     let mut name = String::new();
     for line in lines(content) {
@@ -106,7 +107,7 @@ pub fn protocols6(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// `net/sockstat`: `TCP: inuse 1 orphan 0 mem 3`, where memory is in pages.
+/// Parses `/proc/net/sockstat`, with lines such as `TCP: inuse 1 orphan 0 mem 3`. `mem` is in pages.
 pub fn sockets(content: &[u8], emit: &mut Emit<'_>) {
     let mut name = String::new();
     for line in lines(content) {
@@ -125,31 +126,33 @@ pub fn sockets(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Names of the lines of a file of `pressure`: some work waits, all work does.
+/// Metric names for the two lines of a PSI file: `some` (at least one task stalled) and `full` (all tasks
+/// stalled).
 type Pressure = [(&'static str, &'static str); 2];
 const PROCESSORS: Pressure = [("some", "pressure.cpu.some"), ("full", "pressure.cpu.full")];
 const MEMORY: Pressure = [("some", "pressure.memory.some"), ("full", "pressure.memory.full")];
 const DISKS: Pressure = [("some", "pressure.io.some"), ("full", "pressure.io.full")];
 const INTERRUPTS: Pressure = [("some", "pressure.irq.some"), ("full", "pressure.irq.full")];
 
-/// `pressure/cpu`, as the three after it.
+/// Parses `/proc/pressure/cpu`.
 pub fn processor_pressure(content: &[u8], emit: &mut Emit<'_>) {
     pressure(content, &PROCESSORS, emit);
 }
-/// `pressure/memory`
+/// Parses `/proc/pressure/memory`.
 pub fn memory_pressure(content: &[u8], emit: &mut Emit<'_>) {
     pressure(content, &MEMORY, emit);
 }
-/// `pressure/io`
+/// Parses `/proc/pressure/io`.
 pub fn disk_pressure(content: &[u8], emit: &mut Emit<'_>) {
     pressure(content, &DISKS, emit);
 }
-/// `pressure/irq`
+/// Parses `/proc/pressure/irq`.
 pub fn interrupt_pressure(content: &[u8], emit: &mut Emit<'_>) {
     pressure(content, &INTERRUPTS, emit);
 }
 
-/// `some avg10=0.00 avg60=0.00 avg300=0.00 total=0`: microseconds in which work had to wait.
+/// Parses PSI lines such as `some avg10=0.00 avg60=0.00 avg300=0.00 total=0`. `total` is the stall time in
+/// microseconds.
 fn pressure(content: &[u8], names: &Pressure, emit: &mut Emit<'_>) {
     for line in lines(content) {
         let total = words(line)
@@ -164,8 +167,8 @@ fn pressure(content: &[u8], names: &Pressure, emit: &mut Emit<'_>) {
     }
 }
 
-/// `schedstat`: `cpu0 0 0 0 0 0 0 1 2 3`. The last three are nanoseconds of work, nanoseconds in which work
-/// waited, and turns.
+/// Parses `/proc/schedstat`, with lines such as `cpu0 0 0 0 0 0 0 1 2 3`. The last three fields are the run
+/// time in nanoseconds, the run queue wait time in nanoseconds, and the number of time slices.
 pub fn schedule(content: &[u8], emit: &mut Emit<'_>) {
     for line in lines(content) {
         let Some(core) = line.strip_prefix(b"cpu") else {
@@ -183,7 +186,7 @@ pub fn schedule(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Columns of `net/softnet_stat` that are counts; the others were given up, or are no counts.
+/// The counter columns of `/proc/net/softnet_stat`. The other columns are obsolete or are not counters.
 const PACKETS: [(usize, &str); 5] = [
     (0, "packets.processed"),
     (1, "packets.dropped"),
@@ -191,12 +194,12 @@ const PACKETS: [(usize, &str); 5] = [
     (9, "packets.steered"),
     (10, "packets.limited"),
 ];
-/// The column with the number of the processor. Where there is none, the line is the processor.
+/// Index of the column with the CPU number. If a kernel lacks this column, the line index is the CPU number.
 const PACKETS_CORE: usize = 12;
-/// Columns of the oldest kernels.
+/// Number of columns in `/proc/net/softnet_stat` on the oldest kernels.
 const PACKETS_FEWEST: usize = 9;
 
-/// `net/softnet_stat`: hexadecimal numbers, a line for each processor.
+/// Parses `/proc/net/softnet_stat`, which has one line of hexadecimal numbers per CPU.
 pub fn packets(content: &[u8], emit: &mut Emit<'_>) {
     for (index, line) in lines(content).enumerate() {
         let hexadecimal = |word: &[u8]| u64::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok();
@@ -217,7 +220,8 @@ pub fn packets(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// `interrupts`, summed up over the processors: with each of them apart there would be thousands of series.
+/// Parses `/proc/interrupts` and sums each interrupt over all CPUs. Per-CPU values would create thousands of
+/// series.
 pub fn interrupts(content: &[u8], emit: &mut Emit<'_>) {
     each_interrupt(content, |key, counts| {
         let sum = counts.iter().fold(0u64, |sum, count| sum.saturating_add(*count));
@@ -229,8 +233,10 @@ pub fn interrupts(content: &[u8], emit: &mut Emit<'_>) {
     });
 }
 
-/// A column for each processor, then the chip and who listens, or in words what it is. `take` gets these words and the counts,
-/// by the numbers of the processors: those that are off have no column, and 0 here.
+/// Calls `visit` with the labels and per-CPU counts of each line of `/proc/interrupts`.
+///
+/// A line has one column per online CPU, followed by either the interrupt chip and the devices, or a
+/// description. The counts are indexed by CPU number and are 0 for offline CPUs.
 pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[u64])) {
     let mut lines = lines(content);
     let head = words(lines.next().unwrap_or_default());
@@ -246,7 +252,7 @@ pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[
         let Some(kind) = words.next().and_then(|word| word.strip_suffix(b":")) else {
             continue;
         };
-        // `FIQ:  usb_fiq` of a Raspberry Pi is not counted.
+        // Skip lines without counts, such as `FIQ:  usb_fiq` on a Raspberry Pi.
         if words.peek().copied().and_then(number::<u64>).is_none() {
             continue;
         }
@@ -272,7 +278,7 @@ pub fn each_interrupt(content: &[u8], mut take: impl FnMut([(&str, &str); 3], &[
     }
 }
 
-/// `net/arp`: known neighbours of each interface, which is the last word of a line.
+/// Counts the entries of `/proc/net/arp` per interface. The interface is the last field of each line.
 pub fn neighbours(content: &[u8], emit: &mut Emit<'_>) {
     let mut counts: BTreeMap<&[u8], u64> = BTreeMap::new();
     for interface in lines(content)

@@ -1,8 +1,8 @@
-//! Numbers of the machine: texts of the kernel go in, names and values come out (proc(5)).
+//! Parsers for the system-wide files in `/proc` (see proc(5)). Each parser takes the file contents and emits
+//! labels and values.
 //!
-//! Columns are found by the names in the header where there is one, and lines are read by their own length:
-//! kernels insert columns and leave lines out. What cannot be read gives no value, and takes none of the
-//! others with it.
+//! Kernel versions add columns and omit lines, so columns are identified by the header where there is one,
+//! and each line may have its own length. An unparsable field is skipped without affecting the others.
 
 use std::borrow::Cow;
 
@@ -10,13 +10,13 @@ use super::{kernel, raid};
 use crate::metrics::values::Value;
 use crate::sys::proc::{number, numbers};
 
-/// Takes a value: its names and what it is.
+/// Callback that receives the labels and value of one parsed metric.
 pub type Emit<'a> = dyn FnMut(&[(&str, &str)], Value) + 'a;
 
-/// A file of `/proc` and how it is read.
+/// The path of a file relative to `/proc`, and its parser.
 pub type Source = (&'static str, fn(&[u8], &mut Emit<'_>));
 
-/// Everything that is read in each pass.
+/// The system-wide `/proc` files that are read on every scan.
 pub const SOURCES: [Source; 23] = [
     ("uptime", uptime),
     ("loadavg", load),
@@ -43,7 +43,7 @@ pub const SOURCES: [Source; 23] = [
     ("net/arp", kernel::neighbours),
 ];
 
-/// Times of all processors together, clock ticks.
+/// Metric names of the total CPU time columns of `/proc/stat`. The unit is clock ticks.
 const CPU: [&str; 10] = [
     "cpu.user",
     "cpu.nice",
@@ -57,7 +57,8 @@ const CPU: [&str; 10] = [
     "cpu.guest_nice",
 ];
 
-/// Columns of a disk. Sectors have 512 bytes, whatever the disk says.
+/// Columns of `/proc/diskstats`: metric name, multiplier, and whether it is a counter. Sectors are always 512
+/// bytes here, regardless of the disk's sector size.
 const DISK: [(&str, u64, bool); 17] = [
     ("disk.read.ops", 1, true),
     ("disk.read.merges", 1, true),
@@ -78,7 +79,7 @@ const DISK: [(&str, u64, bool); 17] = [
     ("disk.flush.time", 1, true),
 ];
 
-/// The columns that partitions had before Linux 2.6.25, by their places in [`DISK`].
+/// The columns that partitions had before Linux 2.6.25, as indexes into `DISKSTATS_COLUMNS`.
 const OLD_PARTITION: [usize; 4] = [0, 2, 4, 6];
 
 pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -102,7 +103,8 @@ pub(super) fn level(number: u64) -> Value {
     Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-/// `12345.67 2345.67`: seconds since the start, and idle seconds of all processors.
+/// Parses `/proc/uptime`, such as `12345.67 2345.67`: the seconds since boot and the idle seconds of all
+/// CPUs.
 fn uptime(content: &[u8], emit: &mut Emit<'_>) {
     for (name, word) in ["uptime", "idle_time"].iter().zip(words(content)) {
         float(word)
@@ -111,7 +113,7 @@ fn uptime(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// `0.21 0.40 0.50 1/719 12345`
+/// Parses `/proc/loadavg`, such as `0.21 0.40 0.50 1/719 12345`.
 fn load(content: &[u8], emit: &mut Emit<'_>) {
     let words: Vec<&[u8]> = words(content).collect();
     for (name, word) in ["load_avg_1min", "load_avg_5min", "load_avg_15min"]
@@ -135,7 +137,7 @@ fn load(content: &[u8], emit: &mut Emit<'_>) {
 }
 
 fn open_files(content: &[u8], emit: &mut Emit<'_>) {
-    // Between them are those that are free, which are none since Linux 2.6.
+    // Skip the middle field, the number of free file handles, which is always 0 since Linux 2.6.
     for (name, value) in ["open_files", "open_files_limit"]
         .iter()
         .zip(numbers(content).step_by(2))
@@ -144,9 +146,9 @@ fn open_files(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// `stat`: all processors together in the first line, then each of them, and more.
+/// Parses `/proc/stat`: the total CPU times in the first line, then the per-CPU times and event counters.
 fn processors(content: &[u8], emit: &mut Emit<'_>) {
-    // lxcfs 4.0.3 has a line of zeros above it.
+    // Use the last `cpu` line, because lxcfs 4.0.3 emits an extra line of zeros before the real one.
     let all = lines(content).map_while(|line| line.strip_prefix(b"cpu ")).last();
     for (name, ticks) in CPU.iter().zip(numbers(all.unwrap_or_default())) {
         emit(&[("metric", name)], Value::Counter(ticks));
@@ -154,7 +156,7 @@ fn processors(content: &[u8], emit: &mut Emit<'_>) {
     kernel::events(content, emit);
 }
 
-/// `MemTotal:  123 kB`, or a number without a unit.
+/// Parses `/proc/meminfo`, with lines such as `MemTotal:  123 kB`. Some lines have no unit.
 fn memory(content: &[u8], emit: &mut Emit<'_>) {
     let mut name = String::new();
     for line in lines(content) {
@@ -164,7 +166,7 @@ fn memory(content: &[u8], emit: &mut Emit<'_>) {
         };
         let value = match (words.next(), words.next()) {
             (None, _) => value,
-            // More is a difference below 0, as lxcfs has them.
+            // Larger values are negative differences that wrapped around, which lxcfs can report.
             (Some(b"kB"), None) if value < 1 << 53 => value * 1024,
             _ => continue,
         };
@@ -175,8 +177,9 @@ fn memory(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Two lines of headings, in which bars separate what is received from what is sent; then a line for each
-/// interface, whose name may contain colons, and may be followed by a number at once.
+/// Parses `/proc/net/dev`. In its two header lines, `|` separates the receive columns from the transmit
+/// columns. Each further line starts with an interface name, which may contain colons and may be followed by
+/// the first number without a space.
 fn interfaces(content: &[u8], emit: &mut Emit<'_>) {
     let mut lines = lines(content).skip(1);
     let mut parts = lines.next().unwrap_or_default().split(|b| *b == b'|').skip(1);
@@ -200,7 +203,7 @@ fn interfaces(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Quantities and settings among the counts of [`protocols`] (RFC 4022, RFC 4293).
+/// Fields of `/proc/net/snmp` that are gauges or settings instead of counters (RFC 4022, RFC 4293).
 const LEVELS: [&[u8]; 7] = [
     b"CurrEstab",
     b"DefaultTTL",
@@ -211,7 +214,8 @@ const LEVELS: [&[u8]; 7] = [
     b"RtoMin",
 ];
 
-/// Pairs of lines: `TcpExt: NAME NAME`, `TcpExt: 1 2`.
+/// Parses `/proc/net/snmp` or `/proc/net/netstat`, which consist of line pairs such as `TcpExt: NAME NAME`
+/// and `TcpExt: 1 2`.
 fn protocols(content: &[u8], emit: &mut Emit<'_>) {
     let mut lines = lines(content);
     let mut name = String::new();
@@ -226,7 +230,7 @@ fn protocols(content: &[u8], emit: &mut Emit<'_>) {
             let value = match number(value) {
                 Some(value) if LEVELS.contains(&field) => level(value),
                 Some(value) => Value::Counter(value),
-                // A limit among the counts: there is none.
+                // `MaxConn` is -1 if there is no connection limit.
                 None if (field, value) == (b"MaxConn", b"-1") => Value::Integer(-1),
                 None => continue,
             };
@@ -237,7 +241,8 @@ fn protocols(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// `MAJOR MINOR NAME` and the columns of [`DISK`], or of [`OLD_PARTITION`].
+/// Parses `/proc/diskstats`. Each line has `MAJOR MINOR NAME`, followed by `DISKSTATS_COLUMNS` or
+/// `OLD_PARTITION_COLUMNS`.
 fn disks(content: &[u8], emit: &mut Emit<'_>) {
     for line in lines(content) {
         let mut words = words(line).skip(2);
@@ -274,7 +279,8 @@ fn disks(content: &[u8], emit: &mut Emit<'_>) {
 mod tests {
     use super::*;
 
-    /// Values by their names: `sda disk.read.ops`.
+    /// Parses `content` as the file `name`. Each value is returned with its label values joined by spaces,
+    /// such as `sda disk.read.ops`.
     fn read(name: &str, content: &[u8]) -> Vec<(String, Value)> {
         let (_, parse) = SOURCES.iter().find(|(known, _)| *known == name).unwrap();
         let mut found = Vec::new();
@@ -319,7 +325,7 @@ mod tests {
         );
     }
 
-    /// lxc/lxcfs#406, and bosun-monitor/bosun#647.
+    /// See lxc/lxcfs#406 and bosun-monitor/bosun#647.
     #[test]
     fn what_is_no_count_gives_no_zero() {
         let stat = read(

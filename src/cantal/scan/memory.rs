@@ -1,4 +1,5 @@
-//! How much memory programs can still get. `MemAvailable` says that on most machines, but not on all.
+//! Computes the memory that is available to applications. `MemAvailable` gives the right value on most hosts,
+//! but not on all.
 
 use std::path::Path;
 
@@ -7,7 +8,7 @@ use crate::cantal::history::History;
 use crate::metrics::values::Value;
 use crate::sys::proc::{field, number, Kept};
 
-/// Lines of `arcstats`, our names, and whether they only grow.
+/// Fields of the ZFS `arcstats` file: key, metric name, and whether it is a counter.
 const CACHE: [(&[u8], &str, bool); 5] = [
     (b"size", "zfs.arc.size", false),
     (b"c_min", "zfs.arc.c_min", false),
@@ -16,7 +17,7 @@ const CACHE: [(&[u8], &str, bool); 5] = [
     (b"misses", "zfs.arc.misses", true),
 ];
 
-/// `spl/kstat/zfs/arcstats`: `size 4 123`, with the type in the middle.
+/// Parses `/proc/spl/kstat/zfs/arcstats`, with lines such as `size 4 123` (name, data type, value).
 pub fn cache_of_zfs(content: &[u8], emit: &mut Emit<'_>) {
     for line in lines(content) {
         let mut words = words(line);
@@ -35,37 +36,39 @@ pub fn cache_of_zfs(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// Whose memory `/proc/meminfo` tells of.
+/// Whether `/proc/meminfo` describes the host or a container.
 #[derive(Debug)]
 pub enum Memory {
     Machine,
-    /// lxcfs has put the numbers of a container there; with the `memory.stat` of that, if we see it.
+    /// lxcfs has replaced the file with the values of a container. Holds the container's `memory.stat`, if it
+    /// is visible.
     Container(Option<Kept>),
 }
 
 impl Memory {
-    /// `root` is `/`, but for tests.
+    /// Detects the scope from `mountinfo`. `root` is `/` except in tests.
     pub fn new(root: &Path, mountinfo: &[u8]) -> Memory {
         if !lines(mountinfo).any(|line| words(line).nth(4) == Some(b"/proc/meminfo")) {
             return Memory::Machine;
         }
-        // The topmost group of the machine has no `memory.current`.
+        // The root cgroup of the host has no `memory.current`, but the root of a container's cgroup namespace
+        // does.
         let top = Some(root.join("sys/fs/cgroup")).filter(|top| top.join("memory.current").exists());
         Memory::Container(top.and_then(|top| Kept::open(&top.join("memory.stat")).ok()))
     }
 
-    /// Records `memory.available` from what was measured in this pass.
+    /// Derives `memory.available` from the values of the current scan and records it.
     pub fn record_available(&self, history: &mut History, buffer: &mut Vec<u8>) {
         let size = |metric| history.latest(metric).unwrap_or(0);
         let more = match self {
-            // The kernel takes all of it for used.
+            // The kernel counts the whole ZFS ARC as used, although it can shrink to `c_min`.
             Memory::Machine => size("zfs.arc.size").saturating_sub(size("zfs.arc.c_min")),
-            // Until 2025 lxcfs did so with what the kernel remembers of directories, and told no slab.
+            // Until 2025, lxcfs counted the dentry cache as used and reported no slab memory.
             Memory::Container(Some(stat)) if size("memory.Slab") == 0 => {
                 let text = stat.all(buffer).unwrap_or_default();
                 field(text, "slab_reclaimable").and_then(number).unwrap_or(0)
             }
-            // The cache of ZFS is that of the host.
+            // Inside a container, the ZFS ARC belongs to the host.
             Memory::Container(_) => 0,
         };
         if let Some(bytes) = available(|metric| history.latest(metric), more) {
@@ -74,15 +77,16 @@ impl Memory {
     }
 }
 
-/// `more`: caches that `MemAvailable` does not know of.
+/// Computes the available memory in bytes. `extra_reclaimable` is the size of caches that `MemAvailable` does
+/// not include.
 fn available(get: impl Fn(&str) -> Option<u64>, more: u64) -> Option<u64> {
     let (total, free) = (get("memory.MemTotal")?, get("memory.MemFree")?);
     let size = |metric| get(metric).unwrap_or(0);
-    // Kernels before 3.14 do not tell it, and lxcfs 2 repeats what is free.
+    // Kernels before 3.14 lack `MemAvailable`, and lxcfs 2 only repeats `MemFree`.
     let told = get("memory.MemAvailable").filter(|told| *told != free);
     let estimate = || {
         let files = size("memory.Cached").saturating_sub(size("memory.Shmem"));
-        // lxcfs 2 has the part of the host, of a whole of 0.
+        // lxcfs 2 reports the host's `SReclaimable` together with a `Slab` of 0.
         let slab = size("memory.SReclaimable").min(size("memory.Slab"));
         [size("memory.Buffers"), files, slab]
             .into_iter()
@@ -97,7 +101,7 @@ mod tests {
     use crate::cantal::history::tests::LIMITS;
     use crate::cantal::scan::machine::SOURCES;
 
-    /// Kilobytes.
+    /// Returns the available memory in KiB for the given file contents.
     fn of(meminfo: &str, arcstats: &str) -> Option<u64> {
         let mut history = History::new(LIMITS);
         history.begin(1);

@@ -1,23 +1,25 @@
-//! One look at everything: the machine, its processes, their groups, and what applications publish.
+//! Collects the metrics of the node, its processes, its cgroups and its applications. One round of collection
+//! is called a scan.
 //!
-//! | file | from where |
+//! | module | data source |
 //! |---|---|
-//! | `machine` | `/proc/stat`, `meminfo`, `diskstats`…: functions on their texts |
-//! | `kernel` | `/proc/vmstat`, `pressure`, `net/sockstat`…: the same |
-//! | `memory` | the cache of ZFS, and what programs can still get |
-//! | `raid` | `/proc/mdstat`: the same |
+//! | `system` | `/proc/stat`, `meminfo`, `diskstats`… (parsers only) |
+//! | `kernel` | `/proc/vmstat`, `pressure`, `net/sockstat`… (parsers only) |
+//! | `memory` | ZFS ARC statistics and available memory |
+//! | `raid` | `/proc/mdstat` (parser only) |
 //! | `sockets`, `connections` | `/proc/net/tcp`, `udp` |
-//! | `attributes` | `/sys` and `/proc/sys`: a file for each number |
+//! | `attributes` | single-value files in `/sys` and `/proc/sys` |
 //! | `clock` | adjtimex(2) |
 //! | `filesystems`, `remote` | statvfs(3) |
 //! | `processes` | `/proc/PID` |
-//! | `program` | `/proc/PID/cmdline`, `environ` |
-//! | `groups` | `/sys/fs/cgroup` |
-//! | `applications` | files that `CANTAL_PATH` names |
+//! | `command_line` | `/proc/PID/cmdline`, `environ` |
+//! | `cgroups` | `/sys/fs/cgroup` |
+//! | `applications` | metric files named by `CANTAL_PATH` |
 //!
-//! `sources` has the files of the first four. `estimates` keeps counts that the kernel only estimates from falling. `helper` is the process that reads what may never answer.
+//! `sources` reads the files for the first four modules. `counter_correction` prevents counters that the
+//! kernel only estimates from decreasing. `helper` runs reads that may block forever in a separate process.
 //!
-//! What is read in each pass stays open. Nothing that is missing or unreadable ends a pass.
+//! Files that are read on every scan stay open. A missing or unreadable file never aborts a scan.
 
 mod applications;
 mod attributes;
@@ -68,13 +70,14 @@ use crate::metrics::values::Value;
 use crate::sys::monotonic;
 use crate::sys::proc::{field, kilobytes, number, Proc, Served};
 
-/// Half of the descriptors that are left for everything but processes.
+/// Subtracted from the process limit, to leave file descriptors for everything other than processes.
 const RESERVE: usize = 1000;
-/// So long a pass waits for the helper: what comes later is for the next one. The first has to ask for everything.
+/// Time that a scan waits for the helper process. Later responses are handled by the next scan.
 const WAIT: Duration = Duration::from_millis(50);
+/// The first scan waits longer for the helper process, because it has to request everything.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
-/// Everything that is looked at.
+/// Collects all metrics of this node, and keeps the open files and state needed between scans.
 pub struct Scan {
     proc: Proc,
     sources: Sources,
@@ -88,7 +91,7 @@ pub struct Scan {
     groups: Groups,
     applications: Applications,
     helper: Helper,
-    /// For the log: what does not answer.
+    /// Pending log messages about unresponsive metric sources.
     remarks: Vec<String>,
     units: Units,
     kernel: String,
@@ -97,8 +100,8 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Opens what is read in each pass. `root` is `/`, but for tests. At most so many processes are measured,
-    /// which takes three descriptors each. Errors: there is no `/proc`.
+    /// Opens the files that are read on every scan. `root` is `/` except in tests. `max_processes` limits the
+    /// number of tracked processes, each of which needs three file descriptors. Fails if `/proc` is missing.
     pub fn new(root: &Path, most: usize) -> io::Result<Scan> {
         let mut proc = Proc::open(&root.join("proc"))?;
         let units = Units {
@@ -132,7 +135,7 @@ impl Scan {
         })
     }
 
-    /// Reads everything and records it in the pass that the history has begun. Errors: `/proc` cannot be
+    /// Collects all metrics and records them in the current scan of `history`. Fails if `/proc` cannot be
     /// listed.
     pub fn pass(&mut self, history: &mut History) -> io::Result<()> {
         self.pass += 1;
@@ -148,7 +151,8 @@ impl Scan {
         self.processes.record(history);
         self.helper.reap();
         let deadline = Instant::now() + if self.pass == 1 { FIRST_WAIT } else { WAIT };
-        // First who publishes, then their files; sensors, which may be slow, come last.
+        // First find the processes that publish metrics, then open their files. Sensors may be slow, so they
+        // come last.
         self.processes.ask(&mut self.helper);
         self.hear(deadline);
         self.applications
@@ -162,7 +166,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Records the files about the whole machine. Returns whether there is memory on swap.
+    /// Records the system-wide metrics from `/proc`. Returns `true` if any swap space is in use.
     fn record_machine(&mut self, history: &mut History) -> bool {
         let (mut swaps, mut started, mut degraded) = (false, None, Vec::new());
         let estimates = &mut self.estimates;
@@ -180,7 +184,8 @@ impl Scan {
             .pass(&mut self.proc, self.pass, &mut self.buffer, take);
         self.remarks.extend(silence);
         self.degraded = degraded;
-        // The kernel computes it from two clocks, and on some machines it trembles by a second: others take that for a restart.
+        // Ignore changes of one second. The kernel derives the boot time from two clocks, so it jitters on
+        // some hosts, and other nodes would mistake that for a reboot.
         let is_other = |started: &u64| self.pass == 1 || started.abs_diff(self.units.boot_time) > 1;
         if let Some(started) = started.filter(is_other) {
             self.units.boot_time = started;
@@ -189,7 +194,7 @@ impl Scan {
         swaps
     }
 
-    /// Takes the answers of the helper, until there are all or it is too late.
+    /// Handles responses from the helper process until none are outstanding or `deadline` has passed.
     fn hear(&mut self, deadline: Instant) {
         while let Some((question, answer)) = self.helper.answer(deadline) {
             match question {
@@ -222,17 +227,18 @@ impl Scan {
         }
     }
 
-    /// How many passes there have been.
+    /// Returns the number of scans so far.
     pub fn passes(&self) -> u64 {
         self.pass
     }
 
-    /// What node_exporter calls a chip with sensors.
+    /// Returns the label that node_exporter uses for the hwmon sensor chip `chip`.
     pub fn chip_label(&self, chip: &str) -> Option<&str> {
         self.attributes.chip_label(chip)
     }
 
-    /// What the kernel says of the machine at this moment, for those who compute rates from when they have asked.
+    /// Reads the current system-wide metrics from the kernel, for clients such as Prometheus that compute
+    /// rates from their own request times.
     pub fn machine(&self) -> HashMap<Key, f64> {
         let mut found = HashMap::new();
         self.sources.now(|(_, parse), text| {
@@ -249,7 +255,8 @@ impl Scan {
         found
     }
 
-    /// Interrupts of each processor since the start, at this moment: `take` gets their names and the counts.
+    /// Reads the current per-CPU interrupt counts since boot, and calls `visit` with the labels and counts of
+    /// each interrupt.
     pub fn interrupts(&self, take: impl FnMut([(&str, &str); 3], &[u64])) {
         let mut buffer = Vec::new();
         if let Some(Ok(text)) = self.sources.kept("interrupts").map(|file| file.all(&mut buffer)) {
@@ -257,57 +264,58 @@ impl Scan {
         }
     }
 
-    /// All processes of the last pass, by PID.
+    /// Returns all processes of the last scan, ordered by PID.
     pub fn processes(&self) -> impl ExactSizeIterator<Item = &Process> {
         self.processes.tracked.values().map(|tracked| &tracked.process)
     }
 
-    /// What processes have taken that ended before the last pass could see it.
+    /// Returns the resource usage of processes that exited before the last scan could measure it.
     pub fn ended(&self) -> Option<Ended<'_>> {
         self.processes.missed.ended()
     }
 
-    /// Whether a process was there in the last pass.
+    /// Returns `true` if the process existed during the last scan.
     pub fn has_process(&self, pid: u32) -> bool {
         self.processes.tracked.contains_key(&pid)
     }
 
-    /// Whether the numbers that a process publishes may miss a pass without having ended.
+    /// Returns `true` if the metrics that a process publishes can be missing from a scan although they still
+    /// exist.
     pub fn may_be_late(&self, pid: u32) -> bool {
         self.applications.may_be_late(pid)
     }
 
-    /// The file systems of the last pass.
+    /// Returns the file systems found by the last scan.
     pub fn disks(&self) -> &[Disk] {
         &self.filesystems.disks
     }
 
-    /// The arrays that lacked disks in the last pass, and how many.
+    /// Returns the RAID arrays that were degraded in the last scan, each with its number of missing disks.
     pub fn degraded(&self) -> &[(String, i64)] {
         &self.degraded
     }
 
-    /// The present TCP connections. `None`: the kernel does not let us see it.
+    /// Returns the current TCP connections, or `None` if the kernel denies access to them.
     pub fn connections(&self) -> Option<Connections> {
         Connections::read(&self.proc)
     }
 
-    /// Processes for which there were no descriptors left.
+    /// Returns the number of processes that are not tracked because of the file descriptor limit.
     pub fn unseen(&self) -> usize {
         self.processes.unseen
     }
 
-    /// Release of the kernel.
     pub fn kernel(&self) -> &str {
         &self.kernel
     }
 
-    /// Start of the machine, seconds since the epoch.
+    /// Returns the boot time in seconds since the Unix epoch.
     pub fn boot_time(&self) -> u64 {
         self.units.boot_time
     }
 
-    /// Lines for the log since the last time, with their subjects: whose metric files cannot be read, and what does not answer.
+    /// Drains the pending warnings about unreadable metric files and unresponsive sources, as pairs of log
+    /// subject and message.
     pub fn remarks(&mut self) -> Vec<(&'static str, String)> {
         let files = self
             .applications
@@ -321,13 +329,15 @@ impl Scan {
         files.chain(silent).collect()
     }
 
-    /// Processes whose metric files are read, and values beyond the limit of their user so far.
+    /// Returns the number of processes with readable metric files, and the total number of values rejected by
+    /// the per-user limit.
     pub fn applications(&self) -> (usize, u64) {
         (self.applications.readable, self.applications.refused)
     }
 }
 
-/// Until `/proc/stat` tells it: that of lxcfs may hang, and was cut short on large machines.
+/// Estimates the boot time from the clocks. The estimate is used until `/proc/stat` provides it, because the
+/// lxcfs version of that file may hang and has been truncated on large hosts.
 fn boot_time_by_clocks() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.saturating_sub(Duration::from_millis(monotonic::millis_with_sleep()))
@@ -369,8 +379,8 @@ mod tests {
         let pid = me.to_string();
         assert!(history.get(&[("metric", "rss"), ("pid", &pid)]).is_some() || own.cgroup.is_some());
         assert!(history.get(&[("metric", "memory.MemTotal")]).unwrap().last().0 > 1 << 20);
-        // One a process that sleeps and pass, three for others, and a few for the machine, its groups, and
-        // processes that come and go.
+        // Each scan needs one read per sleeping process and three per active process, plus a few for system
+        // metrics, cgroups and short-lived processes.
         let most = 16 * (3 * scan.processes().count() as u64 + 60);
         assert!(
             calls < most,

@@ -1,4 +1,5 @@
-//! Whole scans of machines that we do not have, as Prometheus gets them: `other_machines.txt`.
+//! End-to-end tests that scan simulated hosts, such as those in `other_machines.txt`, and check the
+//! Prometheus output.
 
 use std::path::Path;
 
@@ -27,7 +28,7 @@ impl Machine {
         }
     }
 
-    /// After one more pass.
+    /// Runs one scan and returns the `/metrics` response.
     fn shown(&mut self) -> String {
         self.history.begin((self.scan.pass + 1) * 2000);
         self.scan.pass(&mut self.history).unwrap();
@@ -59,7 +60,7 @@ fn machines_of_strangers_have_the_right_numbers() {
     assert!(wrong.is_empty() && all.len() > 15, "{}", wrong.join("\n"));
 }
 
-/// Each number is that of its processor. Every second one of 512 is off, as without SMT.
+/// Each value equals the number of its CPU. Every second one of 512 CPUs is offline, as when SMT is disabled.
 #[test]
 fn each_of_256_processors_has_its_own_numbers() {
     let each = |line: &dyn Fn(u32) -> String| (0..256).map(|n| line(2 * n)).collect::<String>();
@@ -75,7 +76,7 @@ fn each_of_256_processors_has_its_own_numbers() {
         each(&|n| format!("==> sys/devices/system/cpu/cpu{n}/cpufreq/scaling_cur_freq <==\n{n}\n")),
     ];
     let mut machine = Machine::new(&files.concat());
-    // On a busy machine the helper may need more than the first pass.
+    // On a busy host, the helper process may need more than one scan.
     let is_whole = |text: &String| text.matches("\nnode_cpu_scaling_frequency_hertz").count() == 256;
     let shown = (0..200).map(|_| machine.shown()).find(is_whole).unwrap();
     for n in [2, 254, 256, 510] {
@@ -103,7 +104,8 @@ fn the_first_array_is_seen_without_a_restart() {
         .contains("node_md_disks_required{device=\"md0\"} 2")));
 }
 
-/// netdata/netdata#6077: all that the card had ever received was taken for the traffic of a second.
+/// See netdata/netdata#6077, where an interface's total received bytes were reported as the traffic of one
+/// second.
 #[test]
 fn zeros_of_an_interface_are_believed_when_they_last() {
     let file = |bytes: u64| {
@@ -130,7 +132,7 @@ fn zeros_of_an_interface_are_believed_when_they_last() {
     assert_eq!(counts(5, 1), "eth0 5 eth1 0");
 }
 
-/// prometheus/client_golang#289: rules that look for changes of it saw restarts.
+/// See prometheus/client_golang#289, where jitter in the start time made alert rules report restarts.
 #[test]
 fn the_time_of_the_start_follows_a_clock_that_is_set_but_does_not_tremble() {
     let mut machine = Machine::new("==> proc/stat <==\nbtime 1000");
@@ -141,13 +143,13 @@ fn the_time_of_the_start_follows_a_clock_that_is_set_but_does_not_tremble() {
     }
 }
 
-/// lxc/lxcfs#28: `stat` ends before `btime`. lxc/lxcfs#444: `uptime` is that of the container, while processes count from the start
-/// of the host.
+/// Covers two lxcfs quirks. In lxc/lxcfs#28, `/proc/stat` ends before `btime`. In lxc/lxcfs#444,
+/// `/proc/uptime` refers to the container, while process start times refer to the boot of the host.
 #[test]
 fn processes_in_a_container_have_their_age() {
     let mut machine =
         Machine::new("==> proc/stat <==\ncpu  24413 119 25164 587859166\n==> proc/uptime <==\n0.41 0.41");
-    // A second of work, since the machine has begun.
+    // The process started just after boot and has used one second of CPU time.
     let stat = format!(
         "==> proc/7/stat <==\n7 (sh) S 1 7 7 0 -1 0 0 0 0 0 100 0 0 0 20 0 1 0 50{}",
         " 0".repeat(30)

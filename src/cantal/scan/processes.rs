@@ -1,11 +1,13 @@
-//! All processes: what is new in each pass is read through descriptors that stay open, one system call a
-//! file; what seldom changes is read again after an execve(2), while a process is young, and every 16th pass.
+//! Tracks all processes. Values that change on every scan are read through descriptors that stay open, with
+//! one system call per file. Values that rarely change are reread after an execve(2), while a process is new,
+//! and on every 16th scan.
 //!
-//! Most processes sleep. `schedstat`, which costs the kernel least, tells whether the first thread had a turn:
-//! if it is the only one and had none, everything is as it was, but for memory that the kernel took away. So
-//! those asleep are read every fifth pass.
+//! Most processes sleep. `schedstat` is the cheapest file for the kernel to produce, and shows whether the
+//! main thread was scheduled. If a single-threaded process was not scheduled, nothing has changed except for
+//! memory that the kernel reclaimed. Sleeping processes are therefore read only on every fifth scan.
 //!
-//! Nothing that is read here needs the lock on the memory of a process; for the rest see `program`, and for another lock `exec`.
+//! Nothing read here needs the memory map lock of a process. See `command_line` for the reads that do, and
+//! `exec` for a second lock.
 
 mod ended;
 mod exec;
@@ -29,16 +31,17 @@ use crate::metrics::values::Value;
 use crate::sys::monotonic;
 use crate::sys::proc::Proc;
 
-/// Passes in which everything about a new process is read.
+/// Number of initial scans in which all details of a new process are read.
 const YOUNG: u64 = 3;
-/// … and afterwards every so many passes.
+/// Number of scans between two reads of the rarely changing details of a process.
 const SLOW: u64 = 16;
-/// Those asleep are read every so many passes.
+/// Number of scans between two reads of a sleeping process.
 const ASLEEP: u64 = 5;
-/// Series begin with this pass of a process: short ones are in the numbers of their group.
+/// Number of scans that a process must survive before it gets its own series. Short-lived processes only
+/// appear in the metrics of their cgroup.
 const LASTING: u64 = 5;
 
-/// What `all_processes.json` shows. Sizes in bytes, times in clock ticks.
+/// One process as listed in `all_processes.json`. Sizes are in bytes and CPU times in clock ticks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Process {
     pub pid: u32,
@@ -51,45 +54,45 @@ pub struct Process {
     pub rss: u64,
     pub swap: u64,
     pub num_threads: u64,
-    /// Milliseconds since the machine started.
+    /// Start time in milliseconds since boot.
     pub start_time: u64,
-    /// Milliseconds since the epoch.
+    /// Start time in milliseconds since the Unix epoch.
     pub start_timestamp: u64,
     pub user_time: u64,
     pub system_time: u64,
     pub child_user_time: u64,
     pub child_system_time: u64,
-    /// Words end with a NUL.
+    /// Command line, with each argument terminated by a NUL.
     pub cmdline: String,
-    /// From disks; `null` for processes of others, without the rights to see it.
+    /// Bytes read from storage, or `null` if the agent lacks permission to inspect the process.
     pub read_bytes: Option<u64>,
-    /// To disks.
+    /// Bytes written to storage.
     pub write_bytes: Option<u64>,
     pub cgroup: Option<String>,
-    /// Of one that is too young for series: what it has taken of a processor since it began, percent.
+    /// Average CPU usage since the process started, in percent. Only set while the process is too new to have
+    /// its own series.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub young_percent: Option<u64>,
 }
 
-/// Constants of the machine.
+/// System constants needed to convert the values in `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy)]
 pub struct Units {
-    /// Clock ticks of a second.
     pub ticks: u64,
-    /// Bytes of a page.
+    /// Page size in bytes.
     pub page: u64,
-    /// Start of the machine, seconds since the epoch.
+    /// Boot time in seconds since the Unix epoch.
     pub boot_time: u64,
 }
 
 impl Units {
-    /// Milliseconds since the epoch of a time since the start of the machine.
+    /// Converts milliseconds since boot to milliseconds since the Unix epoch.
     fn date(&self, since_start: u64) -> u64 {
         self.boot_time.saturating_mul(1000).saturating_add(since_start)
     }
 }
 
-/// Those of the C library; the time of the start is 0.
+/// Returns the clock tick rate and page size from sysconf(3). `boot_time` is set to 0.
 pub fn units() -> Units {
     let ask = |name| nix::unistd::sysconf(name).ok().flatten();
     let ask = |name, usual| ask(name).and_then(|n| u64::try_from(n).ok()).unwrap_or(usual);
@@ -100,7 +103,8 @@ pub fn units() -> Units {
     }
 }
 
-/// Whether `/proc` hides processes from users whom they do not belong to, by the text of `mountinfo`.
+/// Returns `true` if `mountinfo` shows that `/proc` is mounted with `hidepid`, which hides the processes of
+/// other users.
 pub fn are_hidden(mountinfo: &[u8]) -> bool {
     let text = String::from_utf8_lossy(mountinfo);
     let proc = text
@@ -114,24 +118,25 @@ pub fn are_hidden(mountinfo: &[u8]) -> bool {
     })
 }
 
-/// See the module.
+/// Tracks all processes of the host and records their metrics.
 pub struct Processes {
     units: Units,
     most: usize,
-    /// Command lines are not kept: users may not see those of others here, and the agent answers all.
+    /// Whether `/proc` uses `hidepid`. Command lines are not stored then, because the agent's API would
+    /// reveal them to all users.
     is_hidden: bool,
-    /// Processes beyond the limit in the last pass.
+    /// Number of processes that exceeded `max_processes` in the last scan.
     pub unseen: usize,
     pub tracked: BTreeMap<u32, Tracked>,
-    /// States of new ones that are in the middle of execve(2): they are only counted.
+    /// States of new processes that are inside execve(2). They are counted but not read.
     unread: Vec<char>,
     pub missed: Missed,
     buffer: Vec<u8>,
 }
 
 impl Processes {
-    /// The machine was started at another time than it seemed, since its clock was set: in a small one that happens when the network
-    /// is there.
+    /// Updates the boot time and all process start timestamps after the system clock was set. On small
+    /// devices, this happens when the network comes up.
     pub fn set_boot_time(&mut self, seconds: u64) {
         self.units.boot_time = seconds;
         for tracked in self.tracked.values_mut() {
@@ -139,7 +144,7 @@ impl Processes {
         }
     }
 
-    /// No process yet, and never more than `most`.
+    /// Creates a collector that tracks at most `max_processes` processes.
     pub fn new(units: Units, most: usize) -> Processes {
         Processes {
             units,
@@ -153,7 +158,7 @@ impl Processes {
         }
     }
 
-    /// Whether `/proc` hides processes now: it can be mounted anew at any time.
+    /// Sets whether `/proc` uses `hidepid`, which a remount can change at any time.
     pub fn hide(&mut self, is_hidden: bool) {
         if std::mem::replace(&mut self.is_hidden, is_hidden) != is_hidden {
             for tracked in self.tracked.values_mut() {
@@ -163,15 +168,15 @@ impl Processes {
         }
     }
 
-    /// Reads all processes. `swaps`: there is memory on swap, so that it can change. Errors: `/proc` cannot
-    /// be listed.
+    /// Reads all processes. If `swap_in_use` is `true`, their swap usage is refreshed too. Fails if `/proc`
+    /// cannot be listed.
     pub fn read(&mut self, proc: &mut Proc, groups: &mut Groups, pass: u64, swaps: bool) -> io::Result<()> {
         let pids = proc.pids()?;
         let units = self.units;
         let buffer = &mut self.buffer;
-        // Three descriptors are counted for each.
+        // The limit budgets three descriptors per process. Use a fourth only if there are enough to spare.
         let has_fourth = 4 * pids.len() <= 3 * self.most;
-        // Also those that the list has missed: it is no picture of one moment.
+        // Check every tracked process, even those missing from `pids`, because listing `/proc` is not atomic.
         let (mut gone, missed) = (BTreeMap::new(), &mut self.missed);
         self.tracked.retain(|pid, tracked| {
             let is_due = (pass + u64::from(*pid)) % ASLEEP == 0;
@@ -190,7 +195,8 @@ impl Processes {
             lives
         });
         for &(parent, bytes) in gone.values() {
-            // A job and its shell end together, and cron gets the bytes of both.
+            // Credit the nearest surviving ancestor. For example, a job and its shell exit together, and cron
+            // inherits the I/O of both.
             let above = std::iter::successors(Some(parent), |pid| Some(gone.get(pid)?.0));
             let parent = above.take(gone.len() + 1).last().unwrap_or(parent);
             let sums = self
@@ -213,7 +219,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Reads those of `pids` that are new.
+    /// Starts tracking the processes in `pids` that are new.
     fn begin(&mut self, proc: &mut Proc, pids: Vec<u32>) {
         self.unseen = 0;
         self.unread.clear();
@@ -237,7 +243,8 @@ impl Processes {
         }
     }
 
-    /// Asks the helper about those that were read anew.
+    /// Requests the command line and environment from the helper process for all processes whose details were
+    /// just refreshed.
     pub fn ask(&mut self, helper: &mut Helper) {
         for tracked in self.tracked.values_mut().filter(|one| !one.is_kernel) {
             let (pause, until) = tracked.silence;
@@ -261,7 +268,8 @@ impl Processes {
         }
     }
 
-    /// Takes its command line from the helper, or why there is none. `None`: it has ended.
+    /// Stores the command line returned by the helper process, or backs off after an error. Returns `None` if
+    /// the process has exited.
     pub fn take(&mut self, program: Program, line: Result<&[u8], &io::Error>) -> Option<&Process> {
         let tracked = self.tracked.get_mut(&program.pid);
         let tracked = tracked.filter(|one| one.process.start_time == program.start_time)?;
@@ -276,18 +284,19 @@ impl Processes {
         Some(&tracked.process)
     }
 
-    /// Records how many there are, and the series of those that last.
+    /// Records the process counts by state, and the series of all long-lived processes.
     pub fn record(&mut self, history: &mut History) {
         let mut states: BTreeMap<char, i64> = BTreeMap::new();
-        // Not `/proc/uptime`: lxcfs has the age of the container there, while processes count from the start of the machine.
+        // Avoid `/proc/uptime`. Under lxcfs it shows the age of the container, but process start times are
+        // relative to the boot of the host.
         let uptime = monotonic::millis_with_sleep();
         self.missed.settle(uptime, self.units.ticks);
         for Tracked { process, passes, .. } in self.tracked.values_mut() {
             *states.entry(process.state).or_default() += 1;
-            // The first rate needs two samples.
+            // Provide a fallback until the process has the two samples needed for a rate.
             let age = (*passes <= LASTING).then(|| uptime.saturating_sub(process.start_time));
             let used = (process.user_time + process.system_time) * 1000 / self.units.ticks.max(1);
-            // It has no more processors than threads.
+            // A process cannot use more CPUs than it has threads.
             process.young_percent = age.map(|age| (100 * used / age.max(1)).min(100 * process.num_threads));
         }
         for state in &self.unread {

@@ -1,7 +1,7 @@
-//! What a process was started with: its command line, and where it publishes numbers.
+//! Reads the command line of a process and the environment variables that locate its metric files.
 //!
-//! Both lie in its memory. Whoever reads them waits for as long as the process has that locked, which is for ever if it waits for
-//! a dead disk meanwhile: so the helper does it.
+//! Both are stored in the memory of the process. A read blocks while the process holds its memory map lock,
+//! possibly forever if it is waiting for a dead disk, so the helper process performs the read.
 
 use std::io;
 
@@ -9,35 +9,36 @@ use super::helper::Answer;
 use crate::metrics::reader;
 use crate::sys::proc::{number, variable, Proc};
 
-/// Longest command line that is kept, and longest value of a variable, bytes.
+/// Maximum stored length of a command line or an environment variable value.
 const LONGEST: usize = 4096;
 
-/// Which process.
+/// A request to the helper process to read the command line and environment of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Program {
     pub pid: u32,
-    /// Tells it from a later one with its number.
+    /// Start time of the process, used to detect PID reuse.
     pub start_time: u64,
 }
 
-/// What was found; empty where there is nothing, or we may not see it.
+/// The command line and cantal environment variables of a process. A field is empty if it is unset or not
+/// accessible.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Started<'a> {
-    /// `CANTAL_PATH`.
+    /// The value of `CANTAL_PATH`.
     pub path: &'a [u8],
-    /// `CANTAL_APPNAME`.
+    /// The value of `CANTAL_APPNAME`.
     pub name: &'a [u8],
-    /// Words end with a NUL.
+    /// Command line, with each argument terminated by a NUL.
     pub command_line: &'a [u8],
 }
 
 impl Program {
-    /// The question for the helper.
+    /// Serializes the request for the helper process.
     pub fn to_message(self) -> Vec<u8> {
         self.pid.to_string().into_bytes()
     }
 
-    /// The helper's answer to it. Errors: the process has ended.
+    /// Handles a serialized request in the helper process. Fails if the process has exited.
     pub fn answer(message: &[u8], proc: &mut Proc) -> io::Result<Answer> {
         let pid: u32 = number(message).ok_or(io::ErrorKind::InvalidInput)?;
         let cut = |text: &[u8]| text.get(..LONGEST).unwrap_or(text).to_vec();
@@ -45,7 +46,8 @@ impl Program {
         let environment = proc.read(pid, "environ").unwrap_or_default();
         let get = |name| cut(variable(environment, name).unwrap_or_default());
         let (mut path, name) = (get("CANTAL_PATH"), get("CANTAL_APPNAME"));
-        // Servers write their state into their title, and the environment was where it goes.
+        // Servers that set their process title overwrite their environment. Fall back to the memory-mapped
+        // metric files.
         if path.is_empty() && is_overwritten(environment) {
             let maps = proc.read_all(&format!("{pid}/maps")).unwrap_or_default();
             path = cut(reader::mapped(maps).next().unwrap_or_default());
@@ -57,14 +59,15 @@ impl Program {
     }
 }
 
-/// What is left of it is the end of a title, which may have a `=` too, and what fills the rest.
+/// Returns `true` if the environment was overwritten by a process title. It then contains the end of the
+/// title, which may include `=`, followed by padding.
 fn is_overwritten(environment: &[u8]) -> bool {
     let is_filled = || environment.windows(2).any(|pair| pair == [0, 0]);
     !environment.is_empty() && (!environment.contains(&b'=') || is_filled())
 }
 
 impl Started<'_> {
-    /// Of an answer.
+    /// Decodes a response from the helper process.
     pub fn new(answer: &Answer) -> Started<'_> {
         let mut parts = answer.text.splitn(3, |b| *b == 0);
         let mut part = || parts.next().unwrap_or_default();

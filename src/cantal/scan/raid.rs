@@ -1,10 +1,10 @@
-//! Disks that stand in for one another: `/proc/mdstat` (md(4)).
+//! Parses the status of software RAID arrays from `/proc/mdstat` (see md(4)).
 
 use super::machine::{level, lines, text, words, Emit};
 use crate::metrics::values::Value;
 use crate::sys::proc::{number, numbers};
 
-/// What an array does, as the file has it and as Prometheus' node_exporter calls it.
+/// Array states: the keyword in `/proc/mdstat`, and the label value that node_exporter uses.
 const STATES: [(&[u8], &str); 5] = [
     (b"active", "active"),
     (b"inactive", "inactive"),
@@ -13,6 +13,8 @@ const STATES: [(&[u8], &str); 5] = [
     (b"check", "check"),
 ];
 
+/// Parses `/proc/mdstat`, in which each array looks like this:
+///
 /// ```text
 /// md6 : active raid1 sdb2[2](F) sdc[1](S) sda2[0]
 ///       195310144 blocks [2/1] [U_]
@@ -36,7 +38,7 @@ pub fn arrays(content: &[u8], emit: &mut Emit<'_>) {
     }
 }
 
-/// One array.
+/// The state and disk counts of one software RAID array.
 #[derive(Default)]
 struct Array<'a> {
     state: &'a [u8],
@@ -49,7 +51,8 @@ struct Array<'a> {
 }
 
 impl<'a> Array<'a> {
-    /// `parts`: the level and the disks, `sda1[0]`, `sdb1[1](F)`.
+    /// Parses the first line of an array. `parts` are the RAID level and the disks, such as `sda1[0]` or
+    /// `sdb1[1](F)`.
     fn new(state: &'a [u8], parts: impl Iterator<Item = &'a [u8]>) -> Array<'a> {
         let mut array = Array {
             state,
@@ -58,14 +61,15 @@ impl<'a> Array<'a> {
         let mut told = None;
         for disk in parts.filter(|part| part.contains(&b'[')) {
             match disk {
-                // Without any disk the next line goes on in this one.
+                // If the array has no disks, the next line is appended to this one.
                 [b'[', ..] => told = told.or(pair(disk, b'[', b']')),
                 _ if disk.ends_with(b"(F)") => array.failed += 1,
                 _ if disk.ends_with(b"(S)") => array.spare += 1,
                 _ => array.active += 1,
             }
         }
-        // Kinds that go on without a disk say more in the next line. Those that do not are broken then.
+        // RAID levels with redundancy report exact counts on the next line. Levels without redundancy are
+        // `broken` when a disk is missing.
         (array.wanted, array.active) = told.unwrap_or(match state {
             b"active" => (array.active, array.active),
             b"broken" => (array.active + array.failed, 0),
@@ -89,7 +93,7 @@ impl<'a> Array<'a> {
             .find(|(name, _)| all.iter().any(|word| word.starts_with(name)));
         if let Some((name, _)) = doing {
             self.state = name;
-            // `resync=DELAYED` has not begun.
+            // An operation that has not started, such as `resync=DELAYED`, has no progress figure.
             self.synced = Some(
                 all.iter()
                     .find_map(|word| pair(word, b'(', b')'))
@@ -116,7 +120,7 @@ impl<'a> Array<'a> {
         let synced = self.synced.unwrap_or(self.blocks);
         for (metric, value) in [
             ("raid.wanted", self.wanted),
-            // A disk that was removed, or did not come up, has not failed.
+            // A disk that was removed or never came up is missing, but does not count as failed.
             ("raid.missing", self.wanted.saturating_sub(self.active)),
             ("raid.blocks", self.blocks),
             ("raid.synced", synced),
@@ -126,7 +130,7 @@ impl<'a> Array<'a> {
     }
 }
 
-/// The arrays that lack disks, and how many.
+/// Returns the degraded arrays, each with its number of missing disks.
 pub fn degraded(content: &[u8]) -> Vec<(String, i64)> {
     let mut found = Vec::new();
     arrays(content, &mut |pairs, value| {
@@ -139,7 +143,7 @@ pub fn degraded(content: &[u8]) -> Vec<(String, i64)> {
     found
 }
 
-/// `[2/1]`, `(16775552/195310144)`
+/// Parses a bracketed pair of numbers, such as `[2/1]` or `(16775552/195310144)`.
 fn pair(word: &[u8], open: u8, close: u8) -> Option<(u64, u64)> {
     let inner = word.strip_prefix(&[open])?.strip_suffix(&[close])?;
     let slash = inner.iter().position(|b| *b == b'/')?;

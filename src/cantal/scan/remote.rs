@@ -1,4 +1,4 @@
-//! How full the disks are that may never answer: the helper asks them.
+//! Queries the usage of file systems that may hang, by way of the helper process.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use super::helper::{longer_pause, Answer, Helper, Question};
 use crate::sys::fs::{space, Space};
 
-/// The helper's side; `null` where the file system refuses.
+/// Handles a usage request in the helper process. The response is JSON, or `null` if the file system returns
+/// an error.
 pub fn answer(place: &[u8]) -> io::Result<Answer> {
     Ok(Answer {
         text: serde_json::to_vec(&space(Path::new(OsStr::from_bytes(place))).ok())?,
@@ -17,36 +18,37 @@ pub fn answer(place: &[u8]) -> io::Result<Answer> {
     })
 }
 
-/// Disks that may never answer, by their places.
+/// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]
 pub struct Remote(BTreeMap<PathBuf, Asked>);
 
 #[derive(Debug, Default)]
 struct Asked {
-    /// What has come since the last pass.
+    /// The usage received since the last scan.
     space: Option<Space>,
     has_failed: bool,
-    /// The pass in which it is asked again; never while a question is on its way.
+    /// The scan in which the next request is due, or `u64::MAX` while a request is outstanding.
     next: u64,
     pause: u64,
 }
 
 impl Remote {
-    /// What [`space`] has said since the last pass; `None`: nothing yet.
+    /// Takes the usage received since the last scan. Returns `None` if there is no response yet, and
+    /// `Some(None)` if the last request failed.
     pub fn take(&mut self, place: &Path) -> Option<Option<Space>> {
         let asked = self.0.get_mut(place)?;
         let space = asked.space.take();
         (space.is_some() || asked.has_failed).then_some(space)
     }
 
-    /// The disks that there are now.
+    /// Replaces the set of mount points. Mount points that remain keep their state.
     pub fn set<'a>(&mut self, places: impl Iterator<Item = &'a Path>) {
         let mut before = std::mem::take(&mut self.0);
         let keep = |place: &Path| (place.into(), before.remove(place).unwrap_or_default());
         self.0 = places.map(keep).collect();
     }
 
-    /// Asks for those whose time has come.
+    /// Sends a request to the helper process for each file system that is due.
     pub fn ask(&mut self, helper: &mut Helper, pass: u64) {
         for (place, asked) in self.0.iter_mut().filter(|(_, asked)| asked.next <= pass) {
             asked.next = u64::MAX;
@@ -54,7 +56,7 @@ impl Remote {
         }
     }
 
-    /// Takes an answer; returns a line for the log if there is none.
+    /// Handles a response from the helper process. Returns a log message if the request failed.
     pub fn hear(&mut self, place: &Path, answer: io::Result<Answer>, pass: u64) -> Option<String> {
         let asked = self.0.get_mut(place)?;
         let told = |answer: &Answer| serde_json::from_slice(&answer.text).ok();

@@ -1,7 +1,9 @@
-//! Connections by their states, and what waits in sockets: `/proc/net/tcp`, `udp` and their kin.
+//! Counts TCP connections by state and the bytes queued in sockets, from `/proc/net/tcp`, `udp` and their
+//! IPv6 variants.
 //!
-//! The kernel searches a table of hundreds of thousands of places for them, however few there are: it is
-//! asked every ten seconds at most, and so rarely that this takes a six thousandth of a processor.
+//! To produce these files, the kernel walks a hash table with hundreds of thousands of buckets, however few
+//! sockets exist. They are therefore read at most every ten seconds, and rarely enough to use no more than
+//! 1/6000 of a CPU.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,12 +15,13 @@ use crate::metrics::values::Value;
 use crate::sys::monotonic;
 use crate::sys::proc::Proc;
 
-/// Shortest time between two looks, milliseconds.
+/// Minimum time between two reads of the socket tables.
 const PAUSE: u64 = 10_000;
-/// Times that a look takes, after which the next may be.
+/// The interval between two reads is at least this multiple of the CPU time that a read takes.
 const SHARE: u64 = 6000;
 
-/// States of TCP by their numbers, from 1 (include/net/tcp_states.h), as `ss` calls them.
+/// TCP state names, modelled on `ss`, in the order of the kernel's state numbers starting at 1
+/// (`include/net/tcp_states.h`).
 const STATES: [&str; 12] = [
     "established",
     "syn_sent",
@@ -34,10 +37,10 @@ const STATES: [&str; 12] = [
     "new_syn_recv",
 ];
 
-/// Names and values of a dimension beside the metric.
+/// Socket counts and queue sizes, indexed by series labels. Unused labels have an empty name.
 type Counts = BTreeMap<[(&'static str, &'static str); 3], i64>;
 
-/// What was counted last.
+/// Collects socket statistics and caches them between the infrequent reads.
 #[derive(Debug, Default)]
 pub struct Sockets {
     counts: Counts,
@@ -45,7 +48,7 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Counts, if it is time to, and records.
+    /// Rereads the socket tables if they are due, and records the cached counts.
     pub fn record(&mut self, proc: &Proc, history: &mut History) {
         let now = monotonic::millis();
         if now >= self.next {
@@ -58,7 +61,7 @@ impl Sockets {
                 ("net/udp6", |line, counts| queues(line, "v6", counts)),
             ] {
                 if let Ok(file) = proc.keep(name) {
-                    // Nothing waits where there are no sockets.
+                    // Report empty queues when there are no UDP sockets.
                     let none = |ip| ["tx", "rx"].map(|queue| (waiting(ip, queue), 0));
                     match name {
                         "net/udp" => self.counts.extend(none("v4")),
@@ -77,7 +80,7 @@ impl Sockets {
     }
 }
 
-/// All lines but the headings.
+/// Calls `visit` for each line of a socket table, except the header.
 pub fn each_line(table: File, mut take: impl FnMut(&[u8])) {
     let (mut table, mut line, mut is_first) = (BufReader::with_capacity(1 << 16, table), Vec::new(), true);
     while table.read_until(b'\n', &mut line).is_ok_and(|length| length > 0) {
@@ -93,13 +96,13 @@ pub fn hexadecimal(word: &[u8]) -> Option<u64> {
     u64::from_str_radix(std::str::from_utf8(word).ok()?, 16).ok()
 }
 
-/// Name of a state by its number.
+/// Returns the name of a TCP state, given its hexadecimal number.
 pub fn state(word: &[u8]) -> Option<&'static str> {
     let number = usize::try_from(hexadecimal(word)?).ok()?;
     STATES.get(number.checked_sub(1)?).copied()
 }
 
-/// `0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 …`
+/// Adds one line of `/proc/net/tcp` to `counts`: `0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 …`
 fn states(line: &[u8], counts: &mut Counts) {
     let Some(name) = words(line).nth(3).and_then(state) else {
         return;
@@ -124,7 +127,7 @@ fn waiting(ip: &'static str, queue: &'static str) -> [(&'static str, &'static st
     [("ip", ip), ("metric", "udp.waiting"), ("queue", queue)]
 }
 
-/// What follows the state: bytes to be sent and to be read.
+/// Returns the sizes of the send and receive queues in bytes, from the column after the state.
 fn waiting_bytes(line: &[u8]) -> impl Iterator<Item = u64> + '_ {
     let both = words(line)
         .nth(4)

@@ -1,7 +1,8 @@
-//! The files of `/proc` that tell of the whole machine.
+//! Reads the system-wide files in `/proc`.
 //!
-//! Those of the kernel stay open. In a container a program may have put its own in their place, as lxcfs does, and that can hang: a
-//! helper reads those, all with one question. It is not the one that reads sensors, which would make them wait.
+//! Files provided by the kernel stay open. In a container, a FUSE server such as lxcfs may replace some of
+//! them, and reading those can hang. A helper process reads all of them in one request. It is separate from
+//! the helper that reads sensors, so that slow sensors do not delay it.
 
 use std::cell::RefCell;
 use std::ffi::OsStr;
@@ -14,36 +15,38 @@ use super::helper::{Answer, Helper, Question};
 use super::machine::{Source, SOURCES};
 use crate::sys::proc::{Kept, Proc, Served};
 
-/// Passes between two looks for files that were not there.
+/// Number of scans between searches for files that did not exist before.
 pub const LOOK: u64 = 30;
-/// So long the helper is waited for: what comes later is for the next pass. In the first it has to start, too.
+/// Time to wait for the helper process. A later response is used by the next scan.
 const WAIT: Duration = Duration::from_millis(300);
+/// The first scan waits longer, because the helper process has to start.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// Reads the system-wide `/proc` files, either directly or through a helper process.
 #[derive(Debug, Default)]
 pub struct Sources {
     root: PathBuf,
     kept: Vec<(Kept, &'static Source)>,
-    /// A scrape reads them, too, and changes nothing else.
+    /// Files provided by a FUSE server. A Prometheus scrape also reads them, through a shared reference.
     served: RefCell<ServedFiles>,
 }
 
-/// Files that a program serves.
+/// The `/proc` files that a FUSE server such as lxcfs provides, and the helper process that reads them.
 #[derive(Debug, Default)]
 struct ServedFiles {
     sources: Vec<&'static Source>,
     helper: Helper,
-    /// The newest texts, each with a NUL behind it.
+    /// The latest contents of the files, each terminated by a NUL.
     texts: Vec<u8>,
-    /// They are for the next record.
+    /// Whether the next scan should record `contents`.
     are_new: bool,
     is_asked: bool,
-    /// Why the last question had no answer.
+    /// The error of the last request, if it failed.
     silence: Option<io::Error>,
 }
 
-/// The helper's side. A file that cannot be read is empty. Errors: none can, as after the end of their program.
+/// Reads the NUL-separated `paths` in the helper process. An unreadable file yields empty contents. Fails if
+/// no file can be read, for example after the FUSE server has exited.
 pub fn answer(paths: &[u8]) -> io::Result<Answer> {
     let (mut answer, mut buffer, mut failure) = (Answer::default(), Vec::new(), None);
     for path in paths.split(|b| *b == 0) {
@@ -59,7 +62,7 @@ pub fn answer(paths: &[u8]) -> io::Result<Answer> {
 }
 
 impl Sources {
-    /// `root` is `/`, but for tests.
+    /// Creates a reader. `root` is `/` except in tests.
     pub fn new(root: &Path) -> Sources {
         Sources {
             root: root.into(),
@@ -67,7 +70,8 @@ impl Sources {
         }
     }
 
-    /// Gives the text of each to `take`. Returns a line for the log, if some have just fallen silent.
+    /// Calls `visit` with the contents of each file. Returns a log message if the FUSE files have just become
+    /// unreadable.
     pub fn pass(
         &mut self,
         proc: &mut Proc,
@@ -86,7 +90,8 @@ impl Sources {
         }
         self.kept.retain(|(file, source)| {
             let text = file.all(buffer);
-            // Its module may have gone, and come again: it is opened anew in the next pass that looks.
+            // The kernel module may have been reloaded. Drop an unreadable file, so that the next discovery
+            // reopens it.
             text.map(|text| take(source, text)).is_ok() || pass % LOOK != 0
         });
         let why = served.silence.as_ref().filter(|_| !was_silent)?;
@@ -97,12 +102,13 @@ impl Sources {
         ))
     }
 
-    /// Gives their texts of this moment to `take`; of a program that is slow the newest that there are, so that no count falls.
+    /// Calls `visit` with the current contents of each file. If the FUSE server is slow, the latest cached
+    /// contents are used, so that no counter decreases.
     pub fn now(&self, mut take: impl FnMut(&Source, &[u8])) {
         let mut served = self.served.borrow_mut();
         if !served.is_asked && served.silence.is_none() {
             served.read(&self.root, WAIT);
-            // By the next pass they are old.
+            // These contents will be stale by the next scan.
             served.are_new = false;
         }
         served.each(&mut take);
@@ -114,13 +120,14 @@ impl Sources {
         }
     }
 
-    /// One of the kernel's own files.
+    /// Returns the open file `name`, if the kernel itself provides it.
     pub fn kept(&self, name: &str) -> Option<&Kept> {
         let found = self.kept.iter().find(|(_, (known, _))| *known == name);
         found.map(|(file, _)| file)
     }
 
-    /// Finds those that were not there: the files of ZFS and of arrays come with their modules.
+    /// Opens files that did not exist before. The ZFS and RAID files appear when their kernel modules are
+    /// loaded.
     fn look(&mut self, proc: &mut Proc) {
         let places = Served::new(proc.read_all("self/mountinfo").unwrap_or_default());
         let served = &mut self.served.get_mut().sources;
@@ -138,7 +145,8 @@ impl Sources {
 }
 
 impl ServedFiles {
-    /// Asks, unless a question is on its way. Only a program that answered the last time is waited for.
+    /// Sends a request unless one is outstanding. Waits for the response only if the previous request
+    /// succeeded.
     fn read(&mut self, root: &Path, wait: Duration) {
         self.helper.reap();
         self.hear(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! Questions to an agent, waiting for the answers.
+//! A blocking HTTP client for the API of a cantal agent.
 
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,18 +8,18 @@ use serde_json::Value as Json;
 use crate::cluster::remote::Remote;
 use crate::cluster::{pass, Key};
 
-/// Most time to answer a question about the history, milliseconds.
+/// Timeout for a request to the agent, long enough for history queries.
 const PATIENCE: u64 = 5000;
 
-/// An agent.
+/// A blocking HTTP client for one cantal agent.
 pub struct Agent {
     address: SocketAddr,
     key: Option<Key>,
 }
 
 impl Agent {
-    /// At an address, or on this machine. `key`: the file with the key of its cluster. Errors are for the
-    /// user.
+    /// Creates a client for `address`, or for the local agent by default. `key` is the path of the cluster
+    /// key file. Errors are user-facing messages.
     pub fn new(address: Option<&str>, key: Option<&str>) -> Result<Agent, String> {
         let text = address.unwrap_or("127.0.0.1:22682");
         let wrong = |_| format!("--agent {text}: expected an IP address and port, such as 10.1.0.2:22682");
@@ -28,21 +28,21 @@ impl Agent {
         Ok(Agent { address, key })
     }
 
-    /// What it has at a path.
+    /// Sends a GET request and returns the JSON response.
     pub fn get(&self, path: &str) -> Result<Json, String> {
         self.remote()?
             .get(self.address, path)
             .map_err(|why| self.name(why))
     }
 
-    /// The answer to a question that has a body.
+    /// Sends a POST request with a JSON body and returns the JSON response.
     pub fn post(&self, path: &str, body: &Json) -> Result<Json, String> {
         self.remote()?
             .post(self.address, path, body)
             .map_err(|why| self.name(why))
     }
 
-    /// Where a browser goes to be allowed to change something. Errors: there is no key.
+    /// Returns a login URL that authorizes a browser to make changes. Fails if no cluster key is available.
     pub fn login(&self) -> Result<String, String> {
         let why =
             "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
@@ -55,7 +55,8 @@ impl Agent {
         Remote::new(self.key.clone(), PATIENCE)
     }
 
-    /// Errors of connections begin with an address; what the agent says itself needs none.
+    /// Adds a hint to connection errors, which start with the agent's address. Errors returned by the agent
+    /// itself are left unchanged.
     fn name(&self, why: String) -> String {
         match why.strip_prefix(&format!("{}: ", self.address)) {
             Some(reason) => format!("cannot reach the cantal agent at {}: {reason}; check that it is running, or select another with --agent", self.address),

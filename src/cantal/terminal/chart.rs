@@ -1,10 +1,10 @@
-//! Numbers for eyes: short ones, and curves of blocks.
+//! Formats metric values for the terminal, as short numbers, sparklines and block charts.
 
 use crate::cli::units;
 
 const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// A number with at most four digits and a letter: 1.5k, 3.22M.
+/// Formats a number with at most four digits and an SI prefix, such as `12.3k` or `3.22M`.
 pub fn amount(value: f64) -> String {
     let units = [(1e15, "P"), (1e12, "T"), (1e9, "G"), (1e6, "M"), (1e4, "k")];
     let (size, unit) = units
@@ -28,14 +28,15 @@ pub fn bytes(value: f64) -> String {
     format!("{sign}{}", units::size(value.abs().round() as u64))
 }
 
-/// Text of others moves no cursor.
+/// Replaces control characters with spaces, so that untrusted text cannot inject terminal escape sequences.
 pub fn clean(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { ' ' } else { c })
         .collect()
 }
 
-/// As many means as there are columns, and the ends of the scale.
+/// Downsamples `values` to at most `width` columns by averaging. Also returns the minimum and maximum of the
+/// scale, which always includes 0.
 fn columns(values: &[Option<f64>], width: usize) -> (Vec<Option<f64>>, f64, f64) {
     let width = width.min(values.len()).max(1);
     let part = |column: usize| {
@@ -56,7 +57,7 @@ fn columns(values: &[Option<f64>], width: usize) -> (Vec<Option<f64>>, f64, f64)
     (means, low, high)
 }
 
-/// Eighths of a row for each column, from the bottom of the scale.
+/// Returns the height of each column in eighths of a row, and the minimum and maximum of the scale.
 fn heights(values: &[Option<f64>], width: usize, rows: usize) -> (Vec<Option<usize>>, f64, f64) {
     let (means, low, high) = columns(values, width);
     let span = if high > low { high - low } else { 1.0 };
@@ -68,7 +69,7 @@ fn heights(values: &[Option<f64>], width: usize, rows: usize) -> (Vec<Option<usi
     )
 }
 
-/// A curve in one line.
+/// Renders a one-line sparkline.
 pub fn spark(values: &[Option<f64>], width: usize) -> String {
     let block = |height: &Option<usize>| {
         height
@@ -78,7 +79,7 @@ pub fn spark(values: &[Option<f64>], width: usize) -> String {
     heights(values, width, 1).0.iter().map(block).collect()
 }
 
-/// A drawing with so many rows and the ends of its scale.
+/// Renders a chart that is `rows` lines high, labelled with the minimum and maximum of its scale.
 pub fn chart(values: &[Option<f64>], width: usize, rows: usize, amount: fn(f64) -> String) -> String {
     let (heights, low, high) = heights(values, width.saturating_sub(12), rows);
     let mut text = String::new();
@@ -137,7 +138,7 @@ mod tests {
             chart(&values, 30, 2, amount),
             "         8    █\n         0  █ █\n"
         );
-        // Two values in a column: their mean.
+        // Two values that share a column are averaged.
         assert_eq!(spark(&values, 2), "▂█");
     }
 }

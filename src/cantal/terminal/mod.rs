@@ -1,4 +1,4 @@
-//! `cantal`: what an agent knows, in a terminal. It asks over HTTP, and keeps nothing.
+//! The `cantal` command-line client. It queries an agent over HTTP and keeps no state of its own.
 
 mod ask;
 mod chart;
@@ -23,12 +23,12 @@ use ask::Agent;
 use chart::{amount, bytes, chart, clean, spark};
 use select::Select;
 
-/// Time between two pictures.
+/// Time between two screen updates.
 const PAUSE: Duration = Duration::from_secs(2);
-/// Exit code of checkers that cannot say anything.
+/// The exit code for UNKNOWN in the Nagios plugin convention.
 const UNKNOWN: i32 = 3;
 
-/// What an option means.
+/// A command-line option of the `cantal` client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
     /// `--agent`
@@ -111,7 +111,7 @@ const HOST: &[Positional] = &[Positional {
     offer: Offer::Nothing,
 }];
 
-/// The tool.
+/// The command-line definition of `cantal`.
 pub const TOOL: Tool<Key> = Tool {
     commands: &[
         Command { name: "top", about: "Show resource usage and the busiest processes and cgroups", flags: COMMON, positionals: &[] },
@@ -150,10 +150,10 @@ pub const TOOL: Tool<Key> = Tool {
     ..Tool::new("cantal", "shows the metrics, alerts and peers of a cantal agent")
 };
 
-/// Said where nothing is measured under a name.
+/// Message shown when a query matches no series.
 const NO_SERIES: &str = "no matching series; check the metric name and labels\n";
 
-/// Entry point; returns the exit code.
+/// Entry point of `cantal`. Returns the exit code.
 pub fn main() -> i32 {
     let mut args: Vec<_> = std::env::args_os().skip(1).collect();
     let is_command =
@@ -241,7 +241,7 @@ fn line(answer: &Json) -> String {
     format!("{answer}\n")
 }
 
-/// Once, or in a terminal until it is interrupted.
+/// Prints the output of `render` once. On a terminal, and unless `json` is set, redraws it until interrupted.
 fn again(json: bool, text: impl Fn() -> Result<String, String>) -> Result<i32, String> {
     if json || !tty::is_terminal(std::io::stdout().as_fd()) {
         return text().and_then(|text| say(&text));
@@ -252,7 +252,7 @@ fn again(json: bool, text: impl Fn() -> Result<String, String>) -> Result<i32, S
     }
 }
 
-/// Width and height of the terminal.
+/// Returns the width and height of the terminal.
 fn size() -> (usize, usize) {
     let size = tty::size(std::io::stdout().as_fd());
     size.map_or((100, 30), |(width, height)| {
@@ -260,7 +260,7 @@ fn size() -> (usize, usize) {
     })
 }
 
-/// Names and values of a series.
+/// Formats the labels of a series as `name=value` pairs.
 fn name(key: &Json) -> String {
     let pairs = key.as_object().into_iter().flatten();
     let pairs = pairs.map(|(name, value)| format!("{name}={}", clean(value.as_str().unwrap_or_default())));
@@ -274,12 +274,12 @@ fn list<'a>(answer: &'a Json, name: &str) -> &'a [Json] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// Values of a series, oldest first.
+/// Returns the values of a series, oldest first.
 fn values(series: &Json) -> Vec<Option<f64>> {
     list(series, "values").iter().rev().map(Json::as_f64).collect()
 }
 
-/// How the values of a series are written.
+/// Returns the function that formats the values of a series, as byte sizes or as plain numbers.
 fn writer(key: &Json) -> fn(f64) -> String {
     match key["metric"].as_str().is_some_and(is_size) {
         true => bytes,
@@ -287,7 +287,7 @@ fn writer(key: &Json) -> fn(f64) -> String {
     }
 }
 
-/// A line for each series: the newest value, a curve if there are several, its name.
+/// Renders one line per series: the latest value, a sparkline if the response has a history, and the labels.
 fn table(answer: &Json) -> String {
     let mut lines: Vec<String> = Vec::new();
     for tip in list(answer, "tips") {
@@ -299,7 +299,7 @@ fn table(answer: &Json) -> String {
         ));
     }
     for state in list(answer, "states") {
-        // The text of a state that was left may still be there.
+        // A `since` of 0 means that no state is set, although the old text may still be present.
         let text = state["text"].as_str().filter(|_| state["since"] != 0);
         lines.push(format!(
             "{:>10}  {}",
@@ -325,7 +325,7 @@ fn table(answer: &Json) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-/// A drawing of each series, as many as there is room for.
+/// Renders a chart for each series, as many as fit on the screen.
 fn picture(answer: &Json) -> String {
     let (width, height) = size();
     let series = list(answer, "series");
@@ -354,7 +354,7 @@ fn peers(answer: &Json) -> String {
             (_, Json::Bool(true)) => "left",
             _ => "unreachable",
         };
-        // Scripts count the number and its unit as two fields.
+        // Keep the space, because scripts parse the number and its unit as two fields.
         let took = peer["roundtrip"]
             .as_u64()
             .map_or("-".into(), |ms| format!("{ms} ms"));
@@ -376,7 +376,8 @@ fn peers(answer: &Json) -> String {
     aligned_table([Left, Right, Left, Left], &rows)
 }
 
-/// One line that says the worst, then one for each alert; the exit code says it, too.
+/// Prints a summary line with the worst severity, followed by one line per alert. Returns the Nagios exit
+/// code for that severity.
 fn alerts(answer: &Json, json: bool) -> Result<i32, String> {
     let all = list(answer, "alerts");
     let is_critical = all.iter().any(|alert| alert["severity"] == "critical");

@@ -1,4 +1,4 @@
-//! Which series are asked for, and what is done with them: from the command line to a rule of `/query.json`.
+//! Translates the command-line arguments of `cantal query` and `cantal watch` into a rule for `/query.json`.
 
 use serde_json::{json, Value as Json};
 
@@ -7,14 +7,14 @@ use super::Key;
 use crate::cli::Parsed;
 use crate::config::duration;
 
-/// What is kept whole, milliseconds.
+/// Time range that the agent keeps at full resolution.
 const HOUR: u64 = 3_600_000;
-/// Time of a drawing, if nothing else is said, milliseconds.
+/// Default time range of a chart.
 const USUAL: u64 = 300_000;
-/// What has no value of so many scans has ended.
+/// A series without a sample in this many scans is considered ended.
 const FRESH: u64 = 3;
 
-/// See the module.
+/// A metric query built from command-line arguments.
 pub struct Select {
     condition: Json,
     time: Option<u64>,
@@ -23,7 +23,7 @@ pub struct Select {
 }
 
 impl Select {
-    /// Errors are for the user.
+    /// Builds the query from the parsed arguments. Errors are user-facing messages.
     pub fn new(parsed: &Parsed<Key>) -> Result<Select, String> {
         let mut words = parsed.positionals.iter().skip(1);
         let metric = words.next().map_or("", String::as_str);
@@ -56,7 +56,7 @@ impl Select {
         })
     }
 
-    /// Some minutes, if nothing else was said.
+    /// Sets the default time range, unless `--last` was given.
     pub fn with_time(self) -> Select {
         Select {
             time: self.time.or(Some(USUAL)),
@@ -67,7 +67,7 @@ impl Select {
     fn rule(&self) -> Json {
         let extract = match self.time {
             Some(time) => json!(["HistoryByTime", time]),
-            // The newest value alone; a change needs some before it.
+            // Without a time range, request only the latest value. A rate also needs a few earlier samples.
             None if self.functions.is_empty() => json!(["Tip"]),
             None => json!(["HistoryByNum", if self.is_rate { 6 } else { 1 }]),
         };
@@ -79,7 +79,7 @@ impl Select {
         json!({"series": {"source": source, "condition": self.condition}, "extract": extract, "functions": self.functions})
     }
 
-    /// The answer of the agent.
+    /// Sends the query to the agent and returns its result.
     pub fn ask(&self, agent: &Agent) -> Result<Json, String> {
         let nothing = json!({"source": "Fine", "condition": ["Has", ""]});
         let scans = json!({"series": nothing, "extract": ["HistoryByNum", FRESH], "functions": []});
@@ -87,13 +87,13 @@ impl Select {
             "/query.json",
             &json!({"rules": {"it": self.rule(), "scans": scans}}),
         );
-        // The agent names the rule, which the user has not.
+        // Remove the internal rule name from errors, because it means nothing to the user.
         let mut answer = answer.map_err(|why| why.trim_start_matches("it: ").to_string())?;
         let oldest = answer["values"]["scans"]["times"]
             .as_array()
             .and_then(|times| times.last()?.as_u64());
         let mut answer = answer["values"]["it"].take();
-        // The agent has the last values of what has ended, too.
+        // Drop series that have ended. The agent still returns their last values.
         if let Some(Json::Array(tips)) = answer.get_mut("tips") {
             tips.retain(|tip| tip["time"].as_u64() >= oldest);
         }

@@ -1,4 +1,4 @@
-//! Metrics as they are in the files, without an agent.
+//! `cantal show`: prints metrics directly from an application's files, without an agent.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +12,7 @@ use crate::metrics::reader;
 use crate::metrics::values::Value;
 use crate::sys::proc::{variable, Proc};
 
-/// Prints those of each file or process; the exit code.
+/// Prints the metrics of each file or process ID in `targets`. Returns the exit code.
 pub fn run(words: &[String], as_json: bool) -> Result<i32, String> {
     let (mut exit, mut all) = (0, Vec::new());
     for word in words {
@@ -88,8 +88,8 @@ fn find(word: &str) -> Result<Vec<(String, Value)>, String> {
     Ok(all)
 }
 
-/// Where the files of a process are: as its environment says, or else those that it has mapped at the usual
-/// places.
+/// Returns the path prefixes of a process's metric files: `CANTAL_PATH` if it is set, otherwise the files
+/// that the process has mapped from `XDG_RUNTIME_DIR` (by default `/tmp`).
 fn prefixes(pid: u32) -> std::io::Result<Vec<PathBuf>> {
     let mut proc = Proc::open(Path::new("/proc"))?;
     let environment = proc.read(pid, "environ")?;

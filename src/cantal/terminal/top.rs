@@ -1,4 +1,4 @@
-//! The machine at a glance: what the page shows, in lines.
+//! `cantal top`: a text version of the web UI's overview of one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,10 +11,11 @@ use super::{list, size, values};
 use crate::cli::columns::aligned_table;
 use crate::cli::columns::Align::{Left, Right};
 
-/// Samples of curves, and over which rates are taken.
+/// Number of samples in the CPU sparkline.
 const CURVE: u64 = 60;
+/// Number of samples over which CPU usage is averaged.
 const RECENT: u64 = 6;
-/// Groups that are shown.
+/// Maximum number of cgroups to show.
 const GROUPS: usize = 8;
 
 fn rule(metrics: &str, samples: u64, functions: &Json) -> Json {
@@ -22,7 +23,7 @@ fn rule(metrics: &str, samples: u64, functions: &Json) -> Json {
     json!({"series": {"source": "Fine", "condition": condition}, "extract": ["HistoryByNum", samples], "functions": functions})
 }
 
-/// The screen, or the same as JSON.
+/// Renders the screen, or the same data as JSON.
 pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     let (rate, sum) = (json!(["NonNegativeDerivative"]), json!(["Sum", "Ignore"]));
     let by = |name: &str| json!([rate, ["SumBy", name, "Ignore", false]]);
@@ -73,7 +74,7 @@ pub fn text(agent: &Agent, as_json: bool) -> Result<String, String> {
     Ok(text)
 }
 
-/// A line for each process, and at its place among them one for those that have ended.
+/// Returns one row per process, plus one row for exited processes at the position given by their CPU usage.
 fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json) -> impl Iterator<Item = [String; 4]> + 'a {
     let one = move |(percent, process): &(f64, &Json)| {
         let line = clean(
@@ -110,14 +111,15 @@ fn lines<'a>(busiest: &'a [(f64, &Json)], ended: &Json) -> impl Iterator<Item = 
     above.iter().map(one).chain(line).chain(below.iter().map(one))
 }
 
-/// What a process has taken of a processor since it began, percent, where an older agent does not tell.
+/// Returns the average CPU usage of a process since it started, in percent. This is a fallback for older
+/// agents that do not report it.
 fn since_start(process: &Json, now: Duration) -> f64 {
     let number = |name: &str| process[name].as_f64().unwrap_or(0.0);
     let seconds = now.as_secs_f64() - number("start_timestamp") / 1000.0;
     (number("user_time") + number("system_time")) / seconds.max(1.0)
 }
 
-/// The mean of each series that has samples, by the value of a name.
+/// Returns the mean of each series that has samples, indexed by the value of the label `name`.
 fn means(answer: &Json, name: &str) -> BTreeMap<String, f64> {
     let one = |series: &Json| {
         let there: Vec<f64> = values(series).into_iter().flatten().collect();
@@ -143,7 +145,8 @@ fn machine(status: &Json, figures: &Json) -> String {
         memory("MemTotal"),
         memory("available").max(memory("MemAvailable")),
     );
-    // Older agents have only what the kernel tells, and kernels before 3.14 do not.
+    // Estimate the available memory if necessary. Older agents only pass on `MemAvailable`, which kernels
+    // before 3.14 lack.
     let known = memory("MemFree") + memory("Buffers") + memory("Cached");
     let free = if free > 0.0 { free } else { known.min(total) };
     let now = busy.iter().rev().flatten().next().copied().unwrap_or(0.0);
@@ -163,7 +166,8 @@ fn groups(figures: &Json) -> String {
         means(&figures["groups"], "cgroup"),
         means(&figures["sizes"], "cgroup"),
     );
-    // A Raspberry Pi counts no memory of groups as it comes.
+    // Include cgroups without a memory value. A Raspberry Pi has cgroup memory accounting disabled by
+    // default.
     let names: BTreeSet<&String> = sizes.keys().chain(used.keys()).collect();
     let one = |name| (name, used.get(name).copied(), sizes.get(name).copied());
     let mut all: Vec<(&String, Option<f64>, Option<f64>)> = names.into_iter().map(one).collect();
@@ -189,7 +193,7 @@ fn groups(figures: &Json) -> String {
 mod tests {
     use super::*;
 
-    /// influxdata/telegraf#8079: on a Raspberry Pi every container had a memory of 0.
+    /// See influxdata/telegraf#8079, where every container on a Raspberry Pi showed a memory usage of 0.
     #[test]
     fn what_is_not_counted_is_not_zero() {
         let series = |value: u64| json!({"series": [{"key": {"cgroup": "docker.b29f"}, "values": [value]}]});

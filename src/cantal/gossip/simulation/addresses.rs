@@ -1,4 +1,5 @@
-//! Nodes with a public and a private address: which one the cluster uses during outages, after restarts and between sites.
+//! Tests which address the cluster uses for nodes that have both a public and a private address: during
+//! outages, after restarts and between sites.
 
 use super::*;
 
@@ -88,7 +89,7 @@ impl DualHomedCluster {
         }
     }
 
-    /// The addresses at which `node` reaches the peers that are up.
+    /// Returns the addresses at which `node` reaches its live peers.
     fn routes(&self, node: usize) -> Vec<SocketAddr> {
         let peers = self.nodes[node].view(self.now());
         let up = peers.iter().filter(|peer| peer.is_alive);

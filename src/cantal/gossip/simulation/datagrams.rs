@@ -1,9 +1,9 @@
-//! Single packets, sound and hostile, and what becomes of them.
+//! Tests how a node handles individual valid and malicious packets.
 
 use super::super::packet::tests::{hex, PING};
 use super::*;
 
-/// A node that knows no other, and the time.
+/// Returns a node with no peers, and the current time.
 fn node() -> (Gossip, Now) {
     let now = Cluster::new(1).now(0);
     let me = Identity {
@@ -13,7 +13,7 @@ fn node() -> (Gossip, Now) {
     (Gossip::new(me, 1, now), now)
 }
 
-/// What another machine says, and of whom.
+/// Encodes a ping from another node that shares the given peers.
 fn packet(friends: Vec<Friend>, now: u64) -> Vec<u8> {
     let mut packet = Packet::decode(&hex(PING)).unwrap();
     packet.kind = Kind::Ping { now };
@@ -78,7 +78,8 @@ fn what_is_no_packet_is_not_answered_and_changes_nothing() {
         hex("9bffffffffffffffff"),
         hex("5bffffffffffffffff"),
         [&whole[..], &[0]].concat(),
-        // Pung; no `me`; friends null; a text for the time; identities of odd length, none, and of 4000 bytes.
+        // The cases are: an unknown type, no `me` key, null `friends`, a string as the time, and machine IDs
+        // that have an odd length, are empty, are not hexadecimal or have 4000 bytes.
         replaced("64 50696e67", "64 50756e67"),
         replaced("62 6d65 a5", "62 6d66 a5"),
         replaced("67 667269656e6473 80", "67 667269656e6473 f6"),
@@ -92,7 +93,7 @@ fn what_is_no_packet_is_not_answered_and_changes_nothing() {
     for bit in 0..whole.len() * 8 {
         let mut flipped = whole.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        // Most changes of a letter leave a packet.
+        // Most bit flips inside a string still give a valid packet, so keep only the invalid results.
         all.extend(Some(flipped).filter(|bytes| Packet::decode(bytes).is_err()));
     }
     assert!(all.len() > 500, "{}", all.len());
@@ -139,7 +140,7 @@ fn addresses_that_lead_nowhere_or_here_are_never_asked() {
     );
 }
 
-/// Reports from the future, or older than time, do not keep newer ones away.
+/// A relayed report with a far-future or ancient timestamp must not block newer reports.
 #[test]
 fn reports_with_impossible_times_do_no_harm() {
     for time in [1 << 63, u64::MAX, 1_900_000_000_000 + 86_400_000, 0] {
@@ -168,7 +169,7 @@ fn reports_with_impossible_times_do_no_harm() {
     }
 }
 
-/// An attacker who sends a thousand packets once cannot have another machine flooded for an hour.
+/// A single burst of 1000 packets must not make this node flood a third party for an hour.
 #[test]
 fn invented_machines_at_the_address_of_a_victim_are_hardly_asked() {
     let (mut node, mut now) = node();

@@ -1,8 +1,8 @@
-//! Machines that leave, and those that are removed.
+//! Tests nodes that leave the cluster and nodes that an operator removes.
 
 use super::*;
 
-/// What each node says has become of others since the last time.
+/// Returns the peer status changes that `node` has observed since the last call.
 fn changes(cluster: &mut Cluster, node: usize) -> Vec<(String, Change)> {
     let now = cluster.now(node);
     cluster.nodes[node].changes(now)
@@ -13,7 +13,7 @@ fn known(cluster: &Cluster, node: usize) -> Vec<&str> {
     view.iter().map(|peer| peer.hostname).collect()
 }
 
-/// As its agent does at SIGTERM.
+/// Announces the departure of `node` and stops it, as the agent does on SIGTERM.
 fn leave(cluster: &mut Cluster, node: usize) {
     let now = cluster.now(node);
     cluster.nodes[node].leave(now);
@@ -43,7 +43,7 @@ fn who_leaves_is_neither_alive_nor_missed_and_is_back_at_once() {
     assert!((5..=20).contains(&questions), "{questions} in an hour");
     assert_eq!(cluster.nodes[0].count(now), (4, 0), "it is not stale");
     assert_eq!(changes(&mut cluster, 0), []);
-    // It starts anew and knows no other machine, shortly after it has left again.
+    // The node repeatedly restarts with an empty peer table and leaves again.
     for away in [1000, 60_000] {
         let now = cluster.now(3);
         cluster.nodes[3] = Gossip::new(identity(3), 1, now);
@@ -73,7 +73,7 @@ fn who_is_removed_comes_back_only_by_itself() {
     assert!(error.contains("is alive"), "{error}");
     assert!(remove(&mut cluster, "n9").unwrap_err().contains("no node has"));
     cluster.down[3] = true;
-    // One machine misses that it is removed, and goes on telling of it.
+    // Node 4 misses the removal and keeps sharing the removed peer.
     cluster.broken = vec![(0, 4)];
     cluster.run(30_000);
     changes(&mut cluster, 1);
@@ -103,7 +103,7 @@ fn a_forged_goodbye_from_elsewhere_changes_nothing() {
     cluster.nodes[1].leave(now);
     let goodbye = cluster.nodes[1].take().0.remove(0).bytes;
     assert_eq!(Packet::decode(&goodbye).unwrap().gone, [identity(1).id]);
-    // Older agents see a question.
+    // The departure packet is a ping, so older agents still accept it.
     let known = include_bytes!("../../../../fuzz/corpus/cantal_packet/goodbye");
     let packet = Packet::decode(known).unwrap();
     assert_eq!(

@@ -1,8 +1,8 @@
-//! Whether machines are thought to be dead that are not.
+//! Tests that the failure detector does not declare live nodes dead.
 
 use super::*;
 
-/// Names with what was said of them to all nodes.
+/// Returns the status changes that all nodes have observed, as `(observer, peer host name, change)`.
 fn told(cluster: &mut Cluster) -> Vec<(usize, String, Change)> {
     let mut all = Vec::new();
     for node in 0..cluster.nodes.len() {
@@ -14,7 +14,7 @@ fn told(cluster: &mut Cluster) -> Vec<(usize, String, Change)> {
     all
 }
 
-/// No machine counts as dead because one link is cut, or because the network loses a third of all packets.
+/// Neither a single broken link nor the loss of a third of all packets may cause a node to be declared dead.
 #[test]
 fn who_is_heard_by_others_is_not_dead() {
     let mut cluster = Cluster::new(10);
@@ -42,7 +42,8 @@ fn who_is_heard_by_others_is_not_dead() {
         .all(|(_, name, change)| name == "n2" && *change == Change::Silent));
 }
 
-/// After its next packet, not before: a forged one must not move a machine that answers.
+/// A peer's address changes only once the old address has timed out, so that a spoofed packet cannot redirect
+/// a responsive peer.
 #[test]
 fn a_machine_with_a_new_address_is_found_there() {
     let mut cluster = Cluster::new(4);

@@ -1,4 +1,4 @@
-//! A pair of open metric files, and what is in them.
+//! Reads and decodes an application's pair of `.meta` and `.values` files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -16,38 +16,39 @@ use crate::sys::at;
 use crate::sys::fs::Time;
 use crate::sys::proc::Kept;
 
-/// Longest names and values that a number may have together, bytes.
+/// Maximum encoded size of all label names and values of one metric.
 pub const MAX_KEY: usize = 2000;
-/// Dimensions that say whose a number is.
+/// Labels that identify the process. The agent sets them, and applications cannot override them.
 const OURS: [&str; 3] = ["appname", "cgroup", "pid"];
 
-/// An open pair of files.
+/// The open `.meta` and `.values` files of an application, with the parsed field layout.
 #[derive(Debug)]
 pub struct Files {
     values: Kept,
     meta: OwnedFd,
-    /// Size and time of the description that was read.
+    /// Size and modification time of the `.meta` file when it was parsed.
     written: (u64, Time),
-    /// Device and number of the file with the values.
+    /// Device and inode number of the `.values` file.
     pub identity: (u64, u64),
-    /// Both are copies of this moment.
+    /// Whether both files are in-memory snapshots of remote files.
     pub is_copy: bool,
     length: usize,
     pub fields: Vec<Field>,
-    /// By field; `None` is not recorded.
+    /// Series key and history slot of each field. Fields with `None` are not recorded.
     keys: Vec<Option<(Key, Slot)>>,
-    /// There are more numbers than are read.
+    /// Whether the files contain more metrics than the agent reads.
     pub is_cut: bool,
-    /// Which others are not, and why.
+    /// A log message that names the first skipped metric and the reason.
     pub left_out: Option<String>,
-    /// When its new counts began at 0, if that is known.
+    /// Time at which the counters started from zero, if known.
     made: Option<SystemTime>,
-    /// Its values have been recorded.
+    /// Whether the values have been recorded at least once.
     is_recorded: bool,
 }
 
 impl Files {
-    /// Reads the description. Errors say what is wrong with it. `is_first`: the process had no files before.
+    /// Parses the `.meta` file, and returns a descriptive error if it is invalid. `is_first` is `true` if the
+    /// process had no metric files before.
     pub fn new(found: Found, name: Option<&str>, process: &Process, is_first: bool) -> io::Result<Files> {
         let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         let described = at::fstat(found.meta.as_fd())?;
@@ -59,7 +60,7 @@ impl Files {
         let length = meta.start(&mut text, most + 1)?.len();
         text.truncate(length);
         if text.len() > MAX_TEXT {
-            // A sign of several bytes may have been cut.
+            // Truncate at a line boundary, because the size limit may have split a multi-byte character.
             let end = text.iter().rposition(|b| *b == b'\n');
             text.truncate(end.ok_or_else(|| {
                 wrong(
@@ -70,7 +71,7 @@ impl Files {
             })?);
         }
         let is_long = text.len() as u64 != described.size;
-        // One name in another encoding shall not cost all the others.
+        // Decode lossily, so that one name in another encoding does not lose all other metrics.
         let text = String::from_utf8_lossy(&text);
         let parsed = meta::parse_first(&text).map_err(|e| {
             wrong(format!(
@@ -110,23 +111,25 @@ impl Files {
         })
     }
 
-    /// Reads the bytes of the values. False: these are no longer the files of the program, or have been written anew.
+    /// Reads the `.values` file into `buffer`. Returns `false` if the files were removed, replaced or
+    /// rewritten.
     pub fn read(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         let length = self.values.start(buffer, self.length)?.len();
         buffer.truncate(length);
-        // Looked at afterwards, so that no value is read by the description of another.
+        // Check after reading, so that values are never decoded with the layout from a different `.meta`
+        // file.
         Ok(self.is_copy || self.are_current())
     }
 
-    /// False once the last name of either file is gone, since its program has ended or has made another one,
-    /// and when the description was written anew.
+    /// Returns `false` if either file was unlinked, because the application exited or replaced it, or if the
+    /// `.meta` file was rewritten.
     fn are_current(&self) -> bool {
         let described = at::fstat(self.meta.as_fd());
         described.is_ok_and(|stat| stat.nlink > 0 && (stat.size, stat.mtime) == self.written)
             && at::fstat(self.values.as_fd()).is_ok_and(|stat| stat.nlink > 0)
     }
 
-    /// False: the bytes are too few.
+    /// Decodes `bytes` and records the values. Returns `false` if `bytes` is too short.
     pub fn record(&mut self, bytes: &[u8], history: &mut History) -> bool {
         let Some(values) = decode(&self.fields, bytes) else {
             return false;
@@ -143,8 +146,9 @@ impl Files {
         true
     }
 
-    /// Records what was counted between the last scan and the end of the program, or of its files: workers that are replaced every
-    /// few seconds do much of their work then. Levels have ended with it.
+    /// Records the final counter values after the application has exited or its files were replaced. Workers
+    /// that are replaced every few seconds do much of their work after their last scan. Gauges are not
+    /// recorded, because they end with the process.
     pub fn record_last(&self, buffer: &mut Vec<u8>, history: &mut History) {
         if !self.is_recorded || self.is_copy {
             return;
@@ -153,7 +157,7 @@ impl Files {
         let (Ok(meta), Ok(values)) = (at::fstat(self.meta.as_fd()), at::fstat(self.values.as_fd())) else {
             return;
         };
-        // Values that outlive their description may have another one by now.
+        // A `.values` file that outlives its `.meta` file may have a different layout by now.
         if (meta.size, meta.mtime) != self.written || (meta.nlink == 0 && values.nlink > 0) {
             return;
         }
@@ -165,7 +169,8 @@ impl Files {
             let known = history.get(&key.pairs().collect::<Vec<_>>());
             matches!(value, Value::Counter(count) if known.is_some_and(|known| *count > known.last().0))
         };
-        // Else this pass is left to newer files, as those of a script that replaces them for each change.
+        // If no counter grew, leave this scan's sample to the newer files. For example, a script may replace
+        // its files on every change.
         if counts.iter().any(has_grown) {
             for (key, value) in counts {
                 history.record_at(&mut Slot::default(), || key.clone(), value);
@@ -173,7 +178,8 @@ impl Files {
         }
     }
 
-    /// Whether they were made since the last scan, or so shortly before it that it has not found them.
+    /// Returns `true` if the files were created since the last scan, or so shortly before it that the scan
+    /// missed them.
     fn are_new(&self, history: &History) -> bool {
         let mut times = history.times();
         let pause = times
@@ -185,7 +191,7 @@ impl Files {
             .is_some_and(|(age, pause)| age.as_millis() <= 2 * u128::from(pause))
     }
 
-    /// The series of a field, if it is a counter or the sum of a histogram.
+    /// Returns the key and type of a field if it is a counter or the sum of a histogram.
     fn count(&self, index: usize) -> Option<(&Key, Kind)> {
         let (key, _) = self.keys.get(index)?.as_ref()?;
         match self.fields.get(index)?.kind {
@@ -196,8 +202,9 @@ impl Files {
     }
 }
 
-/// When the description was written; for a new process when its values were made, if that is earlier: it may go on with the counts
-/// of the one before.
+/// Returns the time at which the counters started: the modification time of the `.meta` file. For a new
+/// process, the creation time of the `.values` file is used if it is earlier, because the process may
+/// continue the counters of its predecessor.
 fn made(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
     let described = meta.metadata().ok()?.modified().ok()?;
     let born = values.metadata().and_then(|about| about.created()).ok();
@@ -207,7 +214,7 @@ fn made(meta: &File, values: &File, is_first: bool) -> Option<SystemTime> {
     )
 }
 
-/// For the log: the first field that gives no series.
+/// Returns a log message about the first field that cannot be recorded, if there is one.
 fn left_out(fields: &[Field], keys: &[Option<(Key, Slot)>]) -> Option<String> {
     let mut known = BTreeSet::new();
     fields.iter().zip(keys).find_map(|(field, key)| {
@@ -225,12 +232,13 @@ fn left_out(fields: &[Field], keys: &[Option<(Key, Slot)>]) -> Option<String> {
     })
 }
 
-/// The key of a field: what its description says, and whose it is. `None`: it is not an object of texts, or
-/// they are endless.
+/// Builds the series key of a field from its JSON labels and the labels that identify the process. Returns
+/// `None` if `json` is not an object of strings or the key is too long.
 pub fn key(json: &str, process: &Process, appname: Option<&str>) -> Option<Key> {
     let described: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
     let pid = process.pid.to_string();
-    // Programs of a user have no group here, as before their groups were measured.
+    // For compatibility with versions that did not measure user cgroups, their processes get no `cgroup`
+    // label.
     let group = process
         .cgroup
         .as_ref()

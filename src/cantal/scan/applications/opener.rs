@@ -1,7 +1,9 @@
-//! How the helper opens files of programs: their file system may not answer, and whoever asks it waits for as long.
+//! Opens application metric files in the helper process, because an unresponsive file system blocks the
+//! caller indefinitely.
 //!
-//! The agent gets open files. Those on disks of this machine it reads itself from then on. Of all others, on a network disk, in
-//! FUSE, or in an overlay that may be made of these, it gets copies in memory, and asks again for the next scan.
+//! The helper passes the open descriptors to the agent, which from then on reads local files directly. For
+//! all other files (network file systems, FUSE, or overlays that may contain either), the helper sends
+//! in-memory copies, and the agent requests new copies for the next scan.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -22,10 +24,10 @@ use crate::sys::path::Root;
 use crate::sys::proc::number;
 use crate::sys::{at, handover};
 
-/// Longest path, bytes: a question is one message.
+/// Maximum length of `CANTAL_PATH`. A request must fit into one message.
 pub const LONGEST: usize = 4000;
-/// File systems of disks and memory of this machine, as statfs(2) names them: btrfs, ext, f2fs, xfs, tmpfs, ramfs, zfs, bcachefs,
-/// ubifs, jffs2, jfs, nilfs.
+/// The statfs(2) magic numbers of local disk and memory file systems: btrfs, ext, f2fs, xfs, tmpfs, ramfs,
+/// zfs, bcachefs, ubifs, jffs2, jfs, nilfs.
 const LOCAL: [u32; 12] = [
     0x9123_683e,
     0xef53,
@@ -41,30 +43,30 @@ const LOCAL: [u32; 12] = [
     0x3434,
 ];
 
-/// Whose files are to be opened.
+/// A request to the helper process to open the metric files of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     pub pid: u32,
     pub uid: u32,
-    /// Its process id as it sees it itself.
+    /// PID in the process's own PID namespace.
     pub inside: u32,
-    /// `CANTAL_PATH`.
+    /// The value of `CANTAL_PATH`.
     pub prefix: PathBuf,
 }
 
-/// A pair of files.
+/// Descriptors of the `.meta` and `.values` files that the helper process opened.
 #[derive(Debug)]
 pub struct Found {
     pub meta: OwnedFd,
     pub values: OwnedFd,
-    /// Device and number of the file with the values.
+    /// Device and inode number of the `.values` file.
     pub identity: (u64, u64),
-    /// Both are copies in memory.
+    /// Whether both descriptors refer to in-memory copies.
     pub is_copy: bool,
 }
 
 impl Found {
-    /// Of the helper's answer.
+    /// Decodes a response from the helper process.
     pub fn new(answer: Answer) -> io::Result<Found> {
         let wrong = || io::Error::from(io::ErrorKind::InvalidData);
         let mut words = answer.text.split(|b| *b == b' ').map(number::<u64>);
@@ -80,7 +82,7 @@ impl Found {
 }
 
 impl Wanted {
-    /// The helper's answer to a question.
+    /// Handles a serialized request in the helper process.
     pub fn answer(message: &[u8]) -> io::Result<Answer> {
         let wanted = Wanted::from_message(message).ok_or(io::ErrorKind::InvalidInput)?;
         let found = wanted.find()?;
@@ -91,7 +93,7 @@ impl Wanted {
         })
     }
 
-    /// The question for the helper.
+    /// Serializes the request for the helper process.
     pub fn to_message(&self) -> Vec<u8> {
         let mut text = format!("{} {} {} ", self.pid, self.uid, self.inside).into_bytes();
         text.extend(self.prefix.as_os_str().as_bytes());
@@ -109,7 +111,7 @@ impl Wanted {
         })
     }
 
-    /// Opens the files of the process alone, `CANTAL_PATH.PID`, or else those at `CANTAL_PATH`.
+    /// Opens the per-process files at `CANTAL_PATH.PID`, falling back to the shared files at `CANTAL_PATH`.
     pub fn find(&self) -> io::Result<Found> {
         let root = Root::open(format!("/proc/{}/root", self.pid))?;
         match open_both(&root, &with(&self.prefix, &format!(".{}", self.inside)), self.uid) {
@@ -133,7 +135,7 @@ fn open_both(root: &Root, prefix: &Path, uid: u32) -> io::Result<Found> {
         });
     }
     let copies = [copy(&meta, MAX_TEXT + 1)?, copy(&values, MAX_VALUES)?];
-    // Looked at afterwards, so that no value is read by the description of another.
+    // Check after copying, so that values are never decoded with the layout from a different `.meta` file.
     let after = at::fstat(meta.as_fd())?;
     if after.nlink == 0 || (after.size, after.mtime) != (described.size, described.mtime) {
         return Err(io::ErrorKind::NotFound.into());
@@ -147,9 +149,9 @@ fn open_both(root: &Root, prefix: &Path, uid: u32) -> io::Result<Found> {
     })
 }
 
-/// Opens a regular file of a user, or of root.
+/// Opens a regular file that is owned by `uid` or by root.
 fn open(root: &Root, path: &Path, uid: u32) -> io::Result<(OwnedFd, Stat)> {
-    // First only the name: to open a device or a pipe can have effects.
+    // Use `O_PATH` first, because opening a device or FIFO can have side effects.
     let place = root.open_with(path, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0)?;
     let stat = at::fstat(place.as_fd())?;
     let is_owned = stat.uid == uid || (stat.uid == 0 && stat.nlink == 1);
@@ -166,7 +168,7 @@ fn open(root: &Root, path: &Path, uid: u32) -> io::Result<(OwnedFd, Stat)> {
 }
 
 fn is_local(file: BorrowedFd<'_>) -> io::Result<bool> {
-    // Its type is another one on other machines.
+    // The type of `f_type` depends on the architecture.
     #[allow(clippy::unnecessary_cast)]
     let kind = fstatfs(file)?.filesystem_type().0 as u32;
     Ok(LOCAL.contains(&kind))

@@ -1,4 +1,4 @@
-//! Files of a program that may be anything.
+//! Tests of reading application metric files, including malformed and hostile ones.
 
 use std::fs::File;
 use std::sync::atomic::Ordering::Relaxed;
@@ -25,7 +25,8 @@ fn application(prefix: &Path) -> Application {
     }
 }
 
-/// Opens the files if they are not; whether there are values that no other process has.
+/// Reads the values, opening the files if necessary. Returns `true` if there are values that were not already
+/// read for another process.
 fn read(
     application: &mut Application,
     seen: &mut BTreeSet<(u64, u64)>,
@@ -40,7 +41,7 @@ fn read(
     Ok(application.read(seen, buffer, 1)?.is_some())
 }
 
-/// One pass; whether the values were whole.
+/// Runs one scan. Returns `true` if the values were complete.
 fn look(application: &mut Application, history: &mut History) -> io::Result<bool> {
     let mut buffer = Vec::new();
     history.begin(1);
@@ -50,7 +51,7 @@ fn look(application: &mut Application, history: &mut History) -> io::Result<bool
     })
 }
 
-/// As the agent sees files that it has not opened yet.
+/// Opens the files in the same way as the agent does for a new process.
 fn open(prefix: &Path) -> io::Result<()> {
     let mut shop = application(prefix);
     let found = shop.wanted(&process()).find();
@@ -123,14 +124,14 @@ fn values_are_read_by_the_description_that_is_there() {
         [1, 2],
     );
     assert!(look(&mut shop, &mut history).unwrap());
-    // The same files with another content.
+    // Rewrite the same files with a different layout.
     write("pad 8\ncounter 8: {\"metric\":\"a\"}", [7, 3]);
     assert!(look(&mut shop, &mut history).unwrap());
     assert_eq!(
         (value(&history, "a"), value(&history, "b")),
         (Some((3, 0)), Some((2, 1)))
     );
-    // Half a value: nothing of the file counts, until it is whole again.
+    // If the `.values` file is truncated, none of its values are recorded until it is complete again.
     let values = File::options()
         .write(true)
         .open(with(&prefix, ".values"))
@@ -188,7 +189,7 @@ fn only_regular_files_without_a_link_at_the_end() {
     let mode = nix::sys::stat::Mode::from_bits_truncate(0o600);
     assert!(try_with(&|path| nix::unistd::mkfifo(path, mode).unwrap()).is_err());
     assert!(try_with(&|_| ()).is_err());
-    // Of another user: neither the process's nor root's.
+    // A file owned by neither the process's user nor root is rejected.
     if nix::unistd::geteuid().is_root() {
         let others = |path: &Path| {
             std::fs::write(path, [0; 8]).unwrap();
@@ -244,14 +245,15 @@ fn enormous_files_are_read_up_to_their_fields() {
     assert!(open(&prefix).is_err());
 }
 
-/// A program that truncates, replaces and removes its files all the time: what is read is whole, or nothing.
+/// An application constantly truncates, replaces and removes its files. Each read must return consistent
+/// values or nothing.
 #[test]
 fn files_that_change_while_they_are_read_do_no_harm() {
     let dir = Temp::new();
     let prefix = dir.0.join("app");
     let is_over = std::sync::atomic::AtomicBool::new(false);
     let write = |number: u64| {
-        // `low` is less than a thousand, `high` more; where they are is another place each time.
+        // `low` is always below 1,000 and `high` is at least 1,000. They swap positions on every write.
         let (low, high) = (number % 1000, number + 1000);
         let field = |name| format!("counter 8: {{\"metric\":\"{name}\"}}\n");
         let (text, values) = match number % 2 {
@@ -268,7 +270,7 @@ fn files_that_change_while_they_are_read_do_no_harm() {
         if number % 4 == 1 {
             values.unwrap().set_len(number % 16).unwrap();
         }
-        // Now and then there is time to read them.
+        // Pause occasionally, so that the reader has time to read the files.
         std::thread::sleep(std::time::Duration::from_micros(number % 8 * 100));
         if number % 3 == 0 {
             std::fs::remove_file(with(&prefix, ".values")).unwrap();
@@ -280,7 +282,7 @@ fn files_that_change_while_they_are_read_do_no_harm() {
     );
     let (mut found, start) = (0, monotonic::millis());
     std::thread::scope(|scope| {
-        // It ends also if something is wrong here.
+        // The deadline stops the writer thread even if an assertion below fails.
         let goes_on = |_: &u64| !is_over.load(Relaxed) && monotonic::millis() < start + 18_000;
         scope.spawn(move || (0..).take_while(goes_on).for_each(write));
         for _ in 0..10_000 {
@@ -301,7 +303,7 @@ fn files_that_change_while_they_are_read_do_no_harm() {
     assert!(found > 0);
 }
 
-/// Files with a counter and a level of that value.
+/// Writes metric files with one counter and one gauge, both set to `value`.
 fn write_pair(prefix: &Path, value: u64) {
     std::fs::write(with(prefix, ".values"), value.to_ne_bytes().repeat(2)).unwrap();
     let (meta, text) = (
@@ -319,7 +321,7 @@ fn what_a_worker_counts_before_its_first_scan_and_after_its_last_is_not_lost() {
         let dir = Temp::new();
         let prefix = dir.0.join("app");
         write_pair(&prefix, 5);
-        // Old files have counted for longer than the agent knows.
+        // The counters in old files must not be assumed to have started at zero in the previous scan.
         let meta = File::options().write(true).open(with(&prefix, ".meta")).unwrap();
         let made = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
         meta.set_modified(made).unwrap();

@@ -1,11 +1,12 @@
-//! What is told in words: which disks, interfaces and bonds there are. Each is a series of 1 whose names are the words.
+//! Discovers disks, network interfaces and bonds. Their descriptive attributes are exported as labels of a
+//! series whose value is 1.
 
 use std::fs;
 use std::path::Path;
 
 use super::{entries, line, Found, Unit};
 
-/// Properties of a disk in the files of udev, and ours.
+/// The udev properties of a disk, and the labels that they map to.
 const DISK: [(&str, &str); 5] = [
     ("ID_MODEL", "model"),
     ("ID_PATH", "path"),
@@ -23,13 +24,13 @@ fn not_empty<'a>(pairs: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
 }
 
 impl Found {
-    /// A number that does not change, and whose those words are that are not empty.
+    /// Registers a static value, omitting labels with an empty value.
     fn tell(&mut self, value: i64, pairs: &[(&str, &str)]) {
         self.note(value, &not_empty(pairs));
     }
 
-    /// Disks and interfaces whose numbers add up to those of the machine: what the kernel builds on top of them, such as arrays,
-    /// bridges and tunnels, has the same bytes once more.
+    /// Marks the physical disks and interfaces, whose metrics add up to the totals of the node. Devices
+    /// layered on top of them, such as RAID arrays, bridges and tunnels, would count the same bytes again.
     pub fn physical(&mut self, sys: &Path) {
         let is_virtual =
             |dir: &Path| fs::read_link(dir).is_ok_and(|to| to.iter().any(|part| part == "virtual"));
@@ -48,7 +49,7 @@ impl Found {
         all.retain(|(_, dir)| dir.is_dir());
         let (mut found, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, dir)| !is_virtual(dir));
         if found.is_empty() {
-            // A container has what leads out of it.
+            // A container has only virtual interfaces, so use the ones that connect it to the outside.
             let leads_out = |dir: &Path| {
                 line(&dir.join("iflink")) != line(&dir.join("ifindex")) && !dir.join("master").exists()
             };
@@ -63,7 +64,8 @@ impl Found {
         }
     }
 
-    /// Whole disks below `/sys/block`. `properties`: `/run/udev/data`.
+    /// Adds a `disk.info` series for each whole disk in `blocks` (`/sys/block`). `properties` is the udev
+    /// database, `/run/udev/data`.
     pub fn disks(&mut self, blocks: &Path, properties: &Path) {
         for (device, dir) in entries(blocks, "") {
             if ["loop", "ram"].iter().any(|kind| device.starts_with(kind)) {
@@ -94,7 +96,7 @@ impl Found {
         }
     }
 
-    /// A network interface, and the interfaces that it bundles.
+    /// Adds the `link.info` series of a network interface and, for a bond, its member counts.
     pub fn interface(&mut self, name: &str, dir: &Path) {
         let word = |file: &str| line(&dir.join(file));
         let flags = u32::from_str_radix(word("flags").trim_start_matches("0x"), 16).unwrap_or(0);
@@ -114,12 +116,12 @@ impl Found {
             ("metric", "link.info"),
             ("operstate", &word("operstate")),
         ];
-        // For that the driver is asked.
+        // Reading `duplex` calls into the driver, so the helper process has to do it.
         self.add(dir, "duplex", Unit::Word, &not_empty(&pairs));
         if !dir.join("bonding").exists() {
             return;
         }
-        // Not from `bonding/slaves`, which waits for the lock of all interfaces.
+        // Avoid `bonding/slaves`, because reading it waits for the global lock on all interfaces.
         let mut parts = entries(dir, "");
         parts.retain(|(name, _)| name.starts_with("lower_") || name.starts_with("slave_"));
         let is_up = |part: &Path| line(&part.join("bonding_slave/mii_status")) == "up";
@@ -135,7 +137,8 @@ mod tests {
     use super::*;
     use crate::sys::fs::tests::Temp;
 
-    /// Of devices with their place below `devices`, and files `NAME=CONTENT`.
+    /// Returns the names of the physical devices in a fake `/sys`. Each device is given as its path below
+    /// `devices` and its files as `NAME=CONTENT`.
     fn physical(class: &str, devices: &[(&str, &str)]) -> Vec<String> {
         let sys = Temp::new();
         fs::create_dir_all(sys.0.join(class)).unwrap();

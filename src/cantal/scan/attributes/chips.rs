@@ -1,4 +1,5 @@
-//! Sensors: the chips below `/sys/class/hwmon` (Documentation/hwmon/sysfs-interface.rst), and the thermal zones.
+//! Discovers hardware sensors: the chips in `/sys/class/hwmon` (see `Documentation/hwmon/sysfs-interface.rst`
+//! in the kernel tree) and the thermal zones.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,14 +11,15 @@ use crate::sys::proc::numbers;
 const THOUSANDTHS: Unit = Parts(1e3);
 const MILLIONTHS: Unit = Parts(1e6);
 
-/// Passes between two questions to a disk, for which it interrupts its work.
+/// Number of scans between two temperature reads of a disk. Each read interrupts the disk's work.
 const OF_DISK: u64 = 30;
-/// Models of disks that are never asked. Those of Azure's machines are slow for seconds after each question.
+/// Disk models whose sensors are never read. Azure's disks are slow for several seconds after each read.
 const SPARED: [&str; 1] = ["Microsoft NVMe Direct Disk"];
-/// Drivers of graphics cards. Other chips that are suspended, as small ones on I2C, are so between any two questions.
+/// GPU drivers, whose sensors are not read while the device is suspended. Other chips, such as small I2C
+/// sensors, are read regardless, because they suspend between any two reads.
 const GRAPHICS: [&str; 5] = ["amdgpu", "i915", "nouveau", "radeon", "xe"];
 
-/// Endings of the files of a sensor by the letters before its number.
+/// The hwmon sensor files: sensor type prefix, file name suffix, metric name and conversion.
 const SENSOR: [(&str, &str, &str, Unit); 11] = [
     ("temp", "input", "sensor.temperature", THOUSANDTHS),
     ("temp", "max", "sensor.temperature_max", THOUSANDTHS),
@@ -37,17 +39,19 @@ const SENSOR: [(&str, &str, &str, Unit); 11] = [
     ("power", "average", "sensor.power_average", MILLIONTHS),
 ];
 
-/// A device that may be stopped to save power. To ask it for its temperature wakes it, or keeps it awake.
+/// Detects whether a device is in a power-saving state. Reading its temperature would wake it or keep it
+/// awake.
 #[derive(Debug, Clone)]
 pub enum Sleeper {
-    /// Its `stat`, and the sectors that it had read and written (Documentation/hwmon/drivetemp.rst).
+    /// A rotational disk: the path of its `stat` file, and the sector counts (read and written) at the last
+    /// check. See `Documentation/hwmon/drivetemp.rst`.
     Disk(PathBuf, Vec<u64>),
-    /// Its `power/runtime_status`.
+    /// A GPU: the path of its `power/runtime_status` file.
     Graphics(PathBuf),
 }
 
 impl Sleeper {
-    /// If it spins.
+    /// Returns a detector if the device is a rotational disk.
     fn disk(device: &Path) -> Option<Sleeper> {
         let (_, disk) = entries(&device.join("block"), "").pop()?;
         let mut sleeper = Sleeper::Disk(disk.join("stat"), Vec::new());
@@ -55,7 +59,8 @@ impl Sleeper {
         (line(&disk.join("queue/rotational")) == "1").then_some(sleeper)
     }
 
-    /// For a disk: whether it has read or written since the last call. The kernel knows that without asking the device.
+    /// Returns `true` if the device is active, without accessing it. A disk counts as active if it has read
+    /// or written data since the last call.
     pub fn is_awake(&mut self) -> bool {
         match self {
             Sleeper::Disk(stat, before) => {
@@ -71,15 +76,17 @@ impl Sleeper {
     }
 }
 
-/// A chip.
+/// A sensor chip in `/sys/class/hwmon`.
 struct Chip {
     dir: PathBuf,
-    /// Its directory, `hwmon3`, and what its driver calls it.
+    /// Name of the chip's directory, such as `hwmon3`. It may change after a reboot.
     number: String,
+    /// Name reported by the driver.
     name: String,
-    /// Names that stay the same after a restart, which `hwmon3` does not: by the bus of its device, `pci_0000_00_18_3`, and by the
-    /// device above that, `pci0000:00_0000:00:18_3`, which is node_exporter's way.
+    /// Stable name that cantal uses, derived from the bus and the device, such as `pci_0000_00_18_3`.
     ours: String,
+    /// Stable name that node_exporter uses, derived from the parent device and the device, such as
+    /// `pci0000:00_0000:00:18_3`.
     theirs: String,
 }
 
@@ -111,7 +118,7 @@ impl Chip {
     }
 }
 
-/// In small letters, with `_` for all other signs but one.
+/// Converts `name` to lower case and replaces every non-alphanumeric character except `allowed` with `_`.
 fn plain(name: &str, allowed: char) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || c == allowed;
     name.replace(|c| !is_plain(c), "_").to_ascii_lowercase()
@@ -122,7 +129,7 @@ fn label(name: &str) -> String {
 }
 
 impl Found {
-    /// Temperatures of zones, and how hard what cools them works.
+    /// Registers the temperatures of thermal zones and the states of cooling devices.
     pub fn thermal(&mut self, dir: &Path) {
         for (zone, dir) in entries(dir, "thermal_zone") {
             let kind = line(&dir.join("type"));
@@ -146,7 +153,8 @@ impl Found {
         }
     }
 
-    /// All chips. Several may belong to one device, or have one name and no device.
+    /// Registers all hwmon chips. Their names are made unique, because several chips may belong to one
+    /// device, or share a name and have no device.
     pub fn chips(&mut self, class: &Path) {
         let mut all = entries(class, "hwmon");
         all.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
@@ -169,10 +177,10 @@ impl Found {
         }
     }
 
-    /// The sensors of a chip, and their names.
+    /// Registers the sensors of one chip and their labels.
     fn chip(&mut self, chip: &str, dir: &Path) {
         let mut names: Vec<String> = entries(dir, "").into_iter().map(|(name, _)| name).collect();
-        // Older kernels have the files of a chip in the folder of its device.
+        // Older kernels put the sensor files in the directory of the chip's device.
         let device = dir.join("device");
         let dir = match names.iter().any(|name| name.ends_with("_input")) {
             true => dir,

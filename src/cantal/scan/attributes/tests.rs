@@ -1,4 +1,4 @@
-//! Devices that we do not have, as directories.
+//! Tests of the sysfs collector, with fake devices in a temporary directory.
 
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use super::*;
 use crate::cantal::history::tests::LIMITS;
 use crate::sys::fs::tests::Temp;
 
-/// The part of a scan that reads devices.
+/// Test harness that runs only the sysfs part of a scan.
 pub struct Bench {
     attributes: Attributes,
     helper: Helper,
@@ -25,7 +25,7 @@ impl Bench {
         }
     }
 
-    /// Returns how many questions there were.
+    /// Runs `count` scans and returns the number of requests sent to the helper process.
     pub fn passes(&mut self, count: u64) -> usize {
         let mut questions = 0;
         for _ in 0..count {
@@ -42,7 +42,7 @@ impl Bench {
         questions
     }
 
-    /// In the last pass.
+    /// Returns the temperature that was recorded in the last scan.
     fn temperature(&self, chip: &str, sensor: &str) -> Option<f64> {
         let key = [
             ("chip", chip),
@@ -62,7 +62,7 @@ fn write(dir: &Path, files: &[(&str, &str)]) {
     }
 }
 
-/// A chip at 40 °C, of a device on a bus. Returns the directory of the device.
+/// Creates a fake hwmon chip that reports 40 °C, for a device on a bus. Returns the directory of the device.
 fn chip(root: &Path, number: u32, name: &str, (bus, device): (&str, &str)) -> PathBuf {
     let dir = root.join(format!("sys/class/hwmon/hwmon{number}"));
     write(&dir, &[("name", name), ("temp1_input", "40000")]);
@@ -138,7 +138,7 @@ fn a_processor_with_256_sensors_is_read_whole_and_again() {
     assert_eq!(found, [Some(-5.5), None]);
 }
 
-/// prometheus-community/smartctl_exporter#61: disks that were to sleep never did.
+/// See prometheus-community/smartctl_exporter#61, where polling prevented disks from spinning down.
 #[test]
 fn a_disk_that_may_sleep_is_asked_only_while_it_works() {
     let root = Temp::new();
@@ -157,13 +157,13 @@ fn a_disk_that_may_sleep_is_asked_only_while_it_works() {
             .map(|_| bench.temperature("scsi_0_0_0_0", "temp1")),
         Some(Some(40.0))
     );
-    // The question itself is no work.
+    // The temperature request itself does not count as disk activity.
     work(6, 108);
     assert_eq!(bench.passes(100), 0);
     assert_eq!(bench.temperature("scsi_0_0_0_0", "temp1"), None);
 }
 
-/// ClementTsang/bottom#1291: the second graphics card of a laptop was woken for its temperature.
+/// See ClementTsang/bottom#1291, where reading the temperature woke a laptop's second GPU.
 #[test]
 fn a_graphics_card_that_sleeps_is_not_asked() {
     let root = Temp::new();
@@ -179,7 +179,7 @@ fn a_graphics_card_that_sleeps_is_not_asked() {
     }
 }
 
-/// scylladb/scylladb#21163: each question made the disks of Azure slow for six seconds.
+/// See scylladb/scylladb#21163, where each temperature read slowed Azure's disks for six seconds.
 #[test]
 fn other_disks_are_asked_once_a_minute_and_those_of_azure_never() {
     for (model, questions) in [

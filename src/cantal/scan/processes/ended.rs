@@ -1,7 +1,9 @@
-//! Processor time that no scan has seen in a process, since that ended first: compilers, scripts.
+//! Accounts for the CPU time of short-lived processes, such as compilers and scripts, that exit before a scan
+//! can measure it.
 //!
-//! The kernel adds the time of a process to its parent at its end. What parents gain beyond what their children had at the last
-//! look is the time that was missed. The names are those that scans have caught at work.
+//! The kernel adds the CPU time of an exited process to its parent's child time. Any increase beyond the time
+//! that the children had used at the last scan was missed by the scans. The reported names belong to exited
+//! processes that a scan saw running.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -10,51 +12,54 @@ use serde_derive::Serialize;
 
 use super::Process;
 
-/// So many of the latest catches are kept, and so many different names told.
+/// Number of recently exited process names to keep.
 const CAUGHT: usize = 16;
+/// Number of distinct process names to report.
 const NAMES: usize = 3;
 
-/// What processes that have ended took between the last two passes.
+/// CPU usage of the processes that exited between the last two scans.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Ended<'a> {
-    /// Of a processor.
+    /// CPU usage in percent of one CPU.
     pub percent: u64,
-    /// The most frequent first.
+    /// Process names, most frequent first.
     pub names: Vec<&'a str>,
 }
 
-/// See the module.
+/// Accumulates the CPU time of processes that exited before a scan could measure it.
 #[derive(Debug, Default)]
 pub struct Missed {
-    /// Of this pass so far.
+    /// Unmeasured CPU time of the current scan so far, in clock ticks.
     ticks: i64,
-    /// Of the pass before, if negative: a child can end between the look at its parent and that at itself.
+    /// Negative balance carried over from the previous scan. A child can exit after its parent was read but
+    /// before it is read itself.
     owed: i64,
-    /// When the last pass was, milliseconds since the start of the machine.
+    /// Time of the last scan, in milliseconds since boot.
     at: Option<u64>,
     percent: u64,
     caught: VecDeque<String>,
 }
 
-/// Ticks of the children that a process has waited for.
+/// Returns the CPU time of the reaped children of `process`, in clock ticks.
 pub fn of_children(process: &Process) -> i64 {
     (process.child_user_time + process.child_system_time) as i64
 }
 
 impl Missed {
-    /// A process was read again. `before`: what [`of_children`] was.
+    /// Accounts for a process that was read again. `before` is its previous `children_cpu_ticks`.
     pub fn lives(&mut self, process: &Process, before: i64) {
         self.ticks += of_children(process) - before;
     }
 
-    /// A process was read for the first time. Of an old one nobody knows when its children have worked.
+    /// Accounts for a process that was read for the first time. Processes older than the last scan are
+    /// ignored, because it is unknown when their children ran.
     pub fn begins(&mut self, process: &Process) {
         if self.at.is_some_and(|at| process.start_time >= at) {
             self.lives(process, 0);
         }
     }
 
-    /// A process is gone; this is how it was last.
+    /// Accounts for a process that has exited. `process` is its last snapshot.
     pub fn ends(&mut self, process: &Process) {
         self.ticks -= of_children(process) + (process.user_time + process.system_time) as i64;
         if process.state == 'R' || process.young_percent.is_some_and(|percent| percent > 0) {
@@ -63,10 +68,11 @@ impl Missed {
         }
     }
 
-    /// Ends a pass at `now`, milliseconds since the start of the machine. `second`: its ticks.
+    /// Computes the usage at the end of a scan. `now` is in milliseconds since boot.
     pub fn settle(&mut self, now: u64, second: u64) {
         let ticks = std::mem::take(&mut self.ticks);
-        // Only once: the time of children that nobody waits for never comes.
+        // Carry a deficit over only once, because the time of children that are never reaped does not reach
+        // the parent.
         let missed = ticks + std::mem::replace(&mut self.owed, ticks.min(0));
         let passed = now.saturating_sub(self.at.replace(now).unwrap_or(0));
         let millis = u64::try_from(missed).unwrap_or(0).saturating_mul(1000) / second.max(1);
@@ -76,7 +82,7 @@ impl Missed {
         }
     }
 
-    /// `None`: less than a percent.
+    /// Returns the usage of exited processes, or `None` if it is below one percent.
     pub fn ended(&self) -> Option<Ended<'_>> {
         let mut names: Vec<&str> = self.caught.iter().map(String::as_str).collect();
         let count = |name: &str| self.caught.iter().filter(|other| *other == name).count();
@@ -115,7 +121,7 @@ mod tests {
         missed.settle(12_000, 100);
         let names = vec!["cc1", "as"];
         assert_eq!(missed.ended(), Some(Ended { percent: 90, names }));
-        // A long one ends, and its parent is seen to have its time only in the next pass.
+        // A long-running process exits, and its time appears in its parent only in the next scan.
         missed.ends(&process("ld", 9000, 0));
         missed.settle(14_000, 100);
         assert_eq!(missed.ended(), None);

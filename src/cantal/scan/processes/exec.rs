@@ -1,16 +1,19 @@
-//! Processes in the middle of execve(2).
+//! Detects processes that are inside execve(2), so that a scan does not block on them.
 //!
-//! There the kernel closes their files, which takes for ever on a dead network disk, and all but the newest kernels hold a lock
-//! meanwhile that readers of `io` wait for, in some those of `stat`, too. `statm` and `status` need no lock.
+//! During execve(2), the kernel closes files, which can hang forever on a dead network file system.
+//! Meanwhile, all but the newest kernels hold a lock that blocks readers of `/proc/PID/io`, and on some
+//! kernels of `stat` too. `statm` and `status` do not need that lock.
 
 use crate::sys::proc::{field, numbers, Kept, Proc};
 
-/// The `statm` of a process, which stays open while that is awake.
+/// Detects whether a process is inside execve(2) by reading its `statm` file. The file stays open while the
+/// process is active.
 #[derive(Debug, Default)]
 pub struct Sizes(Option<Kept>);
 
 impl Sizes {
-    /// Whether it is in execve(2) now. `may_keep`: there are descriptors to spare.
+    /// Returns `true` if the process is currently inside execve(2). The file is kept open only if `may_keep`
+    /// is `true`.
     pub fn is_in_exec(&mut self, proc: &Proc, pid: u32, may_keep: bool, buffer: &mut Vec<u8>) -> bool {
         let file = self.0.take().or_else(|| proc.keep(&format!("{pid}/statm")).ok());
         let text = file.as_ref().and_then(|file| file.record(buffer).ok());
@@ -19,7 +22,8 @@ impl Sizes {
     }
 }
 
-/// Its new memory is a stack with the arguments; the program comes after the lock is given back.
+/// Returns `true` if the address space consists only of a stack. execve(2) first sets up a stack with the
+/// arguments, and maps the program only after releasing the lock.
 fn has_only_stack(statm: &[u8]) -> bool {
     let mut pages = numbers(statm);
     match (pages.next(), pages.nth(2), pages.nth(1)) {
@@ -28,7 +32,7 @@ fn has_only_stack(statm: &[u8]) -> bool {
     }
 }
 
-/// The letter of its state, without `stat`.
+/// Returns the state letter of a process from `status`, because reading `stat` may block.
 pub fn state(proc: &mut Proc, pid: u32) -> Option<char> {
     let word = field(proc.read(pid, "status").ok()?, "State")?;
     word.trim_ascii().first().map(|letter| char::from(*letter))

@@ -1,4 +1,4 @@
-//! Processes of this machine.
+//! Tests of process tracking against the real `/proc`.
 
 use std::io::Write;
 use std::path::Path;
@@ -37,7 +37,7 @@ fn who_sleeps_is_left_alone_until_it_works() {
             tracked.read(&mut buffer, units()).unwrap();
         }
     };
-    // It waits for input, after it has begun.
+    // After starting, `cat` blocks on its input.
     wait_until(&mut tracked, true);
     child.stdin.as_ref().unwrap().write_all(b"x").unwrap();
     wait_until(&mut tracked, false);

@@ -1,4 +1,4 @@
-//! One process: its open files, and what was read from them.
+//! The per-process state of the collector: open `/proc/PID` files and the values read from them.
 
 use super::exec::Sizes;
 use super::{Process, Units};
@@ -7,41 +7,43 @@ use crate::cantal::scan::groups::{self, Groups};
 use crate::metrics::values::Value;
 use crate::sys::proc::{field, kilobytes, number, numbers, Kept, Proc, Stat};
 
-/// One that was awake at so many looks in a row is taken to stay so, until so many passes are full.
+/// A process that was active in `.0` consecutive checks is assumed to stay active. It is checked again every
+/// `.1` scans.
 const AWAKE: (u64, u64) = (3, 32);
 
-/// One process with what leads to it.
+/// A process that the agent monitors, with its open `/proc/PID` files and its polling state.
 pub struct Tracked {
     pub process: Process,
-    /// Missing where the kernel does not count turns.
+    /// The open `schedstat` file, or `None` if the kernel has no scheduler statistics.
     turns: Option<Kept>,
-    /// Its content when the rest was read.
+    /// Contents of `schedstat` when the process was last read.
     last_turn: Vec<u8>,
-    /// Passes since it was last found asleep.
+    /// Number of scans since the process was last found sleeping.
     awake: u64,
     pub(super) sizes: Sizes,
-    /// It is in the middle of execve(2), so that it cannot be read.
+    /// Whether the process is inside execve(2), where reading its files may block.
     pub(super) is_in_exec: bool,
     stat: Kept,
     io: Option<Kept>,
-    /// Bytes read and written as the kernel counts them, with those of children that it has waited for …
+    /// Bytes read and written as the kernel reports them, including the I/O of reaped children.
     pub(super) with_children: [u64; 2],
-    /// … and what of that was shown as theirs.
+    /// The part of `io_with_children` that was already reported for the children themselves.
     pub(super) of_children: [u64; 2],
     pub(super) is_kernel: bool,
-    /// Place of the arguments: another one after an execve(2).
+    /// Address of the argument area. A change indicates an execve(2).
     arguments: u64,
-    /// Passes that it was seen in.
+    /// Number of scans in which the process was seen.
     pub passes: u64,
-    /// Nothing was read in this pass, as it sleeps.
+    /// Whether reading the process was skipped in this scan, usually because it is sleeping.
     pub(super) is_same: bool,
-    /// Everything was read anew in this pass.
+    /// Whether the rarely changing details are reread in this scan.
     pub(super) is_fresh: bool,
-    /// It had a turn since the helper was asked for its command line, so that this may be another one.
+    /// Whether the process has run since its command line was last requested, so that the command line may
+    /// have changed.
     pub(super) has_run: bool,
-    /// The helper has not answered yet.
+    /// Whether a request to the helper process is outstanding.
     pub(super) is_asked: bool,
-    /// Passes to wait since that had no answer, and the pass of this process in which they are over.
+    /// After a failed helper request: the backoff in scans, and the value of `scan_count` at which to retry.
     pub(super) silence: (u64, u64),
     slots: [Slot; 8],
 }
@@ -74,14 +76,15 @@ impl Tracked {
         })
     }
 
-    /// It had no turn since the last look.
+    /// Returns `true` if the process has not been scheduled since the last check.
     pub(super) fn has_slept(&mut self, buffer: &mut Vec<u8>) -> bool {
-        // The turns are those of the first thread only.
+        // `schedstat` covers only the main thread.
         let may_sleep = self.process.num_threads <= 1 && self.awake % AWAKE.1 < AWAKE.0;
         self.awake += 1;
         let turns = self.turns.as_ref().filter(|_| may_sleep);
         let turns = turns.and_then(|turns| turns.record(buffer).ok());
-        // Where they are not counted there are none, which cannot be.
+        // A kernel that does not collect scheduler statistics reports all zeros, which is impossible for a
+        // real process.
         let Some(turns) = turns.filter(|turns| !turns.starts_with(b"0 0 0")) else {
             return false;
         };
@@ -95,7 +98,8 @@ impl Tracked {
         has_slept
     }
 
-    /// One that has slept is where it was.
+    /// Updates `is_in_exec`. The check is skipped for a process that has slept, because its state cannot have
+    /// changed.
     pub(super) fn look_for_exec(
         &mut self,
         proc: &Proc,
@@ -109,7 +113,7 @@ impl Tracked {
         }
     }
 
-    /// Reads what changes all the time. `None`: it has ended.
+    /// Reads the frequently changing values from `stat` and `io`. Returns `None` if the process has exited.
     pub(super) fn read(&mut self, buffer: &mut Vec<u8>, units: Units) -> Option<()> {
         let stat = Stat::parse(self.stat.record(buffer).ok()?)?;
         let process = &mut self.process;
@@ -142,8 +146,11 @@ impl Tracked {
         Some(())
     }
 
-    /// The kernel adds the bytes of a child to its parent at its end, which would make shells and supervisors the ones that write.
-    /// A parent that does not wait gets none: never more is taken off than has come.
+    /// Subtracts the I/O of exited children. The kernel adds it to the parent, which would make shells and
+    /// supervisors look like heavy writers.
+    ///
+    /// A parent that does not reap its children inherits nothing, so at most the observed increase is
+    /// subtracted.
     pub(super) fn settle_bytes(&mut self) {
         let shown = [&mut self.process.read_bytes, &mut self.process.write_bytes];
         for ((shown, all), of_children) in shown
@@ -157,7 +164,8 @@ impl Tracked {
         }
     }
 
-    /// Reads what seldom changes, if it is time to. Threads of the kernel have none of it.
+    /// Reads the rarely changing details (UID, GID, swap, cgroup) if they are due. Kernel threads are
+    /// skipped.
     pub(super) fn details(&mut self, proc: &mut Proc, groups: &mut Groups, pass: u64, swaps: bool) {
         let process = &mut self.process;
         if self.is_kernel {

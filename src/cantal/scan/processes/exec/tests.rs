@@ -19,7 +19,8 @@ const FUSE_FLUSH: u32 = 25;
 
 #[test]
 fn only_a_bare_stack_is_an_exec() {
-    // In it, a program, a thread of the kernel or a zombie, and gVisor, which tells only two numbers.
+    // The cases are: inside execve(2), a normal process, a kernel thread or zombie, gVisor (which reports
+    // only two fields), and an empty file.
     let all = [
         "1 1 0 0 0 1 0\n",
         "730 453 425 5 0 89 0\n",
@@ -31,7 +32,8 @@ fn only_a_bare_stack_is_an_exec() {
     assert_eq!(found, [true, false, false, false, false]);
 }
 
-/// An open file of FUSE, and the descriptor of its server, which answers nothing more. With the server all waiting ends.
+/// Opens a file on a FUSE mount whose server then stops responding. Returns the file and the server's
+/// descriptor. Closing the descriptor unblocks all waiters.
 fn file_of_a_dead_disk(place: &Path) -> (File, File) {
     let mut server = File::options().read(true).write(true).open("/dev/fuse").unwrap();
     let options = format!("fd={},rootmode=100000,user_id=0,group_id=0", server.as_raw_fd());
@@ -46,7 +48,7 @@ fn file_of_a_dead_disk(place: &Path) -> (File, File) {
     .unwrap();
     std::thread::scope(|scope| {
         let file = scope.spawn(|| File::open(place).unwrap());
-        // INIT with the version 7.22, and OPEN.
+        // Reply to `FUSE_INIT` with protocol version 7.22, and then to `FUSE_OPEN`.
         for (words, length) in [([7_u32, 22], 24), ([0, 0], 16)] {
             let mut request = vec![0; 1 << 16];
             assert!(server.read(&mut request).unwrap() >= 16);
@@ -78,7 +80,7 @@ fn a_process_that_hangs_in_exec_stops_no_pass() {
             .find(|one| one.pid == pid)
             .map(|one| one.name.clone())
     };
-    // The helper is started before there is anything that it would have to close.
+    // Start the helper process before the FUSE file is open, because the helper would hang when closing it.
     passes(&mut scan);
     let (file, mut server) = file_of_a_dead_disk(Path::new("/tmp/dead"));
     // `Command::spawn` waits for execve(2), and would hang with the child on kernels that close files before they replace its memory.
