@@ -1,12 +1,13 @@
-//! lithos: containers in production. Supervises processes in sandboxes that files on the host and in the
-//! image describe. Nothing here downloads, builds or listens to a network.
+//! lithos, the production container supervisor. It runs processes in sandboxes that are described by
+//! configuration files on the host and in the image. It does not download or build images, and it has no
+//! network API.
 //!
-//! | to follow | begin with |
+//! | topic | where to start |
 //! |---|---|
-//! | a restart | `tree/machine` decides it, [`tree`] starts a knot, [`knot`] makes the container and watches its program |
-//! | a reload | `tree/configuration` |
-//! | a rule about what a container may do | [`policy`], which `lithos_check`, the tree and the knot ask |
-//! | one of the other programs | the folder of its name |
+//! | restarts | the state machine in [`tree`] decides, `lithos_tree` starts a `lithos_knot`, and [`knot`] sets up the container and supervises its process |
+//! | configuration reloads | `tree/configuration` |
+//! | rules that restrict containers | [`policy`], which `lithos_check`, `lithos_tree` and `lithos_knot` all use |
+//! | the other programs | the module with the same name |
 
 pub mod check;
 pub mod clean;

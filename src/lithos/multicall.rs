@@ -1,5 +1,5 @@
-//! All lithos programs in one executable. It selects the program by its file name (`lithos_ps`) or by a
-//! subcommand (`lithos ps`). `lithos --link` creates the file names.
+//! The multi-call executable that contains all lithos programs. It selects the program by its file name
+//! (`lithos_ps`) or by a subcommand (`lithos ps`). `lithos --link` creates the file names.
 
 use std::ffi::OsString;
 use std::fs;
@@ -95,7 +95,7 @@ const TOOL: Tool<()> = Tool {
     ..Tool::new("lithos", "runs and supervises containers in production")
 };
 
-/// Entry point of the executable; returns the exit code.
+/// Runs the selected lithos program and returns its exit code.
 pub fn main() -> i32 {
     let mut args = std::env::args_os();
     let called = args.next().unwrap_or_default();
@@ -117,7 +117,7 @@ pub fn main() -> i32 {
     }
 }
 
-/// Creates the names of all programs and prints them.
+/// Creates a hard link for every lithos program and prints the names.
 fn link_all() -> Result<(), String> {
     let mut names: Vec<&str> = SUBCOMMANDS
         .iter()
@@ -128,8 +128,9 @@ fn link_all() -> Result<(), String> {
     print(&format!("{}\n", names.join("\n"))).map_err(|e| e.to_string())
 }
 
-/// Makes names of the executable `own`, in its directory, also in place of older versions that run. They are
-/// hard links: a process is known by the name of its file, which a symbolic link would not give it.
+/// Creates hard links to `executable` in its directory, replacing older versions even if they are running.
+///
+/// Symlinks would not work, because processes are identified by the name of their executable file.
 fn link(own: &Path, names: &[&str]) -> Result<(), String> {
     for name in names {
         let (path, new) = (
@@ -139,7 +140,7 @@ fn link(own: &Path, names: &[&str]) -> Result<(), String> {
         let _ = fs::remove_file(&new);
         let linked = fs::hard_link(own, &new).and_then(|()| fs::rename(&new, &path));
         linked.map_err(|e: io::Error| format!("{}: {e}", path.display()))?;
-        // Renaming one name of a file to another of the same file leaves both.
+        // rename(2) keeps both names if they already refer to the same file.
         let _ = fs::remove_file(&new);
     }
     Ok(())

@@ -1,10 +1,11 @@
-//! Entries that do not start after a boot until `lithos_switch` has run for their sandbox.
+//! Keeps singleton daemons from starting after a boot until `lithos_switch` has run for their sandbox.
 //!
-//! A cluster may start a daemon that must run only once on another node while this node is off. The
-//! processes file that is left from before the boot therefore does not prove that it may run here.
+//! While this node is down, the cluster may start a singleton daemon on another node. A processes file from
+//! before the boot therefore does not prove that the daemon may run here.
 //!
-//! Two files hold the state. `.SANDBOX.once`, beside the processes file, lists the entries, one per
-//! line. `RUNTIME/switched/SANDBOX` contains the id of the boot in which the sandbox was last switched.
+//! Two files store the state. `.SANDBOX.once`, next to the processes file, lists the singleton entries, one
+//! per line. `RUNTIME/switched/SANDBOX` contains the ID of the boot during which the sandbox was last
+//! switched.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +17,7 @@ use super::config::Processes;
 use crate::sys::fs::replace;
 use crate::sys::proc::boot_id;
 
-/// The two files of one sandbox.
+/// The files that record a sandbox's singleton daemons and the boot ID of its last `lithos_switch` run.
 #[derive(Debug)]
 pub struct OnceFiles {
     list: PathBuf,
@@ -24,7 +25,7 @@ pub struct OnceFiles {
 }
 
 impl OnceFiles {
-    /// Locates the files without reading them.
+    /// Computes the file paths for `sandbox` without reading the files.
     pub fn new(sandbox: &str, processes_file: &Path, runtime_dir: &Path) -> OnceFiles {
         OnceFiles {
             list: processes_file.with_file_name(format!(".{sandbox}.once")),
@@ -32,8 +33,10 @@ impl OnceFiles {
         }
     }
 
-    /// Records a switch. `names` is the comma-separated list of entries to hold after the next boot.
-    /// `None` keeps the previous list, so that a manual switch does not remove the protection.
+    /// Records that `lithos_switch` has run during the current boot.
+    ///
+    /// `names` is the comma-separated list of entries that must not start after the next boot. `None` keeps
+    /// the previous list, so that a manual switch does not remove the protection.
     pub fn record_switch(&self, names: Option<&str>, processes: &Processes) -> Result<(), String> {
         let entries: BTreeSet<String> = match names {
             Some(names) => {
@@ -48,14 +51,15 @@ impl OnceFiles {
                 _ => Ok(()),
             };
         }
-        // The confirmation comes first: a list without one would stop the entries at the next reload.
+        // Write the boot ID first. A list without a matching boot ID would stop the listed daemons at the
+        // next reload.
         self.confirm()
             .map_err(|e| error("write", &self.confirmation, &e))?;
         let text: String = entries.iter().map(|name| format!("{name}\n")).collect();
         replace(&self.list, text.as_bytes(), 0o644).map_err(|e| error("write", &self.list, &e))
     }
 
-    /// Returns the entries that must not start yet.
+    /// Returns the singleton entries that must not start, because `lithos_switch` has not run since the boot.
     pub fn held_entries(&self) -> Result<BTreeSet<String>, String> {
         let mut entries = self.listed()?;
         if !entries.is_empty() && read(&self.confirmation)? == Some(boot_id()) {
@@ -112,7 +116,7 @@ mod tests {
 
         files.record_switch(None, &processes).unwrap();
         assert!(held().is_empty());
-        // A runtime directory on disk survives the boot.
+        // If the runtime directory is on disk, the boot ID file survives a reboot.
         fs::write(&files.confirmation, "another boot").unwrap();
         assert_eq!(held(), ["mailer"]);
 

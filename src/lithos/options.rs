@@ -1,37 +1,38 @@
-//! Options that several tools have, each once: spelling, meaning and what completion offers. Which key a tool
-//! gives them is the tool's.
+//! Command-line options shared by several lithos tools, with their spelling, help text and shell completions.
+//!
+//! Each tool passes its own key to identify the option in the parse result.
 
 use crate::cli::Arity;
 use crate::cli::{Flag, Offer, Positional};
 
 const MASTER: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 
-/// The master file, of tools that have no other configuration to name: tree, check, clean.
+/// Defines `-C`/`--config`, the master file option of `lithos_tree`, `lithos_check` and `lithos_clean`.
 pub const fn config<K: Copy>(key: K) -> Flag<K> {
     Flag::new(key, &["-C", "--config"], MASTER).takes("FILE")
 }
 
-/// The master file, of the others.
+/// Defines `--master`, the master file option of the tools that do not use `--config` for it.
 pub const fn master<K: Copy>(key: K) -> Flag<K> {
     Flag::new(key, &["--master"], MASTER).takes("FILE")
 }
 
-/// The log goes to standard error as well.
+/// Defines `--log-stderr`, which copies the log to standard error.
 pub const fn log_stderr<K: Copy>(key: K) -> Flag<K> {
     Flag::new(key, &["--log-stderr"], "Also write the log to standard error")
 }
 
-/// Level of the log.
+/// Defines `--log-level`, which overrides the configured log level.
 pub const fn log_level<K: Copy>(key: K) -> Flag<K> {
     Flag::new(key, &["--log-level"], "Override the configured log level").takes("LEVEL")
 }
 
-/// Says more; what, is the tool's.
+/// Defines `-v`/`--verbose` with a tool-specific help text.
 pub const fn verbose<K: Copy>(key: K, help: &'static str) -> Flag<K> {
     Flag::new(key, &["-v", "--verbose"], help)
 }
 
-/// The sandbox, first of the positional arguments.
+/// Defines the sandbox name, which is the first positional argument.
 pub const fn sandbox(help: &'static str) -> Positional {
     Positional {
         name: "sandbox",
@@ -41,10 +42,10 @@ pub const fn sandbox(help: &'static str) -> Positional {
     }
 }
 
-/// Names of sandboxes, where they usually are.
+/// Shell completion for sandbox names, taken from the default sandbox directory.
 pub const SANDBOXES: Offer = Offer::NamesIn("/etc/lithos/sandboxes", ".yaml");
 
-/// What completion offers for the values of these options.
+/// Shell completions for option values, keyed by the value's placeholder.
 pub const VALUES: &[(&str, Offer)] = &[
     ("FILE", Offer::Files),
     (

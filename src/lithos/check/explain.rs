@@ -1,4 +1,5 @@
-//! `--explain`: the plan of one container as its knot would carry it out, without starting anything.
+//! Implements `lithos_check --explain`, which prints how `lithos_knot` would set up a container without
+//! starting it.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -9,11 +10,14 @@ use crate::lithos::instance::{Instance, InstanceName};
 use crate::lithos::knot::decide::load;
 use crate::lithos::policy;
 
-/// Stands for the process id in the name of a command's container.
+/// Placeholder for the PID that is part of a command container's name.
 const COMMAND_PID: u32 = 0;
 
-/// The plan of `SB/PROC` or `SB/PROC.N`, one line for each decision. `alternate` is the processes file in
-/// place of the sandbox's own. Errors: one line that names the file or the container.
+/// Describes the setup of the container `name` (`SANDBOX/PROCESS` or `SANDBOX/PROCESS.NUMBER`), one setting
+/// per line.
+///
+/// `alternate` is a processes file to read instead of the sandbox's current one. An error is a single line
+/// that names the faulty file or container.
 pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> Result<String, String> {
     let master: Master = config::read(master_path).map_err(|e| e.to_string())?;
     let (sandbox_name, rest) = name
@@ -46,7 +50,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
     Ok(format!("{design}{}", around(&loaded, &instance_name, entry)))
 }
 
-/// The name of a container of an entry.
+/// Returns the name of instance `index` of a process entry.
 pub fn name(sandbox: &str, process: &str, entry: &ProcessEntry, index: u32) -> InstanceName {
     match entry.kind {
         ProcessKind::Daemon => InstanceName::daemon(sandbox, process, index),
@@ -54,8 +58,9 @@ pub fn name(sandbox: &str, process: &str, entry: &ProcessEntry, index: u32) -> I
     }
 }
 
-/// The entry that a name means, and the number of the instance: `web.1` is instance 1 of `web`, unless there
-/// is an entry of that very name.
+/// Looks up `name` in `processes` and returns the process name, its entry and the instance number.
+///
+/// `web.1` means instance 1 of `web`, unless a process is literally named `web.1`.
 fn find<'a>(processes: &'a Processes, name: &str) -> Option<(&'a str, &'a ProcessEntry, u32)> {
     if let Some((key, entry)) = processes.get_key_value(name) {
         return Some((key, entry, 0));
@@ -65,7 +70,8 @@ fn find<'a>(processes: &'a Processes, name: &str) -> Option<(&'a str, &'a Proces
     Some((key, entry, number.parse().ok()?))
 }
 
-/// What is decided outside of the container.
+/// Describes the settings that apply outside the container, such as its log file, state directory, cgroup and
+/// secrets.
 fn around(loaded: &load::Loaded, name: &InstanceName, entry: &ProcessEntry) -> String {
     let (master, container) = (&loaded.master, &loaded.container);
     let mut text = format!(
@@ -75,7 +81,7 @@ fn around(loaded: &load::Loaded, name: &InstanceName, entry: &ProcessEntry) -> S
         loaded.output_log().display(),
         master.state_dir().join(name.to_string()).display(),
     );
-    // Writing to a text cannot fail.
+    // Writing to a `String` cannot fail.
     let _ = match &master.cgroup_name {
         Some(slice) => writeln!(text, "cgroup {slice}/{}", name.scope()),
         None => writeln!(text, "cgroup none"),

@@ -1,10 +1,10 @@
-//! The command line of `lithos_check`.
+//! Command-line options of `lithos_check`.
 
 use crate::cli::{Flag, Manual, Tool};
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
 
-/// What an option means.
+/// A command-line option of `lithos_check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--config`
@@ -59,7 +59,7 @@ const FLAGS: &[Flag<Opt>] = &[
     .takes("CONTAINER"),
 ];
 
-/// The tool.
+/// Command-line definition and manual page of `lithos_check`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: FLAGS,
     values: options::VALUES,

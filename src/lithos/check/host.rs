@@ -1,4 +1,4 @@
-//! What containers need of the machine, whatever they are.
+//! Checks of the host requirements that apply to all containers.
 
 use std::path::{Path, PathBuf};
 
@@ -8,17 +8,18 @@ use crate::lithos::config::Master;
 use crate::lithos::knot::decide::load::public_name;
 use crate::sys::mount;
 
-/// Tools that must be beside this one.
+/// Executables that must be installed in the same directory as `lithos_check`.
 const SIBLINGS: [&str; 2] = ["lithos_tree", "lithos_knot"];
 
-/// The tools that belong together are there.
+/// Reports an error for each missing executable in `REQUIRED_PROGRAMS`.
 pub fn siblings(report: &mut Report) {
     for missing in SIBLINGS.iter().filter_map(|name| program::sibling(name).err()) {
         report.error(missing);
     }
 }
 
-/// The kernel, devices and directories.
+/// Checks the kernel's mount API, the device directory, and that the directories in `master` exist or can be
+/// created.
 pub fn look(master: &Master, report: &mut Report) {
     if !mount::can_restrict() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
@@ -48,7 +49,7 @@ pub fn look(master: &Master, report: &mut Report) {
     }
 }
 
-/// Name and address of the machine, as `public-hostname` would show them.
+/// Formats the host's name and IP address as the `public-hostname` option would resolve them.
 pub fn name() -> String {
     let name = nix::unistd::gethostname().unwrap_or_default();
     let public = public_name();

@@ -1,5 +1,5 @@
-//! `lithos_check`: says everything that is wrong with the configuration of a machine, or with one container
-//! file. Changes nothing but what is remembered of images; shows no secrets.
+//! `lithos_check`: reports all problems in the configuration of a node, or in a single container file. It
+//! modifies nothing except the image verification cache, and it never prints secrets.
 
 mod explain;
 pub(super) mod flags;
@@ -29,11 +29,11 @@ use crate::daemon::syslog;
 use crate::sys::calendar::Date;
 use crate::sys::netlink::Netlink;
 
-/// What there is to be said of a key that is only accepted.
+/// Warning for a configuration key that is still accepted but has no effect.
 const IDLE_KEY: &str =
     "no longer has any effect because a restart always creates a new container; remove this key";
 
-/// Entry point of the executable; returns the exit code.
+/// Entry point of `lithos_check`. Returns the exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| Ok::<i32, String>(run(&parsed)))
 }
@@ -54,7 +54,7 @@ fn run(parsed: &Parsed<Opt>) -> i32 {
     report.finish()
 }
 
-/// Prints what each of these containers would be.
+/// Prints the resolved setup of each container in `names`, for `--explain`.
 fn plans(parsed: &Parsed<Opt>, names: &[String], report: &mut Report) {
     let path = PathBuf::from(parsed.last(Opt::Config).unwrap_or(DEFAULT_PATH));
     let alternates = alternates(parsed, report);
@@ -69,18 +69,19 @@ fn plans(parsed: &Parsed<Opt>, names: &[String], report: &mut Report) {
     }
 }
 
-/// What was found; each line is printed at once.
+/// The errors and warnings of one `lithos_check` run. Each message is printed as soon as it is reported.
 #[derive(Debug, Default)]
 struct Report {
     seen: BTreeSet<String>,
     advice: BTreeSet<String>,
     errors: usize,
-    /// What is looked at belongs to a sandbox that was not asked about: its errors are warnings.
+    /// Whether errors are downgraded to warnings, because the current sandbox is not the one that the user
+    /// asked to check.
     is_lenient: bool,
 }
 
 impl Report {
-    /// An error; the same text is said once, however many instances it concerns.
+    /// Reports an error. Identical messages are printed only once, however many instances they concern.
     fn error(&mut self, text: impl Into<String>) {
         let text = text.into();
         if !self.seen.insert(text.clone()) {
@@ -93,14 +94,14 @@ impl Report {
         complain(&format!("ERROR {}: lithos_check: {text}\n", Date::now()));
     }
 
-    /// A warning that several instances may have in common.
+    /// Reports a warning only once, even if it applies to several instances.
     fn advise(&mut self, text: String) {
         if self.advice.insert(text.clone()) {
             self.warning(&text);
         }
     }
 
-    /// Something that may surprise, but is no error.
+    /// Prints a warning. Warnings do not affect the exit code.
     fn warning(&self, text: &str) {
         complain(&format!(" WARN {}: lithos_check: {text}\n", Date::now()));
     }
@@ -118,7 +119,7 @@ impl Report {
     }
 }
 
-/// A container file on a developer's machine.
+/// Checks a single container file without a host configuration, as on a developer's computer.
 fn container_file(file: &str, report: &mut Report) {
     match config::read::<Container>(Path::new(file)) {
         Err(problems) => report.error(problems.to_string()),
@@ -133,7 +134,7 @@ fn container_file(file: &str, report: &mut Report) {
     }
 }
 
-/// Everything below the master file.
+/// Checks the master file and all sandboxes and processes that it refers to.
 fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
     let path = PathBuf::from(parsed.last(Opt::Config).unwrap_or(DEFAULT_PATH));
     let alternates = alternates(parsed, report);
@@ -174,7 +175,7 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
     }
     let only = parsed.last(Opt::Only);
     let asked = |name: &str| only.is_none_or(|only| only == name);
-    // What it would take from another is found where it comes second.
+    // Check the selected sandbox last, because a conflict is reported for the sandbox that comes second.
     files.sort_by_key(|file| only.is_some() && asked(&file.name));
     let named = alternates.keys().map(String::as_str).chain(only);
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
@@ -200,10 +201,10 @@ fn whole(parsed: &Parsed<Opt>, report: &mut Report) {
     }
 }
 
-/// Names the containers that would start only when one has ended that runs now.
+/// Warns about containers that could start only after a currently running container has exited.
 fn say_who_waits(master: &Path, alternates: &BTreeMap<String, PathBuf>, report: &Report) {
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
-    // A caller that may not see the running containers is told nothing about them.
+    // If the caller lacks permission to see the running containers, report nothing about them.
     let preview = tree::preview_of(&master, alternates).unwrap_or_default();
     for (name, Behind { name: other, what }) in preview.waits {
         report.warning(&format!(
@@ -212,7 +213,7 @@ fn say_who_waits(master: &Path, alternates: &BTreeMap<String, PathBuf>, report: 
     }
 }
 
-/// Containers start without a limit that cannot be set.
+/// Warns about `max-io` limits that cannot be applied. Containers would start without them.
 fn check_disks(name: &str, sandbox: &Sandbox, report: &mut Report) {
     for path in sandbox.max_io.keys() {
         if let Err(e) = crate::sys::block::disk(path) {
@@ -224,8 +225,8 @@ fn check_disks(name: &str, sandbox: &Sandbox, report: &mut Report) {
     }
 }
 
-/// The processes files given in place of those of sandboxes: each option belongs to the sandbox named before
-/// it.
+/// Returns the `--alternate-config` processes files by sandbox name. Each applies to the preceding
+/// `--sandbox` option.
 fn alternates(parsed: &Parsed<Opt>, report: &mut Report) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
     let mut sandbox = None;
@@ -297,7 +298,7 @@ fn check_sandbox(
     }
 }
 
-/// What only one of all sandboxes can have.
+/// The resources that only one sandbox may use at a time: bridge addresses and output log files.
 #[derive(Debug, Default)]
 struct Taken {
     addresses: Addresses,
@@ -308,23 +309,24 @@ struct Checker<'a> {
     sandbox_name: &'a str,
     master: &'a Master,
     sandbox: &'a Sandbox,
-    /// Images that were opened.
+    /// Names of the images that were already opened.
     images: BTreeSet<String>,
-    /// Container files that were read, by image and path.
+    /// Cache of parsed container files, by image and path.
     containers: BTreeMap<(String, String), Result<Container, String>>,
-    /// Of the whole machine.
+    /// The bridge addresses claimed by all sandboxes of the node.
     addresses: &'a mut Addresses,
 }
 
 impl Checker<'_> {
-    /// By the same steps as the tree and the knot, which refuse what is refused here.
+    /// Checks one process entry with the same policy functions as `lithos_tree` and `lithos_knot`, so that
+    /// all three reject the same configurations.
     fn entry(&mut self, process: &str, entry: &ProcessEntry, report: &mut Report) {
         let place = format!("{}/{process}", self.sandbox_name);
         if entry.standby.is_some() {
             report.warning(&format!("{place}: standby {IDLE_KEY}"));
         }
         if entry.kind == ProcessKind::Daemon && entry.instances == 0 {
-            // Nothing runs, nothing has to be there.
+            // With zero instances nothing runs, so the image does not have to exist.
             return;
         }
         let mut found = policy::check_image(self.sandbox, &Instance::of(entry, 0));
@@ -349,7 +351,8 @@ impl Checker<'_> {
         }
         let before = report.seen.len();
         let count = match entry.kind {
-            // Spare instances of an upgrade have the numbers after the others, and need addresses as well.
+            // Surge instances of a rolling update are numbered after the regular ones, and need addresses
+            // too.
             ProcessKind::Daemon => entry
                 .instances
                 .saturating_add(entry.max_surge)
@@ -397,7 +400,8 @@ impl Checker<'_> {
         &self.containers[&key]
     }
 
-    /// What is signed is read to its end once.
+    /// Opens an image. The contents of a signed image are fully verified only the first time, and afterwards
+    /// only its signature is checked.
     fn open(&mut self, image: &str) -> Result<Image, String> {
         let look = match self.images.insert(image.to_string()) {
             true => Look::Everything,
@@ -406,7 +410,8 @@ impl Checker<'_> {
         image::open(self.master, self.sandbox, image, look)
     }
 
-    /// What a knot decides, and would meet. All instances meet the same.
+    /// Plans the container as `lithos_knot` would, and returns the problems that its start would run into.
+    /// Only instance 0 is checked, because all instances have the same problems.
     fn start(&mut self, process: &str, entry: &ProcessEntry, container: Container) -> Vec<Fault> {
         let wrong = |why: String| vec![Fault::Wrong(why)];
         let image = match self.open(&entry.image) {
@@ -427,7 +432,7 @@ impl Checker<'_> {
             Err(why) => return wrong(why),
         };
         let has_files = !loaded.container.secret_files.is_empty();
-        // Others than root have no key.
+        // Only root has access to the key that decrypts secrets.
         let secrets = nix::unistd::geteuid()
             .is_root()
             .then(|| decrypted::open(&loaded).err());
@@ -438,7 +443,7 @@ impl Checker<'_> {
     }
 }
 
-/// Names that lithos_cmd takes.
+/// Returns `true` if `lithos_cmd` accepts `name` as a command name.
 fn is_command_name(name: &str) -> bool {
     !name.is_empty()
         && name

@@ -1,5 +1,5 @@
-//! Whether the machine and the image have what a container is made of. The plan is the one that its knot
-//! would carry out.
+//! Checks that the host and the image provide the paths that a container needs. The checks use the same
+//! container spec that `lithos_knot` would apply.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -17,12 +17,13 @@ use crate::sys::interpreter;
 use crate::sys::mount::Flags;
 use crate::sys::path::Root;
 
-/// Most interpreters of interpreters, as in the kernel.
+/// Maximum depth of nested `#!` interpreters. Matches the kernel's limit.
 const MOST_INTERPRETERS: usize = 4;
-/// Directories that every image has, whatever is mounted.
+/// Directory that must exist in every container, regardless of its volumes.
 const TMP: &str = "/tmp";
 
-/// Everything that keeps a container of this image from starting.
+/// Returns the problems that would affect a container started from `spec` and `image`. `name` is the image
+/// name for messages.
 pub fn look(design: &Design, image: Root, name: &str, has_secrets: bool) -> Vec<Fault> {
     let mut view = View::new(image, name, &design.ids);
     let mut faults: Vec<Fault> = Vec::new();
@@ -51,7 +52,7 @@ pub fn look(design: &Design, image: Root, name: &str, has_secrets: bool) -> Vec<
             .iter()
             .filter_map(|op| unwritable_volume(&view, op, design)),
     );
-    // One that is missing is missing for everything below it.
+    // A missing directory yields the same problem for every path below it.
     faults.dedup();
     faults
 }
@@ -69,7 +70,8 @@ fn mount(view: &mut View<'_>, op: &Op, made: &[Directory]) -> Result<(), Fault> 
     let is_kernels = matches!(op, Op::Proc { .. } | Op::Sysfs { .. }) || target == Path::new("/dev");
     if !matches!(op, Op::Mask { .. }) {
         let found = view.find(target).map_err(about("mount point"))?;
-        // Nothing that confines a container is mounted where a link leads.
+        // The mount points of procfs, sysfs and `/dev` must not be symlinks, because these mounts confine the
+        // container.
         if is_kernels && (found.path != target || !found.is_directory()) {
             let text = format!(
                 "{} must be a directory, not a symbolic link or a file, in {}",
@@ -97,13 +99,14 @@ fn mount(view: &mut View<'_>, op: &Op, made: &[Directory]) -> Result<(), Fault> 
     }
 }
 
-/// What the host has for a volume.
+/// Inspects the source of a volume on the host. `planned_dirs` lists the directories that `lithos_knot` would
+/// create.
 fn ground(source: &Source, made: &[Directory]) -> Result<Ground, Fault> {
     let (dir, path) = match source {
         Source::Beneath { dir, path } => (dir, path),
         Source::Host(dir) => match Root::open(dir) {
             Ok(root) => return Ok(Ground::Directory(root)),
-            // The directory of devices, of which is spoken elsewhere.
+            // This source is the device directory. The host check already reports if it is missing.
             Err(_) => return Ok(Ground::Unknown),
         },
         _ => return Ok(Ground::Unknown),
@@ -139,13 +142,13 @@ fn ground(source: &Source, made: &[Directory]) -> Result<Ground, Fault> {
     }
 }
 
-/// Something the process can execute, with all that the kernel loads for it.
+/// Checks that the container's user can execute `path` and every interpreter that it needs.
 fn program(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     let mut found = view.reach(path)?;
     for _ in 0..=MOST_INTERPRETERS {
         executable(view, &found)?;
         let mut head = Vec::new();
-        // What may not be read can still be executed.
+        // A file can be executable without being readable, so a read failure is not an error.
         let read = found
             .open()
             .map(|file| file.take(interpreter::HEAD).read_to_end(&mut head));
@@ -186,8 +189,10 @@ fn executable(view: &View<'_>, found: &Found<'_>) -> Result<(), Fault> {
     Err(Fault::Wrong(why))
 }
 
-/// Warns about a writable volume that the process may not write to. A non-empty directory may contain a part that belongs to the
-/// process, so it is reported only if the process cannot enter it or its owner is unexpected.
+/// Returns a warning if the container's user cannot write to a writable volume.
+///
+/// A non-empty directory may have a subdirectory that belongs to that user. It is therefore reported only if
+/// the user cannot enter it or its owner is unexpected.
 fn unwritable_volume(view: &View<'_>, op: &Op, design: &Design) -> Option<Fault> {
     let ids = &design.ids;
     let Op::Volume {
@@ -217,7 +222,7 @@ fn unwritable_volume(view: &View<'_>, op: &Op, design: &Design) -> Option<Fault>
     })
 }
 
-/// A directory the process can enter.
+/// Checks that `path` is a directory that the container's user can enter.
 fn directory(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     let found = view.reach(path)?;
     match (found.is_directory(), view.may_execute(&found)) {
@@ -227,7 +232,7 @@ fn directory(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     }
 }
 
-/// A file that the process can open for writing, or make.
+/// Checks that the container's user can create or write the output file `path`.
 fn output(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     let parent = path.parent().unwrap_or(path);
     directory(view, parent)?;
@@ -247,7 +252,7 @@ fn output(view: &View<'_>, path: &Path) -> Result<(), Fault> {
     }
 }
 
-/// The kernel lets no process, not even one of root, have more than this.
+/// Checks `fileno-limit` against the sysctl `fs.nr_open`, which not even root can exceed.
 fn open_files(wanted: u64) -> Option<Fault> {
     let text = std::fs::read_to_string("/proc/sys/fs/nr_open").ok()?;
     let most: u64 = text.trim().parse().ok()?;

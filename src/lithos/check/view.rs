@@ -1,5 +1,7 @@
-//! The root of a container as its process would see it, without mounting anything: each path is resolved over
-//! the image and what the plan mounts on it, links beneath the new root.
+//! Simulates a container's root file system without mounting anything.
+//!
+//! Paths are resolved against the image and the planned mounts. Symlinks are resolved inside the container's
+//! root.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -13,72 +15,72 @@ use crate::sys::fs::{Kind, Stat};
 use crate::sys::mount::Flags;
 use crate::sys::path::Root;
 
-/// Most links on the way to a file, see path_resolution(7).
+/// Maximum number of symlinks followed while resolving a path. See path_resolution(7).
 const MOST_LINKS: usize = 40;
 
-/// Why something is not as the container needs it.
+/// A problem that `lithos_check` found in a container's setup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// It would not start.
+    /// The container would fail to start.
     Wrong(String),
-    /// Unknown: the caller may not look at it.
+    /// The check is inconclusive, because the caller has no permission to inspect the path.
     Hidden(String),
-    /// It would start, but can hardly be meant.
+    /// The container would start, but the configuration is probably a mistake.
     Odd(String),
 }
 
-/// What is mounted at a place.
+/// The contents of a simulated mount.
 #[derive(Debug)]
 pub enum Ground {
-    /// A directory of the host.
+    /// A directory on the host.
     Directory(Root),
-    /// Something else of the host.
+    /// A host file of any type other than a directory.
     File(Stat),
-    /// A directory that is made with the container: nothing is in it.
+    /// An empty directory that is created together with the container.
     New,
-    /// The kernel's, or what may not be looked at: has whatever is asked for.
+    /// A kernel file system, or a source that cannot be inspected. Every path below it is assumed to exist.
     Unknown,
 }
 
 #[derive(Debug)]
 struct Mounted {
-    /// Without links.
+    /// The mount point, with symlinks resolved.
     point: PathBuf,
     what: Ground,
-    /// For messages.
+    /// Description of the mount in error messages.
     name: String,
     flags: Flags,
 }
 
-/// Everything that is mounted.
+/// A simulated root file system of a container, consisting of its image and its mounts.
 #[derive(Debug)]
 pub struct View<'a> {
     mounted: Vec<Mounted>,
     ids: &'a Ids,
 }
 
-/// Something that is there.
+/// An existing path in a `SimulatedRootfs`.
 #[derive(Debug)]
 pub struct Found<'a> {
-    /// Its path without links.
+    /// The path inside the container, with symlinks resolved.
     pub path: PathBuf,
-    /// `None`: nothing is known but that it is there.
+    /// File metadata. `None` if the path is assumed to exist but cannot be inspected.
     pub stat: Option<Stat>,
     mounted: &'a Mounted,
 }
 
 impl Found<'_> {
-    /// It can be a directory.
+    /// Returns `true` if the path is a directory or its file type is unknown.
     pub fn is_directory(&self) -> bool {
         self.stat.as_ref().is_none_or(|stat| stat.kind() == Kind::Dir)
     }
 
-    /// What it is in is mounted with this flag.
+    /// Returns `true` if the mount that contains the path has `flag` set.
     pub fn is_mounted(&self, flag: Flags) -> bool {
         self.mounted.flags.bits() & flag.bits() != 0
     }
 
-    /// Of what it is in, for messages.
+    /// Returns a description of the mount that contains the path, for error messages.
     pub fn place(&self) -> &str {
         &self.mounted.name
     }
@@ -87,7 +89,7 @@ impl Found<'_> {
         self.path.strip_prefix(&self.mounted.point).unwrap_or(&self.path)
     }
 
-    /// A directory of the host without anything in it.
+    /// Returns `true` if the path is an empty directory on the host.
     pub fn is_empty(&self) -> bool {
         match &self.mounted.what {
             Ground::Directory(root) => {
@@ -101,7 +103,7 @@ impl Found<'_> {
         }
     }
 
-    /// Opens a regular file; `None` where that cannot be done.
+    /// Opens the file for reading. Returns `None` if it is not a readable regular file.
     pub fn open(&self) -> Option<File> {
         match &self.mounted.what {
             Ground::Directory(root) => root.open_read(self.below()).ok(),
@@ -109,7 +111,7 @@ impl Found<'_> {
         }
     }
 
-    /// There are rights besides its mode, see acl(5).
+    /// Returns `true` if an ACL may grant permissions beyond the file mode. See acl(5).
     fn has_list(&self) -> bool {
         match &self.mounted.what {
             Ground::Directory(root) => {
@@ -122,7 +124,8 @@ impl Found<'_> {
 }
 
 impl<'a> View<'a> {
-    /// An image, and whose process it is for.
+    /// Creates a root file system that contains only `image`. Permission checks use the user and group in
+    /// `ids`.
     pub fn new(image: Root, name: &str, ids: &'a Ids) -> View<'a> {
         let image = Mounted {
             point: "/".into(),
@@ -136,7 +139,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Mounts something over what is at a path.
+    /// Simulates mounting `contents` on `target`.
     pub fn mount(&mut self, target: &Path, what: Ground, flags: Flags) -> Result<(), Fault> {
         let found = self.find(target)?;
         let is_directory = !matches!(what, Ground::File(_));
@@ -162,13 +165,12 @@ impl<'a> View<'a> {
         Ok(())
     }
 
-    /// What a path leads to, for root.
+    /// Resolves `path` without checking permissions.
     pub fn find(&self, path: &Path) -> Result<Found<'_>, Fault> {
         self.walk(path, false)
     }
 
-    /// What a path leads to for the user of the process, who has to be let through all directories on the
-    /// way.
+    /// Resolves `path` as the container's user, who needs search permission on every directory in the path.
     pub fn reach(&self, path: &Path) -> Result<Found<'_>, Fault> {
         self.walk(path, true)
     }
@@ -219,10 +221,11 @@ impl<'a> View<'a> {
         Ok(found)
     }
 
-    /// A path without links above its last part, on the way to what was asked for.
+    /// Looks up `path`, in which only the last component may be a symlink. `requested` is the original path,
+    /// for error messages.
     fn at(&self, path: PathBuf, asked: &Path) -> Result<Found<'_>, Fault> {
         let above = self.mounted.iter().filter(|one| path.starts_with(&one.point));
-        // Of those at the same place the last.
+        // The deepest mount wins. Among mounts on the same mount point, the last one wins.
         let Some(mounted) = above.max_by_key(|one| one.point.as_os_str().len()) else {
             return Err(Fault::Wrong(format!(
                 "{} is not an absolute path",
@@ -251,17 +254,17 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether the process may execute a program, or enter a directory.
+    /// Returns `true` if the container's user may execute the file or enter the directory.
     pub fn may_execute(&self, found: &Found<'_>) -> bool {
         self.may(found, 0o1)
     }
 
-    /// Whether the process may write to something.
+    /// Returns `true` if the container's user may write to the file or directory.
     pub fn may_write(&self, found: &Found<'_>) -> bool {
         self.may(found, 0o2)
     }
 
-    /// By its mode and its owner, path_resolution(7).
+    /// Checks the permission `bit` against the file's mode and owner, as described in path_resolution(7).
     fn may(&self, found: &Found<'_>, bit: u32) -> bool {
         let Some(stat) = &found.stat else { return true };
         let (uid, gid) = (
@@ -274,7 +277,7 @@ impl<'a> View<'a> {
             (false, true) => mode >> 3,
             (false, false) => mode,
         };
-        // CAP_DAC_OVERRIDE is about what the user namespace knows.
+        // `CAP_DAC_OVERRIDE` applies only to files whose owner and group are mapped in the user namespace.
         let is_known = !self.ids.is_mapped()
             || self.ids.uid_map.to_inside(stat.uid).is_some()
                 && self.ids.gid_map.to_inside(stat.gid).is_some();
@@ -282,7 +285,7 @@ impl<'a> View<'a> {
         own & bit != 0 || self.ids.uid == 0 && is_known && is_program || found.has_list()
     }
 
-    /// What the process may not enter or execute.
+    /// Returns the error message for a directory or file that the container's user may not enter or execute.
     pub fn closed(&self, found: &Found<'_>) -> String {
         let mode = found.stat.as_ref().map_or(0, Stat::permissions);
         let (path, uid) = (found.path.display(), self.ids.uid);
@@ -299,7 +302,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// Why something in a place cannot be found.
+/// Converts an I/O error for `path` into a problem that names the containing mount.
 fn fault(path: &Path, place: &str, error: &io::Error) -> Fault {
     let path = path.display();
     match error.kind() {
@@ -309,7 +312,7 @@ fn fault(path: &Path, place: &str, error: &io::Error) -> Fault {
     }
 }
 
-/// The parts of a path, the last first.
+/// Returns the components of `path` in reverse order.
 fn parts(path: &Path) -> Vec<OsString> {
     let parts = path.components().rev().filter_map(|part| match part {
         Component::Normal(name) => Some(name.to_os_string()),

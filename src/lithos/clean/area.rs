@@ -1,35 +1,39 @@
-//! One image directory with what is known about it. Pure.
+//! Records which images in an image directory are in use. This module performs no I/O.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-/// An image directory; several sandboxes may share it.
+/// An image directory and the images in it that are in use. Several sandboxes may share one directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Area {
-    /// The directory, without symbolic links.
+    /// The canonical path of the directory.
     pub dir: PathBuf,
-    /// Components of the name of an image.
+    /// Number of path components in an image name (`image-dir-levels`).
     pub levels: usize,
-    /// A sandbox permits files as images.
+    /// Whether any sandbox that uses the directory allows file system images (`image-files`).
     pub image_files: bool,
-    /// What its sandboxes say about cleaning.
+    /// The distinct `auto-clean` values of the sandboxes that share the directory.
     pub auto_clean: BTreeSet<bool>,
-    /// Numbers of components that its sandboxes say.
+    /// The distinct `image-dir-levels` values of the sandboxes that share the directory.
     pub all_levels: BTreeSet<usize>,
-    /// Images in use, by their name below the directory.
+    /// Images in use, as paths relative to `dir`.
     pub used: BTreeSet<PathBuf>,
-    /// Why one cannot be sure what is in use.
+    /// Errors that make it impossible to determine which images are in use.
     pub trouble: Vec<String>,
-    /// Files that would say it, and that a sandbox lacks in which nothing has run yet.
+    /// Messages about missing processes files or deployment histories, as in a sandbox that has never run
+    /// anything.
     pub missing: Vec<String>,
-    /// Files of the history without a version that is kept.
+    /// Rotated history files that contain no retained version.
     pub unneeded_logs: Vec<PathBuf>,
 }
 
 impl Area {
-    /// True when it is to be examined, false when `auto-clean` is off. `is_named`: who names the images to delete knows their past.
+    /// Returns `true` if the directory may be cleaned, or `false` if `auto-clean` is off.
     ///
-    /// Errors: why it must be left alone.
+    /// Set `has_explicit_names` if the caller names the images to delete. Such a caller tracks their history
+    /// itself, so missing files are ignored.
+    ///
+    /// Returns the reason as an error if the directory must be skipped.
     pub fn usable(&self, is_named: bool) -> Result<bool, String> {
         let doubts: Vec<&str> = self
             .missing
@@ -53,23 +57,23 @@ impl Area {
         }
     }
 
-    /// Adds an image by the name that a file or a process has for it.
+    /// Marks `image` as in use. The name is normalized first.
     pub fn add(&mut self, image: &str) {
         self.used.insert(normal(Path::new(image)));
     }
 
-    /// True when the directory holds a used image, is one, or is part of one.
+    /// Returns `true` if `dir` is a used image, contains one, or is inside one.
     pub fn uses(&self, dir: &Path) -> bool {
         self.used.iter().any(|used| overlaps(used, dir))
     }
 }
 
-/// True when one of two directories is in the other, or is it.
+/// Returns `true` if the two paths are equal or one contains the other.
 pub fn overlaps(one: &Path, other: &Path) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
-/// Only the components that are names.
+/// Removes the root, `.` and `..` components from `path`.
 pub fn normal(path: &Path) -> PathBuf {
     path.components()
         .filter(|c| matches!(c, Component::Normal(_)))

@@ -1,4 +1,4 @@
-//! Which directories and files could be images: those that are exactly so deep below an image directory.
+//! Lists the directories and files in an image directory that could be images, based on their depth.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -13,11 +13,13 @@ use crate::lithos::image::disk;
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// Directories exactly `levels` below the root, sorted; with `files` also files there that hold a file
-/// system. Hidden ones, backups and links are left out at every level, and of the deepest those that were
-/// born or changed after `since`.
+/// Returns the directories that are exactly `levels` deep below `root`, sorted. If `files` is set, file
+/// system images at that depth are included too.
 ///
-/// Errors: a directory cannot be read; what vanished meanwhile is left out.
+/// Hidden entries, backups and symlinks are skipped at every level. Images created or modified after `since`
+/// are skipped as well.
+///
+/// Fails if a directory cannot be read. Subdirectories that disappear during the scan are ignored.
 pub fn list(root: &Root, levels: usize, files: bool, since: Option<SystemTime>) -> io::Result<Vec<PathBuf>> {
     let mut found = vec![PathBuf::new()];
     for level in 1..=levels {
@@ -59,7 +61,8 @@ fn is_meant(name: &OsStr) -> bool {
     !is_hidden_or_backup(&name.to_string_lossy())
 }
 
-/// What cannot be seen is spared.
+/// Returns `true` if `image` was created or modified after `since`. An image with unreadable metadata counts
+/// as recent, so that it is kept.
 fn is_recent(root: &Root, image: &Path, since: SystemTime) -> bool {
     let opened = root.open_with(image, OFlag::O_PATH | OFlag::O_NOFOLLOW, 0);
     let meta = opened.and_then(|fd| File::from(fd).metadata());

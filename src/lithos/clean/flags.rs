@@ -1,9 +1,9 @@
-//! The command line of `lithos_clean`.
+//! Command-line options of `lithos_clean`.
 
 use crate::cli::{Flag, Manual, Tool};
 use crate::lithos::options;
 
-/// What an option means.
+/// A command-line option of `lithos_clean`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Opt {
@@ -71,7 +71,7 @@ const FLAGS: &[Flag<Opt>] = &[
     options::verbose(Opt::Verbose, "Print each deletion with a timestamp"),
 ];
 
-/// The tool.
+/// Command-line definition and manual page of `lithos_clean`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: FLAGS,
     values: options::VALUES,

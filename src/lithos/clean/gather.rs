@@ -1,5 +1,5 @@
-//! Collects what is in use from configurations, histories or lists, records of the tree, and processes that
-//! run.
+//! Determines which images are in use from the configuration, deployment histories, `used-images-list` files,
+//! the container records of `lithos_tree`, and running processes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,19 +16,20 @@ use crate::lithos::tree::configuration::last_good;
 use crate::lithos::{history, running};
 use crate::sys::calendar;
 
-/// The part of an instance that matters here.
+/// The `image` field of an instance's JSON configuration.
 #[derive(Deserialize)]
 struct Instance {
     image: String,
 }
 
-/// The part of a record of the tree that matters here: the instance as JSON in a string.
+/// The `instance` field of a container record written by `lithos_tree`. It holds the instance configuration
+/// as a JSON string.
 #[derive(Deserialize)]
 struct Record {
     instance: String,
 }
 
-/// Everything the machine has.
+/// Host-wide inputs for determining which images are in use.
 struct Host<'a> {
     master: Master,
     path: &'a Path,
@@ -36,17 +37,20 @@ struct Host<'a> {
     containers: Vec<Container>,
 }
 
-/// A container that runs, or is to be started by the tree.
+/// The image of a container that is running or that `lithos_tree` is going to start.
 struct Container {
     sandbox: String,
-    /// Errors: why it is unknown.
+    /// The image name, or the reason why it cannot be determined.
     image: Result<String, String>,
 }
 
-/// All image directories, and what must stay in them besides. Without rules only what is in use at this
-/// moment counts, not the history.
+/// Scans all image directories and returns their usage, together with the paths that are protected across
+/// sandboxes.
 ///
-/// Errors: a configuration file cannot be used; then nothing may be deleted anywhere.
+/// `path` is the master configuration file. If `rules` is `None`, only current use counts and the deployment
+/// history is ignored.
+///
+/// Fails if a configuration file is unusable. In that case no image may be deleted in any directory.
 pub fn areas(path: &Path, rules: Option<&Rules>) -> Result<(Vec<Area>, Held), String> {
     let path = std::path::absolute(path).map_err(|e| format!("{path:?}: {e}"))?;
     let master: Master = config::read(&path).map_err(|e| e.to_string())?;
@@ -83,8 +87,8 @@ pub fn areas(path: &Path, rules: Option<&Rules>) -> Result<(Vec<Area>, Held), St
     Ok((areas, held))
 }
 
-/// By their processes, by the records of the tree, and by what it goes on with although the files say
-/// something else.
+/// Finds containers from three sources: running processes, the records of `lithos_tree`, and its last good
+/// configuration, which can differ from the files on disk.
 fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String> {
     let snapshot = running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))?;
     running::knots(&snapshot).for_each(|pid| held.add_root(pid));
@@ -116,7 +120,7 @@ fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String>
         })
     }));
     let names = all.iter().filter_map(|one| one.image.as_ref().ok());
-    // An empty one would be in use everywhere.
+    // An empty name would match every image.
     let names = names
         .map(|name| normal(Path::new(name)))
         .filter(|name| *name != PathBuf::new());
@@ -124,7 +128,7 @@ fn containers(runtime: &Path, held: &mut Held) -> Result<Vec<Container>, String>
     Ok(all)
 }
 
-/// Records of containers that run, see the runtime directory of the tree.
+/// Reads the records of running containers from `dir`, which is in the runtime directory of `lithos_tree`.
 fn records(dir: &Path) -> Result<Vec<Container>, String> {
     let mut found = Vec::new();
     for sandbox in entries(dir)? {
@@ -156,7 +160,7 @@ fn image(json: &str) -> Result<String, String> {
     Ok(instance.image)
 }
 
-/// Errors name the directory; one that is not there has none.
+/// Lists the entries of `dir`. A missing directory counts as empty. Error messages include the path.
 fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let listed = match std::fs::read_dir(dir) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -167,7 +171,8 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
     listed.map_err(|e| format!("cannot list {dir:?}: {e}"))
 }
 
-/// Two spellings of a directory are one.
+/// Returns the entry for the sandbox's image directory, adding it if necessary. Different paths to the same
+/// directory share one entry.
 fn area_of<'a>(areas: &'a mut Vec<Area>, sandbox: &Sandbox) -> &'a mut Area {
     let dir = sandbox
         .image_dir
@@ -185,7 +190,7 @@ fn area_of<'a>(areas: &'a mut Vec<Area>, sandbox: &Sandbox) -> &'a mut Area {
 }
 
 impl Host<'_> {
-    /// Adds what a sandbox uses to its area.
+    /// Marks the images that `sandbox` uses in `image_dir`.
     fn add(&self, area: &mut Area, file: &SandboxFile, sandbox: &Sandbox) -> Result<(), String> {
         area.auto_clean.insert(sandbox.auto_clean);
         area.all_levels.insert(sandbox.image_dir_levels);
@@ -253,7 +258,8 @@ impl Host<'_> {
     }
 }
 
-/// One name a line; those that cannot be images are named on stderr.
+/// Marks the images in the file `list`, one name per line, as used. Names with the wrong number of path
+/// components are reported on stderr and ignored.
 fn add_list(area: &mut Area, list: &Path) {
     let text = match std::fs::read_to_string(list) {
         Ok(text) => text,

@@ -1,5 +1,7 @@
-//! What must stay, whichever sandbox it belongs to. Image directories may be shared, lie in one another, or
-//! hold what is no image, and a sandbox may be changed or removed while its containers run.
+//! Tracks paths that must not be deleted, regardless of the sandbox that they belong to.
+//!
+//! Image directories may be shared or nested, and may contain data other than images. A sandbox may also be
+//! changed or removed while its containers are running.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -7,31 +9,31 @@ use std::path::{Path, PathBuf};
 
 use super::area::overlaps;
 
-/// Directories that must not be removed.
+/// Directories that image cleanup must not delete.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// Images of containers, by the name that their instance has for them.
+    /// Image names from the instance configurations of containers.
     pub names: BTreeSet<PathBuf>,
-    /// What configurations name, without links: images, image directories, volumes.
+    /// Canonical paths of the images, image directories and volumes that the configuration refers to.
     pub places: BTreeSet<PathBuf>,
-    /// Root directories of containers, device and inode: the link that was their image may lead elsewhere
-    /// now.
+    /// Device and inode numbers of the root directories of running containers. These identify an image even
+    /// if the symlink that named it has changed.
     pub roots: BTreeSet<(u64, u64)>,
 }
 
 impl Held {
-    /// Adds a directory of the host, if it is there.
+    /// Protects a path on the host. Does nothing if the path does not exist.
     pub fn add_place(&mut self, path: &Path) {
         self.places.extend(path.canonicalize());
     }
 
-    /// Adds the root directory of a process, if it can be seen.
+    /// Protects the root directory of process `pid`, if that directory is accessible.
     pub fn add_root(&mut self, pid: u32) {
         self.roots
             .extend(identity(Path::new(&format!("/proc/{pid}/root"))));
     }
 
-    /// True when the directory `image` of an image directory holds something of that, or is it.
+    /// Returns `true` if `image` in the image directory `dir` is protected or contains a protected path.
     pub fn holds(&self, dir: &Path, image: &Path) -> bool {
         let path = dir.join(image);
         self.names.iter().any(|name| overlaps(name, image))

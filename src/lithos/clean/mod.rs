@@ -1,5 +1,7 @@
-//! `lithos_clean`: lists and deletes images that no configuration mentions. When in doubt about an image
-//! directory it says so and leaves the whole directory alone; images of running containers are always in use.
+//! Implements `lithos_clean`, which lists and deletes images that no configuration refers to.
+//!
+//! If the images in use cannot be determined for an image directory, the tool reports the reason and skips
+//! the whole directory. Images of running containers always count as in use.
 
 mod area;
 mod candidates;
@@ -23,10 +25,10 @@ use crate::lithos::config::master;
 use crate::sys::calendar::Date;
 use crate::sys::path::Root;
 
-/// The name of an image while it is deleted.
+/// Temporary name of an image while it is being deleted.
 const DOOMED: &str = ".deleting";
 
-/// What to do.
+/// The operation selected on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
     Used,
@@ -34,20 +36,20 @@ enum Action {
     Delete,
 }
 
-/// What the command line says.
+/// Parsed command line of `lithos_clean`.
 struct Options {
     master: String,
     action: Action,
     rules: Rules,
-    /// Directories that are newer than this are spared.
+    /// Images created or modified within this period are kept (`--keep-recent`).
     recent: Option<Duration>,
-    /// Names of the only images to look at; empty: all.
+    /// Image names to restrict the operation to (`--only`). Empty means all images.
     only: Vec<PathBuf>,
     logs: bool,
     verbose: bool,
 }
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_clean` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| match options(&parsed) {
         Ok(options) => run(&options),
@@ -98,8 +100,8 @@ fn number(parsed: &Parsed<Opt>, key: Opt, name: &str) -> Result<Option<u32>, Str
     parsed.last(key).map(parse).transpose()
 }
 
-/// Exit codes: 0; 1 when a directory was left alone because of an error; 2 when one could not be listed or
-/// cleaned.
+/// Processes every image directory and returns the exit code: 0 on success, 1 if a directory was skipped
+/// because of an error, and 2 if a directory could not be listed or cleaned.
 fn run(options: &Options) -> Result<i32, String> {
     let (areas, held) = gather::areas(Path::new(&options.master), Some(&options.rules))?;
     let mut exit = 0;
@@ -147,7 +149,7 @@ fn unused(options: &Options, area: &Area, held: &Held) -> Result<(), String> {
     let is_meant = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
     for image in found.iter().filter(is_meant).filter(is_free) {
         match options.action {
-            // Deleting takes its time: an image may be in use again since the first one was.
+            // Deletion is slow, so an image may have come back into use since the initial scan.
             Action::Delete if !is_free_now(options, area, image)? => {}
             Action::Delete => {
                 delete(&root, area, image).map_err(|e| format!("cannot delete {image:?}: {e}"))?;
@@ -166,8 +168,8 @@ fn is_free_now(options: &Options, area: &Area, image: &Path) -> Result<bool, Str
     Ok(now.is_some_and(is_free) && !held.holds(&area.dir, image))
 }
 
-/// Deletes an image and its signature. The signature goes first: without its image it would not be found
-/// again.
+/// Deletes an image and its signature. The signature is deleted first, because a later run would not find a
+/// signature without its image.
 fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
     let mut signature = image.as_os_str().to_os_string();
     signature.push(".sig");
@@ -177,12 +179,13 @@ fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
             _ => {}
         }
     }
-    // Under its name an image is whole, whenever this program is killed. What is left then goes with the next one.
+    // Rename the image first, so that a killed process never leaves a partial image under the original name.
+    // The next deletion removes any leftovers.
     let removed = match root.remove_all(DOOMED).and_then(|()| root.rename(image, DOOMED)) {
         Ok(()) => root.remove_all(DOOMED),
         Err(_) => root.remove_all(image),
     };
-    // Another run, such as that of the carrier, may be at the same work.
+    // A concurrent run, such as one started by image distribution, may be deleting the same image.
     match removed {
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
             area.dir.join(image).symlink_metadata().map_or(Ok(()), |_| Err(e))
@@ -191,7 +194,7 @@ fn delete(root: &Root, area: &Area, image: &Path) -> io::Result<()> {
     }
 }
 
-/// History files without a version that is kept.
+/// Lists or deletes the rotated history files that contain no retained version.
 fn logs(options: &Options, area: &Area) -> Result<(), String> {
     if !options.logs || options.action == Action::Used {
         return Ok(());

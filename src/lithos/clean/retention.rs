@@ -1,5 +1,7 @@
-//! Which versions of a history are kept: those that are current, or among the newest `min`, or ended within
-//! the days; of them the newest `max`. Pure.
+//! Selects the versions of a deployment history whose images are kept. This module performs no I/O.
+//!
+//! A version qualifies if it is current, is among the newest `min`, or was replaced within the last `days`
+//! days. At most the newest `max` of these are kept.
 
 use std::collections::BTreeSet;
 
@@ -7,33 +9,34 @@ use crate::lithos::history::{Found, History};
 
 const DAY: i64 = 86_400;
 
-/// What the operator wants to keep.
+/// Policy for keeping the images of earlier versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// Versions that ended within so many days.
+    /// Keep versions that were active within this many days.
     pub days: Option<u32>,
-    /// At least so many versions.
+    /// Minimum number of versions to keep.
     pub min: u32,
-    /// At most so many versions.
+    /// Maximum number of versions to keep.
     pub max: u32,
 }
 
-/// What is kept of a history.
+/// The result of applying a retention policy to a deployment history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// Images of the versions.
+    /// Names of the images that the retained versions use.
     pub images: BTreeSet<String>,
-    /// The oldest file that holds one of them, see `history::Record::file`.
+    /// Rotation number of the oldest history file that contains a retained version.
     pub oldest_file: u32,
 }
 
-/// Selects, newest version first; `now` in seconds since the epoch.
+/// Applies `rules` to `history`, starting with the newest version. `now` is in seconds since the Unix epoch.
 ///
-/// Errors: file and line of a damaged line that would have to be kept.
+/// If a record that would be kept is corrupt, returns its file's rotation number and its line number as the
+/// error.
 pub fn select(history: &History, rules: &Rules, now: i64) -> Result<Kept, (u32, usize)> {
     let mut kept = Kept::default();
-    // A version ends when the next one begins. If the line of the next one is damaged, the one after that
-    // counts.
+    // A version is active until the next version starts. Corrupt records are skipped, so the start of the
+    // next valid record counts.
     let mut end = None;
     for (position, record) in (0u32..).zip(history.records.iter().rev()) {
         let since = rules.days.map(|days| now - i64::from(days) * DAY);
@@ -91,7 +94,7 @@ mod tests {
         ];
         assert_eq!(images(&all, None, 0, 1000), ["d"]);
         assert_eq!(images(&all, Some(0), 0, 1000), ["d"]);
-        // c ended a day ago, b five days ago.
+        // Version `c` was replaced one day ago, and `b` five days ago.
         assert_eq!(images(&all, Some(2), 0, 1000), ["c", "d"]);
         assert_eq!(images(&all, Some(6), 0, 1000), ["b", "c", "d"]);
         assert_eq!(images(&all, None, 3, 1000), ["b", "c", "d"]);

@@ -1,9 +1,10 @@
-//! The command line of `lithos_cmd`. Options end at the first positional argument: the rest is the command's.
+//! Command-line options of `lithos_cmd`. Option parsing stops at the first positional argument, so that later
+//! options go to the command.
 
 use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 use crate::lithos::options;
 
-/// What an option means.
+/// A command-line option of `lithos_cmd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--master`
@@ -16,7 +17,7 @@ pub enum Opt {
     LogLevel,
 }
 
-/// The tool.
+/// Command-line definition and manual page of `lithos_cmd`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         options::master(Opt::Master),

@@ -1,5 +1,7 @@
-//! `lithos_cmd`: runs one command of a sandbox in the foreground. A small tree for a single container: it
-//! starts a knot, passes signals on, takes the outcome from the start channel and removes what remains.
+//! Implements `lithos_cmd`, which runs a one-off command of a sandbox in the foreground.
+//!
+//! It acts as a minimal `lithos_tree` for a single container: it starts `lithos_knot`, forwards signals,
+//! reads the exit status from the start channel, and cleans up afterwards.
 
 pub(super) mod flags;
 
@@ -24,17 +26,18 @@ use crate::sys::passing::Passage;
 use crate::sys::poll::{self, Signals};
 use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
 
-/// Nothing was run.
+/// Exit code when the command could not be run or has no usable exit status.
 const FAILED: i32 = 1;
-/// How long the group of a command that has ended may take to become empty.
+/// Maximum time to wait for the cgroup of a finished command to become empty.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Descriptor of the start channel in the knot; sockets of commands are made by the knot itself.
+/// File descriptor of the start channel in `lithos_knot`. No other descriptors are passed, because
+/// `lithos_knot` opens a command's sockets itself.
 const CHANNEL: i32 = 3;
 
 /// The value of `--image` that selects the image named in the processes file.
 const CURRENT_IMAGE: &str = "current";
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_cmd` and returns its exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::start::begin() {
         complain(&format!("Fatal error: {e}\n"));
@@ -55,7 +58,7 @@ pub fn main() -> i32 {
     }
 }
 
-/// The command called `name` in a processes file.
+/// Looks up the command `name` in the processes file `file`.
 fn listed_command(file: &Path, name: &str) -> Result<Instance, String> {
     let processes: Processes = config::read(file).map_err(|e| e.to_string())?;
     let file = file.display();
@@ -71,7 +74,7 @@ fn listed_command(file: &Path, name: &str) -> Result<Instance, String> {
     }
 }
 
-/// The image that all entries of a processes file use.
+/// Returns the image that all entries of the processes file use. Fails unless there is exactly one.
 fn current_image(file: &Path) -> Result<String, String> {
     let processes: Processes = config::read(file).map_err(|e| e.to_string())?;
     let images: BTreeSet<&str> = processes.values().map(|entry| entry.image.as_str()).collect();
@@ -89,12 +92,12 @@ fn current_image(file: &Path) -> Result<String, String> {
     }
 }
 
-/// What is to be run.
+/// A one-off sandbox command, with everything needed to start `lithos_knot` for it.
 struct Command {
     master: Master,
     name: InstanceName,
     argv: Vec<OsString>,
-    /// Configuration of the instance.
+    /// The instance configuration as JSON.
     json: String,
     knot: PathBuf,
 }
@@ -172,7 +175,8 @@ impl Command {
                     .collect();
                 env.push((START_FD.into(), CHANNEL.to_string().into()));
                 env.push((INSTANCE.into(), (&self.json).into()));
-                // Without this process, none would learn of its end, or could stop it.
+                // The container must exit with this process, because nothing else could stop it or notice its
+                // exit.
                 env.push((DIE_WITH_TREE.into(), "1".into()));
                 let error = match arranged {
                     Ok(()) => process::exec(&self.knot, &self.argv, &env),
@@ -193,7 +197,7 @@ impl Command {
         }
     }
 
-    /// Removes the remains of commands that were killed together with their callers.
+    /// Cleans up after earlier commands that were killed together with their `lithos_cmd` process.
     fn clean_after_others(&self) {
         for name in self.leftovers().sweep_commands() {
             let record = self.master.runtime_dir.join("knots").join(format!("{name}.exit"));
@@ -201,7 +205,7 @@ impl Command {
         }
     }
 
-    /// The container is gone: what it leaves on the host goes too.
+    /// Removes the state directory, exit record and cgroup of the exited container.
     fn clean(&self) {
         let name = self.name.to_string();
         if let Err(e) = state::remove(&self.master.state_dir(), &name) {
@@ -228,13 +232,14 @@ impl Command {
         let Some(scope) = groups.open(name)? else {
             return Ok(());
         };
-        // The last process is no longer ours to wait for, and may still be on its way out.
+        // The container's last process may still be exiting. It is not our child, so wait on the cgroup
+        // instead.
         scope.wait_empty(Some(Instant::now() + PATIENCE))?;
         scope.remove()
     }
 }
 
-/// As of a shell.
+/// Converts `outcome` to an exit code. As in a shell, a fatal signal maps to 128 plus the signal number.
 fn exit_code(outcome: &Outcome) -> i32 {
     match (outcome.normal, outcome.code, outcome.signal) {
         (true, ..) => 0,
@@ -248,11 +253,12 @@ fn exit_code(outcome: &Outcome) -> i32 {
 enum End {
     Outcome(Outcome),
     Failed(String),
-    /// The knot was killed.
+    /// `lithos_knot` was killed before it reported a result.
     Unknown,
 }
 
-/// Until the init of the container, which becomes our child, has ended.
+/// Forwards stop signals and reads messages from `channel` until the container's init process exits. That
+/// process is reparented to `lithos_cmd`.
 fn watch(channel: &Passage, signals: &Signals) -> io::Result<End> {
     let mut end = End::Unknown;
     let mut init = None;
@@ -277,14 +283,17 @@ fn watch(channel: &Passage, signals: &Signals) -> io::Result<End> {
                 let _ = process::kill(pid, libc::SIGTERM);
             }
         }
-        // The channel is read to its end before the children are believed to be gone.
+        // Read the channel to EOF before concluding that all child processes have exited.
         if !open && no_children()? {
             return Ok(end);
         }
     }
 }
 
-/// Ctrl-C of a terminal reaches the command, too, which may have a use for it: an interactive shell does.
+/// Returns `true` if `signal` should stop the container.
+///
+/// On a terminal, SIGINT does not. Ctrl-C also reaches the command itself, and an interactive shell, for
+/// example, handles it.
 fn is_request(signal: i32) -> bool {
     match signal {
         libc::SIGINT => !crate::sys::tty::is_terminal(io::stdin().as_fd()),

@@ -1,4 +1,4 @@
-//! A container file, written by developers and kept in the image: hostile as everything in it.
+//! Schema of the container file. Developers write it and ship it in the image, so it is untrusted input.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,11 +15,12 @@ use crate::config::{Default, Key, Kind, Structure};
 
 const TEXT: Kind = Kind::Text;
 const ANYTHING: Kind = Kind::Anything;
-/// Name to a secret, or to several of which the first one that opens counts.
+/// Schema for a map from a name to one encrypted secret or a list of them. The first one that decrypts is
+/// used.
 const SECRETS: Kind = Kind::Map(KeyRule::Any, &Kind::ShellOrCommand);
-/// Seconds, at least one and at most a day.
+/// Schema for whole seconds, from one second to one day.
 const SOME_SECONDS: Kind = Kind::Integer { min: 1, max: 86_400 };
-/// Seconds with fractions, at most a day, in milliseconds from here on.
+/// Schema for fractional seconds, up to one day. The parsed value is in milliseconds.
 const FRACTIONS: Kind = Kind::Seconds { max: 86_400 };
 const CPU_SHARES: Kind = Kind::Integer { min: 2, max: 262_144 };
 const IO_WEIGHT: Kind = Kind::Integer { min: 1, max: 10_000 };
@@ -174,7 +175,7 @@ keys! {
 }
 
 impl TcpPort {
-    /// What a variable with socket activation asks for.
+    /// Returns the socket settings for a template variable with systemd socket activation.
     pub fn activated(fd: u16) -> TcpPort {
         TcpPort {
             fd,
@@ -330,7 +331,7 @@ impl Level for Container {
     const APART: &'static [&'static str] = &["metadata"];
 }
 
-/// A structure of which nothing is given, in which every key has its default.
+/// Deserializes a structure. An empty mapping yields the default value of every key.
 fn or_defaults<'de, D: Deserializer<'de>, T: Typed + DeserializeOwned>(d: D) -> Result<T, D::Error> {
     let given = serde_json::Value::deserialize(d)?;
     match given.as_object().is_some_and(serde_json::Map::is_empty) {
@@ -339,7 +340,7 @@ fn or_defaults<'de, D: Deserializer<'de>, T: Typed + DeserializeOwned>(d: D) -> 
     }
 }
 
-/// Encrypted variables in a file of their own.
+/// The contents of a `secret-environ-file`: encrypted environment variables by name.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secrets(#[serde(deserialize_with = "alternatives")] pub BTreeMap<String, Vec<String>>);
@@ -348,7 +349,8 @@ impl Level for Secrets {
     const KIND: Kind = SECRETS;
 }
 
-/// A text, or several; the loader tells them apart as it does for commands.
+/// One encrypted secret or a list of them. The variant names come from `Kind::ShellOrCommand`, which the
+/// loader uses to distinguish a string from a list.
 #[derive(Deserialize)]
 enum OneOrMore {
     Shell(String),

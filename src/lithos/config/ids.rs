@@ -1,38 +1,38 @@
-//! Ranges and maps of user and group ids.
+//! Ranges and mappings of user and group IDs.
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::keys::{keys, Typed};
 use crate::config::Kind;
 
-/// A number that fits 32 bits.
+/// Schema for an unsigned 32-bit ID.
 pub const ID: Kind = Kind::Integer {
     min: 0,
     max: u32::MAX as i64,
 };
 
-/// Numbers from `start` up to, not including, `end`.
+/// A half-open range of user IDs, group IDs or ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRange {
-    /// First.
+    /// Inclusive lower bound.
     pub start: u32,
-    /// One past the last.
+    /// Exclusive upper bound.
     pub end: u32,
 }
 
-/// Written `N` or `N-M`.
+/// In YAML, a range is written as `N` or `N-M`, with `M` inclusive.
 impl Typed for IdRange {
     const KIND: Kind = Kind::IdRange;
 }
 
 impl IdRange {
-    /// Whether a number lies in it.
+    /// Returns `true` if `id` is in the range.
     pub fn contains(&self, id: u32) -> bool {
         (self.start..self.end).contains(&id)
     }
 }
 
-/// Whether a number lies in one of the ranges.
+/// Returns `true` if any of `ranges` contains `id`.
 pub fn is_within(ranges: &[IdRange], id: u32) -> bool {
     ranges.iter().any(|range| range.contains(id))
 }
@@ -51,7 +51,7 @@ keys! {
 }
 
 impl IdMap {
-    /// The id on the host of an id inside, if it is part of this run.
+    /// Maps a container ID to its host ID. Returns `None` if `id` is outside this mapping.
     pub fn to_outside(self, id: u32) -> Option<u32> {
         let offset = id.checked_sub(self.inside)?;
         (offset < self.count)
@@ -59,7 +59,7 @@ impl IdMap {
             .flatten()
     }
 
-    /// The last id on the host; `None` for an empty run or one beyond 32 bits.
+    /// Returns the highest mapped host ID, or `None` if the mapping is empty or overflows 32 bits.
     pub fn last_outside(&self) -> Option<u32> {
         self.outside.checked_add(self.count.checked_sub(1)?)
     }

@@ -1,4 +1,4 @@
-//! Ceilings of disk access, by path.
+//! Schema of disk I/O limits.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,5 +21,5 @@ keys! {
     }
 }
 
-/// By path: of the host in a sandbox file, of a mount point in a container file.
+/// Disk I/O limits by path. Keys are host paths in a sandbox file and mount points in a container file.
 pub type IoCeilings = BTreeMap<PathBuf, IoRates>;

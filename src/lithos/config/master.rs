@@ -1,4 +1,4 @@
-//! `master.yaml`: what holds for the whole machine.
+//! Schema of `master.yaml`, which holds the host-wide lithos settings.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use crate::config::keys::keys;
 use crate::config::schema::ABSOLUTE;
 use crate::config::{Default, Key, Kind, Structure};
 
-/// Where the file is when no option says otherwise.
+/// Default path of the master file.
 pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";
 
-/// A number of containers.
+/// Schema for a number of containers.
 const COUNT: Kind = Kind::Integer { min: 0, max: 100_000 };
 
 keys! {
@@ -70,44 +70,44 @@ impl Level for Master {
 }
 
 impl Master {
-    /// Where state directories are: `…/SB/PROC.N`.
+    /// Returns the parent of the per-container state directories, which are named `SANDBOX/PROCESS.NUMBER`.
     pub fn state_dir(&self) -> PathBuf {
         self.runtime_dir.join(&self.state_dir)
     }
 
-    /// Where roots are assembled.
+    /// Returns the directory in which container root file systems are assembled.
     pub fn mount_dir(&self) -> PathBuf {
         self.runtime_dir.join(&self.mount_dir)
     }
 
-    /// Directories that are made where they are missing, one level each, in this order.
+    /// Returns the runtime directories in creation order. Each is created if it is missing, but not
+    /// recursively.
     pub fn directories(&self) -> [PathBuf; 3] {
         [self.runtime_dir.clone(), self.state_dir(), self.mount_dir()]
     }
 
-    /// The same for logs, without which everything goes on.
+    /// Returns the log directories in creation order. Failing to create one of them is not fatal.
     pub fn log_directories(&self) -> impl Iterator<Item = &PathBuf> {
         let first = [&self.default_log_dir].into_iter().chain(&self.config_log_dir);
         first.chain([&self.stdio_log_dir])
     }
 
-    /// Log of the tree.
+    /// Returns the path of the `lithos_tree` log file.
     pub fn log_file(&self) -> PathBuf {
         self.default_log_dir.join(&self.log_file)
     }
 
-    /// Directory of sandbox files of the master file at `master`.
+    /// Returns the directory of sandbox files, resolved relative to the master file at `master`.
     pub fn sandboxes_dir(&self, master: &Path) -> PathBuf {
         beside(master).join(&self.sandboxes_dir)
     }
 
-    /// Directory of processes files of the master file at `master`.
+    /// Returns the directory of processes files, resolved relative to the master file at `master`.
     pub fn processes_dir(&self, master: &Path) -> PathBuf {
         beside(master).join(&self.processes_dir)
     }
 }
 
-/// The directory that holds a file.
 fn beside(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("/"))
 }

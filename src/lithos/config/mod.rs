@@ -1,8 +1,10 @@
-//! The four levels of configuration: master, sandbox, processes, container. Their keys, and reading.
+//! Schemas and parsers for the four kinds of lithos configuration file.
 //!
-//! Operators write [`Master`] and [`Sandbox`] on the host, an orchestrator writes [`Processes`] there,
-//! developers write [`Container`] into the image. What is here knows one file at a time; rules between files
-//! are in `policy`.
+//! Operators write the master file (`MasterConfig`) and the sandbox files (`SandboxConfig`) on the host. An
+//! orchestrator writes the processes files (`ProcessesConfig`). Developers put container files
+//! (`LithosContainerConfig`) into the image.
+//!
+//! This module validates one file at a time. Rules that span several files are in `policy`.
 
 pub mod container;
 pub mod ids;
@@ -32,20 +34,20 @@ pub use network::BridgedNetwork;
 pub use processes::{ProcessEntry, ProcessKind, Processes};
 pub use sandbox::Sandbox;
 
-/// Reads one of the files from the host, a regular one: what has no end, or no beginning, is not waited for.
-/// An empty file is an empty mapping.
+/// Reads and validates a configuration file on the host. An empty file is an empty mapping.
 ///
-/// Errors: all problems of the file, each with its place.
+/// The file must be a regular file, so that reading cannot block on a FIFO or device. The error lists every
+/// problem in the file with its location.
 pub fn read<T: Level>(path: &Path) -> Result<T, Problems> {
     read_marked(path).map(|(file, _)| file)
 }
 
-/// The same with a number that tells what the file says about a container from what another says; see
-/// [`Document::mark`].
+/// Like [`read`], but also returns a fingerprint of the settings that affect a container, for change
+/// detection.
 pub fn read_marked<T: Level>(path: &Path) -> Result<(T, u64), Problems> {
     match read_limited(path) {
         Ok(bytes) => parse_marked(&path.display().to_string(), &bytes),
-        // The loader words the error as it does for every file.
+        // Let the document loader report the failure, so that the message matches those for other files.
         Err(e) => {
             let document = Document::read(path);
             let mark = document.mark(T::APART);
@@ -60,31 +62,31 @@ pub fn read_marked<T: Level>(path: &Path) -> Result<(T, u64), Problems> {
     }
 }
 
-/// The same for bytes that were read elsewhere, as a container file from its image; `name` stands for the
-/// file in messages. Nothing is included from other files.
+/// Parses a configuration file from `bytes`, such as a container file read from an image. `name` identifies
+/// the file in error messages. Includes of other files are not supported.
 pub fn parse<T: Level>(name: &str, bytes: &[u8]) -> Result<T, Problems> {
     parse_marked(name, bytes).map(|(file, _)| file)
 }
 
-/// The same with the number of [`read_marked`].
+/// Like [`parse`], but also returns the same fingerprint as `read_with_fingerprint`.
 pub fn parse_marked<T: Level>(name: &str, bytes: &[u8]) -> Result<(T, u64), Problems> {
     let document = Document::parse_bytes(name, bytes);
     let mark = document.mark(T::APART);
     Ok((document.decode(&T::KIND)?, mark))
 }
 
-/// Bytes or pieces.
+/// Schema for a non-negative size in bytes or a count.
 const SIZE: Kind = Kind::Integer {
     min: 0,
     max: i64::MAX,
 };
-/// The same for a limit that makes sense only above nothing.
+/// Schema for a resource limit, which must be at least 1.
 const CEILING: Kind = Kind::Integer {
     min: 1,
     max: i64::MAX,
 };
 
-/// The keys of a file, of which the one called `name` has another name, too, that older manuals give it.
+/// Returns a copy of `keys` in which the key `name` also accepts `alias`, a spelling from older manuals.
 const fn with_other_name<const N: usize>(keys: &'static [Key], name: &str, other: &'static str) -> [Key; N] {
     let mut all = [keys[0]; N];
     let mut at = 0;
@@ -97,13 +99,13 @@ const fn with_other_name<const N: usize>(keys: &'static [Key], name: &str, other
     all
 }
 
-/// A kind of file.
+/// A kind of lithos configuration file.
 pub trait Level: DeserializeOwned {
-    /// Its table of keys.
+    /// The schema of the file.
     const KIND: Kind;
-    /// What to do when there is none, behind the error.
+    /// Hint appended to the error message if the file does not exist.
     const IF_MISSING: &'static str = "";
-    /// Keys that decide nothing about a container that starts: for the tree, for other tools, and what is
-    /// only permitted.
+    /// Top-level keys that are excluded from the fingerprint because they do not affect how a container is
+    /// set up. They configure `lithos_tree` or other tools, or only grant permissions.
     const APART: &'static [&'static str] = &[];
 }

@@ -1,4 +1,4 @@
-//! The network part of a sandbox.
+//! Schema of a sandbox's network settings.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -23,12 +23,12 @@ keys! {
     }
 }
 
-/// An address and the length of its network's prefix.
+/// An IP subnet in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IpNetwork {
-    /// Any address in it.
+    /// Any address in the subnet.
     pub ip: IpAddr,
-    /// Bits that all addresses share.
+    /// Prefix length in bits.
     pub prefix: u8,
 }
 
@@ -41,7 +41,7 @@ impl Typed for IpNetwork {
 }
 
 impl IpNetwork {
-    /// Reads `IP/PREFIX` or `IP`.
+    /// Parses `IP/PREFIX`, or a bare `IP` as a single-address network.
     pub fn parse(text: &str) -> Option<IpNetwork> {
         let (ip, prefix) = match text.split_once('/') {
             Some((ip, prefix)) => (ip.parse().ok()?, prefix.parse().ok()?),
@@ -53,13 +53,13 @@ impl IpNetwork {
         (prefix <= bits(ip)).then_some(IpNetwork { ip, prefix })
     }
 
-    /// Whether an address lies in it.
+    /// Returns `true` if `ip` is in the subnet.
     pub fn contains(&self, ip: IpAddr) -> bool {
         bits(ip) == bits(self.ip) && head(ip, self.prefix) == head(self.ip, self.prefix)
     }
 
-    /// Whether an address is none of a machine: the first one is that of the network, of IPv4 the last one is
-    /// for broadcasts. Networks of two addresses or one have neither (RFC 3021, RFC 6164).
+    /// Returns `true` if `ip` cannot be assigned because it is the network address or the IPv4 broadcast
+    /// address. Subnets with one or two addresses reserve neither (RFC 3021, RFC 6164).
     pub fn reserves(&self, ip: IpAddr) -> bool {
         let own = u32::from(bits(ip).saturating_sub(self.prefix));
         let last = u128::MAX.checked_shr(128 - own).unwrap_or(0);
@@ -68,7 +68,7 @@ impl IpNetwork {
     }
 }
 
-/// Bits of an address.
+/// Returns the length of `ip` in bits.
 fn bits(ip: IpAddr) -> u8 {
     match ip {
         IpAddr::V4(_) => 32,
@@ -76,7 +76,7 @@ fn bits(ip: IpAddr) -> u8 {
     }
 }
 
-/// The first bits of an address.
+/// Returns the leading `prefix` bits of `ip`, shifted to the low end.
 fn head(ip: IpAddr, prefix: u8) -> u128 {
     let number = match ip {
         IpAddr::V4(ip) => u128::from(u32::from(ip)),

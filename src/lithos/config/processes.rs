@@ -1,4 +1,5 @@
-//! `processes/SB.yaml`: which images run, how many times, with what values.
+//! Schema of `processes/SANDBOX.yaml`, which selects the images to run, their instance counts and their
+//! template variables.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,7 +8,7 @@ use super::Level;
 use crate::config::keys::{keys, Typed};
 use crate::config::Kind;
 
-/// A number of instances.
+/// Schema for a number of instances.
 const COUNT: Kind = Kind::Integer { min: 0, max: 100_000 };
 
 keys! {
@@ -42,7 +43,7 @@ keys! {
     }
 }
 
-/// The checked file: entries by name.
+/// A parsed processes file: process entries by name.
 pub type Processes = BTreeMap<String, ProcessEntry>;
 
 impl Level for Processes {

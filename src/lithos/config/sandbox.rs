@@ -1,4 +1,5 @@
-//! `sandboxes/SB.yaml`: what the containers of one application may use of the host.
+//! Schema of `sandboxes/SANDBOX.yaml`, which defines the host resources that an application's containers may
+//! use.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,10 +14,10 @@ use crate::config::schema::{KeyRule, ABSOLUTE};
 use crate::config::{Default, Kind, PathRule};
 
 const LEVELS: Kind = Kind::Integer { min: 1, max: 16 };
-/// Virtual path to path of the host.
+/// Schema for a map from volume paths, as named in container files, to host paths.
 const VIRTUAL: Kind = Kind::Map(KeyRule::Path(PathRule::Absolute), &ABSOLUTE);
 const ABSOLUTES: Kind = Kind::List(&ABSOLUTE);
-/// At least a second.
+/// Schema for the age at which a log is rotated. The minimum is one second.
 const AGE: Kind = Kind::Duration {
     min: 1000,
     max: i64::MAX,
@@ -107,13 +108,13 @@ keys! {
     }
 }
 
-/// How the system calls of a container are filtered.
+/// The system call filter that applies to a sandbox's containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Seccomp {
-    /// By the built-in list.
+    /// The built-in allowlist.
     Default,
-    /// Not at all.
+    /// No filtering.
     Off,
 }
 
@@ -122,13 +123,13 @@ impl Typed for Seccomp {
     const MISSING: Default = Default::Tag("default");
 }
 
-/// Which output shares a file.
+/// The set of processes that share one output log file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputLog {
-    /// All processes of the sandbox.
+    /// One file for all processes of the sandbox.
     Sandbox,
-    /// All instances of a process entry.
+    /// One file per process entry, shared by its instances.
     Process,
 }
 
@@ -137,15 +138,15 @@ impl Typed for OutputLog {
     const MISSING: Default = Default::Tag("sandbox");
 }
 
-/// Form of the lines of an output log.
+/// The line format of a container's output log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputFormat {
-    /// As the process writes them, without a detour.
+    /// Unmodified output. The process writes directly to the log file.
     Plain,
-    /// With time and name in front.
+    /// Each line is prefixed with a timestamp and the container name.
     Prefix,
-    /// A JSON object each.
+    /// Each line is a JSON object.
     Json,
 }
 
@@ -154,7 +155,7 @@ impl Typed for OutputFormat {
     const MISSING: Default = Default::Tag("plain");
 }
 
-/// Name of the output log of a process entry, in the directory of output logs.
+/// Returns the file name of a process entry's output log within `stdio-log-dir`.
 pub fn output_log_name(how: OutputLog, sandbox: &str, process: &str) -> String {
     match how {
         OutputLog::Sandbox => format!("{sandbox}.log"),
@@ -181,7 +182,7 @@ impl Level for Sandbox {
 }
 
 impl Sandbox {
-    /// The processes file of the sandbox `name`.
+    /// Returns the path of the processes file for the sandbox `name`.
     pub fn processes_file(&self, name: &str, master: &Master, master_path: &Path) -> PathBuf {
         let dir = master.processes_dir(master_path);
         match &self.config_file {
@@ -190,7 +191,7 @@ impl Sandbox {
         }
     }
 
-    /// Log of the knots of the sandbox `name`.
+    /// Returns the path of the `lithos_knot` log file for the sandbox `name`.
     pub fn log_file(&self, name: &str, master: &Master) -> PathBuf {
         match &self.log_file {
             Some(file) => master.default_log_dir.join(file),
@@ -198,7 +199,7 @@ impl Sandbox {
         }
     }
 
-    /// Namespaces of secrets, always at least one.
+    /// Returns the allowed secret namespaces, or only the empty namespace if none are configured.
     pub fn namespaces(&self) -> Vec<&str> {
         match self.secrets_namespaces.as_slice() {
             [] => vec![""],

@@ -1,21 +1,20 @@
-//! Which sandboxes there are: the files of the sandboxes directory, by the rules for names of the
-//! configuration.
+//! Discovers sandboxes by listing the `.yaml` files in the sandboxes directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A sandbox by its file.
+/// The name and path of a sandbox configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SandboxFile {
-    /// Name of the sandbox: that of the file without `.yaml`.
+    /// The sandbox name, which is the file name without `.yaml`.
     pub name: String,
-    /// The file.
     pub path: PathBuf,
 }
 
-/// All sandboxes of a directory, by name. Names that are not UTF-8 are left out: nothing could be called so.
+/// Returns the sandboxes in `dir`, sorted by name. File names that are not UTF-8 are skipped, because they
+/// cannot be sandbox names.
 ///
-/// Errors: the directory cannot be read.
+/// Fails if the directory cannot be read.
 pub fn list(dir: &Path) -> io::Result<Vec<SandboxFile>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -32,7 +31,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<SandboxFile>> {
     Ok(found)
 }
 
-/// Files that look like sandboxes, and are none.
+/// Returns the files in `dir` that are ignored because their extension is `.yml` instead of `.yaml`.
 pub fn misnamed(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -40,7 +39,7 @@ pub fn misnamed(dir: &Path) -> Vec<PathBuf> {
     meant.map(|name| dir.join(name)).collect()
 }
 
-/// Names that people and editors use for what is not meant: `.x`, `x~`, `x.bak`, `#x#`.
+/// Returns `true` for hidden files and editor backups: `.x`, `x~`, `x.bak` and `#x#`.
 pub fn is_hidden_or_backup(name: &str) -> bool {
     name.starts_with('.')
         || name.ends_with('~')

@@ -1,4 +1,4 @@
-//! The scenarios of the dialect and of each level.
+//! Tests of the YAML syntax and of each kind of lithos configuration file.
 
 use super::network::IpNetwork;
 use super::*;
@@ -110,7 +110,7 @@ fn scalars_are_texts_in_lists() {
     assert_eq!(c.arguments, ["60", "true"]);
     let c = with_program("arguments: [-c, $x, -, --]").unwrap();
     assert_eq!(c.arguments, ["-c", "$x", "-", "--"]);
-    // With something behind the bracket, where the parser decides.
+    // Trailing characters after a closing bracket are a syntax error.
     for text in ["{-}x", "{--}x", "[-]x", "[--]x", "[-,]x", "{--, a}x"] {
         assert!(with_program(&format!("metadata: {text}")).is_err(), "{text}");
         assert!(with_program(text).is_err(), "{text}");
@@ -211,7 +211,7 @@ fn networks_of_any_length() {
     assert_eq!(IpNetwork::parse("10.0.0.0/x"), None);
 }
 
-/// The manual: every example is read, and every key is in one.
+/// Checks that every example in the reference manual parses, and that every key appears in an example.
 mod manual {
     use super::*;
     use crate::config::schema::Structure;
@@ -220,14 +220,14 @@ mod manual {
 
     const PAGE: &str = include_str!("../../../docs/reference/lithos-files.md");
 
-    /// The blocks of YAML of a level.
+    /// Returns the manual's YAML examples for the file kind `level`.
     fn examples(level: &str) -> Vec<&'static str> {
         let fence = format!("<!-- test: {level} -->\n```yaml\n");
         let after = PAGE.split(fence.as_str()).skip(1);
         after.map(|rest| rest.split("```").next().unwrap()).collect()
     }
 
-    /// What keys and tags a kind of value knows, as they are written in examples.
+    /// Collects the keys and tags of the schema `kind`, spelled as in the examples.
     fn words(kind: &Kind, found: &mut BTreeSet<String>) {
         match kind {
             Kind::Map(_, inner) | Kind::List(inner) | Kind::FilledList(inner) | Kind::Nullable(inner) => {
@@ -300,7 +300,7 @@ fn spellings_of_older_manuals() {
     assert_eq!(sandbox.log_file.as_deref(), Some(Path::new("nil")), "a text");
 }
 
-/// Damaged files of all levels.
+/// Property tests with corrupt input for every kind of configuration file.
 mod damaged {
     use super::*;
     use proptest::prelude::*;

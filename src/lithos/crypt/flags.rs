@@ -1,8 +1,8 @@
-//! The command line of `lithos_crypt`.
+//! Command-line options of `lithos_crypt`.
 
 use crate::cli::{Arity, Command, Flag, Manual, Offer, Positional, Tool};
 
-/// What an option means.
+/// A command-line option of `lithos_crypt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--key-file`
@@ -51,7 +51,7 @@ const IMAGE: Positional = Positional {
     offer: Offer::Files,
 };
 
-/// The tool.
+/// Command-line definition and manual page of `lithos_crypt`.
 pub const TOOL: Tool<Opt> = Tool {
     commands: &[
         Command {

@@ -1,5 +1,5 @@
-//! `lithos_crypt`: makes secrets for containers, and opens and checks them on an operator's machine; signs
-//! images. Needs no privilege and reads no configuration.
+//! Implements `lithos_crypt`, which encrypts, decrypts and checks container secrets, and signs images. It
+//! needs no privileges and reads no configuration.
 
 pub(super) mod flags;
 
@@ -18,7 +18,7 @@ use crate::secrets::{self, openssh, Opened, PrivateKey, PublicKey, Reason, Seale
 use crate::sys::fs::{replace, split};
 use crate::sys::path::Root;
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_crypt` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
         let command = parsed.positionals.first().map(String::as_str);
@@ -55,7 +55,7 @@ fn encrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
     write(&(secret + "\n"))
 }
 
-/// With the first key of the file.
+/// Signs the image with the first key in the key file.
 fn sign(parsed: &Parsed<Opt>) -> Result<i32, String> {
     let keys = private_keys(parsed)?;
     let (image, dir, name) = image(parsed)?;
@@ -90,7 +90,7 @@ fn verify(parsed: &Parsed<Opt>) -> Result<i32, String> {
     }
 }
 
-/// The image, the directory it is in, and its name there.
+/// Opens the image named on the command line. Returns the image, its parent directory and its file name.
 fn image(parsed: &Parsed<Opt>) -> Result<(Content, Root, String), String> {
     let path = parsed.positionals.get(1).map(String::as_str).unwrap_or_default();
     let fail = |e: io::Error| format!("cannot open image {path:?}: {e}");
@@ -115,7 +115,7 @@ fn decrypt(parsed: &Parsed<Opt>) -> Result<i32, String> {
     write(&opened.secret)
 }
 
-/// Opens with the key that fits, whatever the namespace.
+/// Decrypts `value` with the matching key from `keys`, regardless of its namespace.
 fn first(keys: &[secrets::PrivateKey], value: &str) -> Result<Opened, Reason> {
     let sealed = Sealed::parse(value)?;
     let fitting = keys.iter().find(|key| sealed.is_for(key.public()));
@@ -150,8 +150,8 @@ fn public_key(parsed: &Parsed<Opt>) -> Result<PublicKey, String> {
     openssh::public(&text).map_err(|e| format!("cannot use key file {path:?}: {e}"))
 }
 
-/// `--data`, else standard input without its last line end: words of a command line are visible to every
-/// user.
+/// Returns the value of `--data`, or else standard input without its trailing newline. Standard input is
+/// safer, because command-line arguments are visible to all users.
 fn data(parsed: &Parsed<Opt>) -> Result<Zeroizing<String>, String> {
     if let Some(data) = parsed.last(Opt::Data) {
         return Ok(Zeroizing::new(data.to_string()));
@@ -165,8 +165,10 @@ fn data(parsed: &Parsed<Opt>) -> Result<Zeroizing<String>, String> {
     Ok(text)
 }
 
-/// Unlike messages, a secret that could not be written is an error whatever the reason.
-/// A secret has to stay what it is; but others may have made it, too.
+/// Writes a secret to stdout. Unlike for ordinary messages, every write failure is an error.
+///
+/// Files and pipes receive the exact bytes. On a terminal, control characters are escaped, because the secret
+/// may come from someone else.
 fn write(text: &str) -> Result<i32, String> {
     let printed = print_exactly(text.as_bytes());
     printed

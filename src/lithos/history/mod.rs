@@ -1,8 +1,10 @@
-//! The history of processes files: what the tree was told to run, and since when. One line for each sandbox
-//! at every start of the tree, `RFC3339 JSON`, in `CONFIG_LOG_DIR/SB.log`; older lines move to `SB.log.1` …
-//! `SB.log.100`.
+//! The deployment history, which records the contents of each sandbox's processes file over time.
 //!
-//! The tree writes, `lithos_clean` reads. Nothing here decides what is kept, see `lithos::clean`.
+//! At every start, `lithos_tree` appends one line per sandbox to `CONFIG_LOG_DIR/SANDBOX.log`. A line holds
+//! an RFC 3339 timestamp, a space and a JSON object. Full files are rotated to `SANDBOX.log.1` through
+//! `SANDBOX.log.100`.
+//!
+//! `lithos_clean` reads the history. The retention rules are in `lithos::clean`.
 
 mod read;
 mod write;
@@ -19,30 +21,31 @@ pub use read::Record;
 pub use read::{read, Found, History};
 pub use write::append;
 
-/// A file larger than this is moved aside before the next line, bytes.
+/// A history file larger than this is rotated before the next line is appended.
 pub const LARGEST: u64 = 10 << 20;
-/// Files that were moved aside and are kept.
+/// Number of rotated history files to keep.
 pub const KEPT: u32 = 100;
 
-/// An entry of a processes file, commands too, in the order of its keys in a line.
+/// A daemon or command from a processes file, as recorded in the deployment history. The field order
+/// determines the JSON key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Number of containers.
+    /// Number of instances to run.
     pub instances: u32,
-    /// Directory below `image-dir`.
+    /// Image name, relative to `image-dir`.
     pub image: String,
     /// Path of the container file in the image.
     pub config: String,
-    /// Values of variables; left out when empty.
+    /// Values of template variables. Omitted when empty.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
-    /// Namespaces of secrets; left out when empty.
+    /// Additional secret namespaces. Omitted when empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_secrets_namespaces: Vec<String>,
-    /// Addresses of instances; left out when empty.
+    /// IP addresses of the instances. Omitted when empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ip_addresses: Vec<String>,
-    /// Supervised or not.
+    /// Whether the entry is a daemon or a one-off command.
     pub kind: ProcessKind,
 }
 
@@ -60,21 +63,22 @@ impl Entry {
     }
 }
 
-/// All entries by name.
+/// The process entries of one history line, by name.
 pub type Configuration = BTreeMap<String, Entry>;
 
-/// The line for a processes file, with its line end.
+/// Formats `processes` as a history line, including the trailing newline.
 pub fn line(now: Date, processes: &Processes) -> String {
     let entries: Configuration = processes
         .iter()
         .map(|(n, e)| (n.clone(), Entry::new(e)))
         .collect();
-    // Strings, numbers and maps by strings always have a JSON form.
+    // Serializing strings, numbers and maps with string keys cannot fail.
     let json = serde_json::to_string(&entries).unwrap_or_default();
     format!("{now} {json}\n")
 }
 
-/// Moment and entries of a line without its line end; none when it is damaged.
+/// Parses a history line, without its newline, into a timestamp and process entries. Returns `None` if the
+/// line is corrupt.
 pub fn parse(line: &str) -> Option<(Date, Configuration)> {
     let (date, json) = line.split_once(' ')?;
     Some((Date::parse(date)?, serde_json::from_str(json).ok()?))

@@ -1,4 +1,4 @@
-//! Reading all of the history of a sandbox, oldest line first.
+//! Reads a sandbox's complete deployment history, oldest line first.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -7,40 +7,40 @@ use std::path::Path;
 
 use super::{parse, Configuration, KEPT};
 
-/// Longer lines are damaged, bytes: no processes file is that large.
+/// Lines are truncated at this length and then count as corrupt. No processes file is this large.
 const LONGEST: usize = 16 << 20;
 
-/// What a line says.
+/// The parsed content of a line in the deployment history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// A configuration that differs from the one before it: these images. It began then, seconds since the
-    /// epoch.
+    /// A configuration that differs from the previous one. Holds its start time in seconds since the Unix
+    /// epoch, and its images.
     Version(i64, BTreeSet<String>),
-    /// A damaged line; its number, from 1.
+    /// A corrupt line, with its 1-based line number.
     Damaged(usize),
 }
 
-/// A line that says something new.
+/// A line of the deployment history that is either a new version or corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The file: 0 is `SB.log`, n is `SB.log.n`.
+    /// Rotation number of the file: 0 is `SANDBOX.log` and `n` is `SANDBOX.log.n`.
     pub file: u32,
-    /// What it says.
     pub found: Found,
 }
 
-/// All lines that say something new, oldest first.
+/// The deployment history of a sandbox, without lines that repeat the previous configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
-    /// The lines.
+    /// The records, oldest first.
     pub records: Vec<Record>,
-    /// The files that exist, newest (0) first.
+    /// Rotation numbers of the existing history files, newest (0) first.
     pub files: Vec<u32>,
 }
 
-/// Reads the history of a sandbox from `dir`. No file at all: [`History::files`] is empty.
+/// Reads the deployment history of `sandbox` from `dir`. If there are no history files, the result's `files`
+/// is empty.
 ///
-/// Errors: a file cannot be read; its name is part of the message.
+/// Fails if a file cannot be read. The error message includes the file name.
 pub fn read(dir: &Path, sandbox: &str) -> io::Result<History> {
     let mut history = History::default();
     let mut last = None;
@@ -80,7 +80,8 @@ fn read_file(
     Ok(())
 }
 
-/// False at the end. Of a line that is too long only the beginning is kept, which no parser accepts.
+/// Reads the next line into `line` and returns `false` at EOF. An overlong line is truncated, so it fails to
+/// parse.
 fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
     line.clear();
     let mut any = false;

@@ -1,4 +1,4 @@
-//! Appending a line, and moving full files aside first.
+//! Appends lines to the deployment history and rotates full files.
 
 use std::ffi::OsString;
 use std::fs::{File, Permissions};
@@ -12,19 +12,22 @@ use nix::fcntl::OFlag;
 use super::{KEPT, LARGEST};
 use crate::sys::{at, path::Root};
 
-/// Rights of users who are neither root nor in the group of a file. A variable can be a password.
+/// Permission bits for other users. History files must not have them, because a template variable may be a
+/// password.
 const OTHERS: u32 = 0o007;
 
-/// Appends a line (with its line end) to the history of a sandbox in `dir`, in one write. A file of more than
-/// [`LARGEST`] bytes becomes `.1` before, `.1` becomes `.2`, and so on; the hundredth is given up.
+/// Appends `line`, which includes its newline, to the history of `sandbox` in `dir` with a single write.
 ///
-/// Errors: of the file system. A full disk may leave part of a line, which the next call closes.
+/// A file larger than `MAX_FILE_BYTES` is rotated first: it becomes `.1`, `.1` becomes `.2`, and so on. The
+/// previous `.100` is discarded.
+///
+/// A full disk may leave a partial line. The next call terminates that line with a newline.
 pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
     let dir = Root::open(dir)?.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
     let name = name(sandbox, 0);
     let mut file = open(&dir, &name)?;
     if file.metadata()?.mode() & OTHERS != 0 {
-        // Not every file system has modes.
+        // Some file systems do not support permission bits.
         let _ = close_to_others(&dir, sandbox);
     }
     if file.metadata()?.len() > LARGEST {
@@ -37,7 +40,7 @@ pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
     }
 }
 
-/// Files of older versions, which all users could read.
+/// Removes other users' permissions from the history files. Older releases created them world-readable.
 fn close_to_others(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
     for n in 0..=KEPT {
         let Ok(old) = at::open(
@@ -55,7 +58,7 @@ fn close_to_others(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Number 0 is the one that is written to.
+/// Returns the name of the history file with rotation number `number`. Number 0 is the current file.
 fn name(sandbox: &str, number: u32) -> OsString {
     match number {
         0 => format!("{sandbox}.log").into(),

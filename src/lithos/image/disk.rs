@@ -1,5 +1,7 @@
-//! Images that are one file with a file system in it. What they are is decided by their first bytes, before
-//! the kernel sees them; it mounts only file systems that are never written to.
+//! Detects and mounts images that are stored as a single file system image.
+//!
+//! The type is determined from the magic number before the kernel sees the file. Only read-only file system
+//! types are mounted.
 
 use std::fs::File;
 use std::io;
@@ -9,13 +11,14 @@ use std::os::unix::fs::FileExt;
 use crate::sys::loop_device::LoopDevice;
 use crate::sys::mount::{self, Flags};
 
-/// Name for the kernel, offset and value of what tells it from others (`<linux/magic.h>`, little-endian).
+/// Supported file systems: kernel name, magic number offset, and magic number (`<linux/magic.h>`,
+/// little-endian).
 const KINDS: [(&str, u64, [u8; 4]); 2] = [
     ("squashfs", 0, *b"hsqs"),
     ("erofs", 1024, [0xe2, 0xe1, 0xf5, 0xe0]),
 ];
 
-/// The file system in the file; `None`: none that an image may be.
+/// Returns the type of the file system in `file`, or `None` if it is not a supported image type.
 pub fn kind(file: &File) -> Option<&'static str> {
     let is = |(_, offset, magic): &&(&str, u64, [u8; 4])| {
         let mut found = [0; 4];
@@ -24,10 +27,10 @@ pub fn kind(file: &File) -> Option<&'static str> {
     KINDS.iter().find(is).map(|(name, ..)| *name)
 }
 
-/// Mounts it read-only, `nosuid,nodev`, attached nowhere: it goes with the last descriptor, or with the
-/// namespace that it is attached in.
+/// Mounts `file` as a detached, read-only, `nosuid,nodev` mount. The mount is released when its last
+/// descriptor is closed, or with the namespace that it gets attached to.
 ///
-/// Errors: one line without the path.
+/// An error is a single line that does not include the path.
 pub fn mount(file: &File) -> Result<OwnedFd, String> {
     let kind = kind(file).ok_or("is neither a directory nor a squashfs or erofs file")?;
     let fail = |e: io::Error| match e.kind() {

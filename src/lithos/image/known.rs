@@ -1,9 +1,10 @@
-//! Digests of images that were read already, so that a start does not read them again:
-//! `RUNTIME/images/DEVICE-INODE`, for root only, gone with the next boot. One line: when the image's own
-//! inode changed last, the digest, the path.
+//! Caches image digests, so that starting a container does not read the whole image again.
 //!
-//! Any write to a file changes that time. For a directory only what happens to its own entries, owner and
-//! mode does: an edit further below stays unnoticed until the image is read again.
+//! Each entry is a file `RUNTIME_DIR/images/DEVICE-INODE` that only root can access and that does not survive
+//! a reboot. It holds one line: the ctime of the image's inode, the digest, and the image's path.
+//!
+//! Any write to an image file changes its ctime. A directory's ctime reflects only its direct entries, owner
+//! and mode, so deeper changes go unnoticed until the image is hashed again.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, Write};
@@ -14,8 +15,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Content;
 use crate::sys::fs::{lock_waiting, Lock, Stat, Time};
 
-/// The clock of file systems stands still for so long, at most: what was changed just now could change once
-/// more at the same time.
+/// Upper bound on the granularity of file timestamps. Two changes within this interval can have the same
+/// ctime.
 const TICK: Duration = Duration::from_millis(20);
 
 fn directory(runtime: &Path) -> PathBuf {
@@ -30,7 +31,7 @@ fn time(time: Time) -> String {
     format!("{}.{:09}", time.sec, time.nsec)
 }
 
-/// The digest in the text, if it was true of this state of the image.
+/// Returns the digest from the cache entry `text` if its ctime matches `stat`.
 fn recall(text: &str, stat: &Stat) -> Option<String> {
     let mut words = text.strip_suffix('\n')?.splitn(3, ' ');
     let is_same = words.next()? == time(stat.ctime);
@@ -38,21 +39,22 @@ fn recall(text: &str, stat: &Stat) -> Option<String> {
     (is_same && words.next().is_some()).then_some(digest)
 }
 
-/// What is known of an image without reading it.
+/// Returns the cached digest of `image`, if there is a current one.
 pub fn remembered(runtime: &Path, image: &Content) -> Option<String> {
     let stat = image.stat().ok()?;
     let text = fs::read_to_string(directory(runtime).join(name(&stat))).ok()?;
     recall(&text, &stat)
 }
 
-/// The digest of an image; it is read if need be, by one process at a time, and remembered if that is
+/// Returns the digest of `image`. On a cache miss, hashes the image under a lock and caches the result if
 /// possible.
 pub fn digest(runtime: &Path, image: &Content) -> io::Result<String> {
     if let Some(digest) = remembered(runtime, image) {
         return Ok(digest);
     }
     let stat = image.stat()?;
-    // A process that may not write there, as lithos_check of another user, reads the image each time.
+    // A process without write access to the cache, such as an unprivileged `lithos_check`, hashes the image
+    // every time.
     let held = hold(&directory(runtime), &stat).ok();
     if let Some(digest) = held.as_ref().and_then(|_| remembered(runtime, image)) {
         return Ok(digest);
@@ -61,7 +63,7 @@ pub fn digest(runtime: &Path, image: &Content) -> io::Result<String> {
     if SystemTime::now() < UNIX_EPOCH + changed + TICK {
         std::thread::sleep(TICK);
     }
-    // Before the first byte: what is changed from here on is another state.
+    // Take the ctime before hashing, so that any later change invalidates the entry.
     let stat = image.stat()?;
     let digest = image.digest()?;
     if let Some(held) = held {
@@ -80,14 +82,15 @@ fn hold(dir: &Path, stat: &Stat) -> io::Result<Lock> {
     lock_waiting(&dir.join(name(stat)), || {})
 }
 
-/// In place, since it is the lock as well. Half a line is none.
+/// Overwrites a cache entry in place, because the file also serves as the lock. Readers ignore an incomplete
+/// line.
 fn write(mut file: &File, line: &str) -> io::Result<()> {
     file.set_len(0)?;
     file.rewind()?;
     file.write_all(line.as_bytes())
 }
 
-/// Removes what is about images that are gone.
+/// Removes the cache entries of images that no longer exist.
 fn forget_others(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let mut text = String::new();
@@ -124,14 +127,14 @@ mod tests {
         assert_eq!(remembered(&run, &image("a")), None);
         let first = digest(&run, &image("a")).unwrap();
         assert_eq!(remembered(&run, &image("a")), Some(first.clone()));
-        // In a new directory of the old name, as in one whose entries changed, nothing is known.
+        // Changing the directory's entries invalidates the cached digest, as replacing the directory would.
         fs::write(t.0.join("a/g"), "2").unwrap();
         assert_eq!(remembered(&run, &image("a")), None);
         assert_ne!(digest(&run, &image("a")).unwrap(), first);
         fs::remove_dir_all(t.0.join("a")).unwrap();
         digest(&run, &image("b")).unwrap();
         assert_eq!(fs::read_dir(run.join("images")).unwrap().count(), 1);
-        // Without a place to remember it.
+        // Hashing also works if the cache directory cannot be created.
         assert!(digest(&t.0.join("none"), &image("b")).is_ok());
     }
 

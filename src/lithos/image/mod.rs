@@ -1,5 +1,7 @@
-//! Images, which are hostile: every path is resolved beneath the image by descriptor, and no file is assumed
-//! to have an end. Images are opened only as the sandbox permits.
+//! Opens container images, subject to the sandbox's rules, and reads files from them.
+//!
+//! Images are untrusted. Every path is resolved beneath the image's directory descriptor, and every read has
+//! a size limit.
 
 pub mod disk;
 mod known;
@@ -18,20 +20,20 @@ use crate::sys::fs::{identity, Identity, Stat};
 use crate::sys::mount::{self, Flags};
 use crate::sys::path::Root;
 
-/// Largest file that is read, bytes.
+/// Maximum size of a file that is read from an image.
 const LARGEST: u64 = 1 << 20;
 
-/// What the name of an image leads to.
+/// The directory or file on the host that stores an image.
 #[derive(Debug)]
 pub enum Content {
-    /// A directory.
+    /// An image stored as a directory tree.
     Tree(Root),
-    /// A regular file, open for reading, and its path.
+    /// An image stored as a regular file, open for reading, and its path.
     File(File, PathBuf),
 }
 
 impl Content {
-    /// Links cannot lead out of the directory.
+    /// Opens the image `name` in `dir`. Symlinks cannot escape `dir`.
     pub fn find(dir: &Root, name: &str) -> io::Result<Content> {
         match dir.sub(name) {
             Err(e) if e.kind() == io::ErrorKind::NotADirectory => {
@@ -41,7 +43,7 @@ impl Content {
         }
     }
 
-    /// For messages.
+    /// Returns the image's path, for error messages.
     pub fn path(&self) -> &Path {
         match self {
             Content::Tree(root) => root.path(),
@@ -49,7 +51,7 @@ impl Content {
         }
     }
 
-    /// The number of everything in it, see [`seal`].
+    /// Computes the digest of the image's entire contents.
     pub fn digest(&self) -> io::Result<String> {
         match self {
             Content::Tree(root) => seal::of_tree(root),
@@ -71,18 +73,19 @@ impl AsFd for Content {
     }
 }
 
-/// An open image.
+/// An open container image whose files can be read.
 #[derive(Debug)]
 pub struct Image {
-    /// What its name leads to at the moment; `None` = the file system cannot say.
+    /// Identity of the directory or file that the image name resolved to. `None` if the file system cannot
+    /// provide it.
     pub identity: Option<Identity>,
-    /// Its top directory; of a file that of the file system in it, mounted for as long as this is open.
+    /// The image's root directory. The file system in an image file stays mounted while this is open.
     pub root: Root,
     is_file: bool,
 }
 
 impl Image {
-    /// The root as a mount that is attached nowhere, with everything mounted below it.
+    /// Returns the image's root as a detached mount, including all submounts.
     pub fn detach(&self) -> io::Result<OwnedFd> {
         match self.is_file {
             true => self.root.as_fd().try_clone_to_owned(),
@@ -91,10 +94,10 @@ impl Image {
     }
 }
 
-/// Opens an image whose name has been checked against the sandbox; links in it cannot lead out of
-/// `image-dir`, as when it is mounted.
+/// Opens an image whose name has already been validated against the sandbox. As when the image is mounted,
+/// symlinks in its path cannot escape `image-dir`.
 ///
-/// Errors: one line that names the image.
+/// An error is a single line that names the image.
 pub fn open(master: &Master, sandbox: &Sandbox, image: &str, look: Look) -> Result<Image, String> {
     let path = sandbox.image_dir.join(image);
     let fail = |e: &dyn std::fmt::Display| format!("image {}: {e}", path.display());
@@ -124,30 +127,30 @@ pub fn open(master: &Master, sandbox: &Sandbox, image: &str, look: Look) -> Resu
     }
 }
 
-/// Reads and checks a container file.
+/// Reads and validates the container file at `path` in `image`.
 ///
-/// Errors: the file cannot be read, or everything that is wrong in it, with places.
+/// The error is either a read failure or a list of all problems with their locations.
 pub fn read_container(image: &Root, path: &str) -> Result<Container, String> {
     read_container_marked(image, path).map(|(container, _)| container)
 }
 
-/// The same with the number of [`config::read_marked`].
+/// Like [`read_container`], but also returns the file's fingerprint for change detection.
 pub fn read_container_marked(image: &Root, path: &str) -> Result<(Container, u64), String> {
     let (shown, bytes) = read(image, Path::new(path))?;
     config::parse_marked(&shown, &bytes).map_err(|problems| problems.to_string())
 }
 
-/// Reads and checks any file of configuration in the image.
+/// Reads and validates a configuration file of type `T` from `image`.
 pub fn read_config<T: Level>(image: &Root, path: &Path) -> Result<T, String> {
     let (shown, bytes) = read(image, path)?;
     config::parse(&shown, &bytes).map_err(|problems| problems.to_string())
 }
 
-/// The bytes of a regular file of the image, and its path on the host for messages.
+/// Reads a regular file from `image`. Returns its host path, for error messages, and its contents.
 pub fn read(image: &Root, path: &Path) -> Result<(String, Vec<u8>), String> {
     let below = path.strip_prefix("/").unwrap_or(path);
     let shown = image.path().join(below).display().to_string();
-    // What container files rarely are larger than: then one read does.
+    // Most container files fit into this buffer, so a single read is enough.
     let mut bytes = Vec::with_capacity(4096);
     image
         .open_read(path)

@@ -1,5 +1,5 @@
-//! Whose images may run: with `image-keys` in the sandbox only those that the owner of one of these keys has
-//! signed.
+//! Verifies image signatures. If a sandbox sets `image-keys`, only images signed with one of those keys may
+//! run.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -10,21 +10,21 @@ use crate::image::signature::{Signature, LONGEST};
 use crate::secrets::{openssh, PublicKey};
 use crate::sys::path::Root;
 
-/// How much of a signed image is looked at.
+/// The depth to which a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
-    /// That there is a signature by one of the keys. The content only as far as it is known: the caller has
-    /// no time to read it.
+    /// Verifies the signature, but compares the contents only if their digest is cached. For callers that
+    /// cannot wait for the image to be hashed.
     Signature,
-    /// That every byte is what was signed, too.
+    /// Verifies the signature and that the image's contents match the signed digest.
     Everything,
 }
 
-/// The signature of the image `name` of the directory. Errors: one line that names the file.
+/// Reads the signature of the image `name` in `dir`. An error is a single line that names the signature file.
 pub fn signature(dir: &Root, name: &str) -> Result<Signature, String> {
     let file = format!("{name}.sig");
     let mut bytes = Vec::new();
-    // What is longer is none, cut off or not.
+    // A longer file is not a valid signature, whether or not it is truncated here.
     let read = dir
         .open_read(&file)
         .and_then(|found| found.take(LONGEST).read_to_end(&mut bytes));
@@ -37,15 +37,15 @@ pub fn signature(dir: &Root, name: &str) -> Result<Signature, String> {
     Signature::parse(&bytes).map_err(|e| format!("{file} {e}"))
 }
 
-/// The key of a `.pub` file. Errors: without the path.
+/// Reads the public key from a `.pub` file. Error messages do not include the path.
 pub fn key(path: &Path) -> Result<PublicKey, String> {
     let text = read_limited(path).map_err(|e| e.to_string())?;
     openssh::public(&String::from_utf8_lossy(&text)).map_err(|e| e.to_string())
 }
 
-/// Requires that one of `keys` has signed the image `name` of the directory, which is open as `image`.
+/// Verifies that `image`, which was opened as `name` in `dir`, is signed with one of `keys`.
 ///
-/// Errors: one line without the path of the image.
+/// An error is a single line that does not include the image's path.
 pub fn require(
     runtime: &Path,
     keys: &[PathBuf],
@@ -66,12 +66,13 @@ pub fn require(
     }
 }
 
-/// What to say about an image that has another digest than its signature.
+/// Error message for an image whose digest differs from the signed digest.
 pub const ANOTHER: &str =
     "does not match its signature; copy the image again, preserving owners, modes and attributes (rsync -aX \
      --numeric-ids --delete)";
 
-/// One key is enough: another one that cannot be read stops nothing.
+/// Returns the signed digest if any of `keys` made `signature`. Unreadable key files matter only if no key
+/// matches.
 fn signed_by_one_of(keys: &[PathBuf], signature: &Signature) -> Result<String, String> {
     let mut unusable = String::new();
     for path in keys {

@@ -1,5 +1,5 @@
-//! The end of the machine: every process is asked to end, then killed, disks are completed, power is turned
-//! off.
+//! Shuts down the host: sends SIGTERM and then SIGKILL to all processes, flushes the file systems, and powers
+//! off or reboots.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,24 +13,23 @@ use crate::sys::path::Root;
 use crate::sys::poll::{self, Signals};
 use crate::sys::process::{close_from, exit_now, kill_namespace, wait, WaitOptions};
 
-/// Time for processes other than containers, which have ended before.
+/// Grace period between SIGTERM and SIGKILL for the processes that remain after all containers have exited.
 const ASKED: Duration = Duration::from_secs(5);
-/// Time for killed processes to disappear.
+/// Maximum time to wait for processes to exit after SIGKILL.
 const KILLED: Duration = Duration::from_secs(2);
 
-/// How the work of the first process ends.
+/// The final step of a host shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// The machine is turned off.
     PowerOff,
-    /// The machine starts again.
     Restart,
 }
 
 impl End {
-    /// What a signal to the first process of a machine asks for. `reboot`, `poweroff` and `halt` of busybox
-    /// send SIGTERM, SIGUSR2 and SIGUSR1 (its `init/halt.c`), Ctrl-Alt-Delete is SIGINT; with SIGPWR the
-    /// power fails.
+    /// Returns the action that `signal` requests from the host's PID 1.
+    ///
+    /// BusyBox's `reboot`, `poweroff` and `halt` send SIGTERM, SIGUSR2 and SIGUSR1 respectively (see its
+    /// `init/halt.c`). Ctrl-Alt-Delete sends SIGINT. SIGPWR reports a power failure.
     pub fn of_signal(signal: i32) -> Option<End> {
         match signal {
             libc::SIGTERM | libc::SIGINT => Some(End::Restart),
@@ -40,12 +39,14 @@ impl End {
     }
 }
 
-/// Ends everything: called by the first process after its containers have ended. In a container the process
-/// exits with 0; a machine is turned off or started again.
+/// Stops all remaining processes, then powers off or reboots the host. In a container, exits with code 0
+/// instead.
+///
+/// PID 1 calls this after its containers have exited.
 pub fn end(how: End) -> ! {
     end_processes();
     if place() == Place::Machine {
-        // Files open for writing, our logs, would keep their disk from being completed.
+        // Close our log files. A file that is open for writing prevents a read-only remount.
         let _ = close_from(3);
         complete_disks();
         let power = match how {
@@ -62,7 +63,7 @@ pub fn end(how: End) -> ! {
 }
 
 fn end_processes() {
-    // Blocked before the first one ends, so that no end is missed.
+    // Block SIGCHLD before signaling any process, so that no exit is missed.
     let children = Signals::new(&[libc::SIGCHLD]);
     for (signal, time) in [(libc::SIGTERM, ASKED), (libc::SIGKILL, KILLED)] {
         let asked = kill_namespace(signal).and_then(|()| kill_namespace(libc::SIGCONT));
@@ -73,8 +74,8 @@ fn end_processes() {
     }
 }
 
-/// Reaps all processes; they become our children when their parents end. `false`: some are left at the
-/// deadline.
+/// Reaps all processes, including orphans that are reparented to PID 1. Returns `false` if any remain at
+/// `deadline`.
 fn reap_all(children: Option<&Signals>, deadline: Instant) -> bool {
     let options = WaitOptions {
         nohang: true,
@@ -95,7 +96,7 @@ fn reap_all(children: Option<&Signals>, deadline: Instant) -> bool {
     }
 }
 
-/// Writes everything and makes file systems read-only, the last mounted first.
+/// Flushes all writes and remounts the disk file systems read-only, in reverse mount order.
 fn complete_disks() {
     machine::sync();
     let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_else(|e| {
@@ -122,7 +123,8 @@ fn complete_disks() {
     machine::sync();
 }
 
-/// Mount points of file systems that are on a device, from the text of `mountinfo` (`proc_pid_mountinfo(5)`).
+/// Returns the mount points of device-backed file systems, parsed from `mountinfo`. See
+/// proc_pid_mountinfo(5).
 fn on_disks(mountinfo: &[u8]) -> Vec<PathBuf> {
     let point = |line: &[u8]| {
         let end = line.windows(3).position(|part| part == b" - ")?;
@@ -153,7 +155,7 @@ mod tests {
         }
     }
 
-    /// In a namespace of its own, where it can hit no other process.
+    /// Runs in a separate PID namespace, so that the signals cannot reach unrelated processes.
     #[test]
     fn the_first_process_of_a_container_ends_after_all_others() {
         use crate::sys::process::{fork, Fork, Namespaces, Status};

@@ -1,9 +1,8 @@
-//! What `lithos_tree` does in addition as the first process of a machine or of a container (PID 1): it mounts
-//! what is missing, has the keyboard ask before it restarts the machine, and turns the machine off in the
-//! end.
+//! The extra duties of `lithos_tree` when it runs as PID 1 of a host or container: mounting missing kernel
+//! file systems, handling Ctrl-Alt-Delete, and shutting down the host.
 //!
-//! It does no more than that: no terminals, no network beyond `lo`, no disks, no other services. Nothing here
-//! decides about sandboxes. As any first process it may not end: every failure is a line for the log.
+//! This is not a full init system. It does not manage terminals, disks, other services, or any network
+//! interface except `lo`. PID 1 must not exit, so failures are only logged.
 
 mod end;
 mod mounts;
@@ -15,24 +14,24 @@ pub use end::{end, End};
 use crate::sys::process::Status;
 use crate::sys::{loopback, machine};
 
-/// Number of the PID namespace that the kernel starts with (`PROC_PID_INIT_INO`).
+/// Link target of `/proc/self/ns/pid` in the initial PID namespace (`PROC_PID_INIT_INO`).
 const FIRST_NAMESPACE: &str = "pid:[4026531836]";
 
-/// What is around the first process.
+/// The environment in which `lithos_tree` runs as PID 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// The kernel of the machine has started it.
+    /// PID 1 of the host, started by the kernel.
     Machine,
-    /// It is the first one of a container.
+    /// PID 1 of a container.
     Container,
 }
 
-/// True for the process that gets the orphans and whose end is the end of all.
+/// Returns `true` if this process is PID 1.
 pub fn is_first() -> bool {
     std::process::id() == 1
 }
 
-/// Whether a signal asks a tree to end, rather than to reload.
+/// Returns `true` if `signal` requests a shutdown of `lithos_tree` rather than a reload.
 pub fn ends(signal: i32) -> bool {
     match is_first() && place() == Place::Machine {
         true => End::of_signal(signal).is_some(),
@@ -40,8 +39,9 @@ pub fn ends(signal: i32) -> bool {
     }
 }
 
-/// Prepares for being the first process; again after each re-exec, then nothing is left to do. The result
-/// says what was done and what was impossible, lines for the log.
+/// Sets up the system for running as PID 1. Returns log lines that describe the actions and failures.
+///
+/// The function is idempotent, because it runs again after every re-exec.
 pub fn begin() -> Vec<String> {
     let mut remarks = Vec::new();
     mounts::mount_missing(&mounts::FOR_ALL, &mut remarks);
@@ -59,7 +59,8 @@ pub fn begin() -> Vec<String> {
     remarks
 }
 
-/// Where this process is the first one. `/proc` must be mounted; without it, a container.
+/// Detects whether this process runs on a host or in a container. Assumes a container if `/proc` is not
+/// mounted.
 pub fn place() -> Place {
     match std::fs::read_link("/proc/self/ns/pid") {
         Ok(link) if link == Path::new(FIRST_NAMESPACE) => Place::Machine,
@@ -67,8 +68,8 @@ pub fn place() -> Place {
     }
 }
 
-/// The line for the log about an orphan that has ended. Orphans are only reaped: the tree does not supervise
-/// them, and no reload ends them.
+/// Formats the log line for a reaped orphan process. `lithos_tree` only reaps orphans. It does not supervise
+/// them or stop them on reload.
 pub fn reaped(pid: i32, status: Status) -> String {
     match status {
         Status::Signaled(signal) => format!("Unknown process {pid} killed by signal {signal}"),
@@ -92,8 +93,7 @@ mod tests {
         );
     }
 
-    /// What a machine does whose first process is this test: see `vm/tests/machine.sh`. It does not come
-    /// back.
+    /// Runs as PID 1 of a virtual machine and powers it off. `vm/tests/machine.sh` starts this test by name.
     #[test]
     fn the_first_process_of_a_machine() {
         if std::env::var_os("ORCHESTRATION_FIRST_PROCESS").is_none() {

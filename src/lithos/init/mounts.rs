@@ -1,5 +1,4 @@
-//! File systems of the kernel that programs expect, mounted where they are missing. What is there is left
-//! alone.
+//! Mounts the kernel file systems that programs expect. Existing mounts are left unchanged.
 
 use std::ffi::OsStr;
 use std::io;
@@ -9,29 +8,29 @@ use std::path::Path;
 use crate::sys::mount::{filesystem, Flags};
 use crate::sys::path::Root;
 
-/// A file system and its place.
+/// A kernel file system that PID 1 mounts if it is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
-    /// Where.
+    /// The mount point.
     pub path: &'static str,
-    /// Its name in `/proc/filesystems`.
+    /// The file system type, as listed in `/proc/filesystems`.
     pub kind: &'static str,
-    /// Restrictions.
+    /// Mount flags, such as `nosuid`.
     pub flags: Flags,
-    /// Options of the file system.
+    /// Mount options specific to the file system type.
     pub options: &'static str,
 }
 
 const CLOSED: Flags = Flags::NOSUID.and(Flags::NODEV).and(Flags::NOEXEC);
 
-/// Everywhere: without them nothing of ours works.
+/// Mounts that lithos needs both on a host and in a container.
 pub const FOR_ALL: [Wanted; 3] = [
     wanted("/proc", "proc", CLOSED, ""),
     wanted("/sys", "sysfs", CLOSED, ""),
     wanted("/dev", "devtmpfs", Flags::NOSUID, "mode=0755"),
 ];
 
-/// On a machine where no other program has made these mounts.
+/// Additional mounts for a host on which no other program has created them.
 pub const FOR_MACHINES: [Wanted; 4] = [
     wanted(
         "/dev/pts",
@@ -53,7 +52,7 @@ const fn wanted(path: &'static str, kind: &'static str, flags: Flags, options: &
     }
 }
 
-/// Mounts those of which nothing is in place, in their order.
+/// Mounts, in order, each entry of `all` that is not mounted yet.
 pub fn mount_missing(all: &[Wanted], remarks: &mut Vec<String>) {
     for wanted in all {
         match is_mounted(Path::new("/"), wanted) {
@@ -67,13 +66,13 @@ pub fn mount_missing(all: &[Wanted], remarks: &mut Vec<String>) {
     }
 }
 
-/// Whether another file system than that of the directory above is there. Nothing of `/proc` is needed for
-/// that.
+/// Returns `true` if the mount point is on a different device than its parent directory. This check works
+/// without `/proc`.
 fn is_mounted(root: &Path, wanted: &Wanted) -> io::Result<bool> {
     let path = root.join(wanted.path.trim_start_matches('/'));
     let above = std::fs::metadata(path.parent().unwrap_or(root))?;
     match std::fs::symlink_metadata(&path) {
-        // A link leads to a place that was prepared.
+        // A symlink is assumed to point to a location that is already set up.
         Ok(found) => Ok(found.is_symlink() || found.dev() != above.dev()),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(e),

@@ -1,4 +1,4 @@
-//! A container file after substitution: what the process gets.
+//! Computes the effective settings of a container file by substituting its template variables.
 
 use std::collections::BTreeMap;
 
@@ -6,40 +6,40 @@ use super::Variables;
 use crate::lithos::config::container::PortVariable;
 use crate::lithos::config::{Container, TcpPort, VariableType};
 
-/// First descriptor of socket activation (sd_listen_fds(3)).
+/// First file descriptor used for socket activation. See sd_listen_fds(3).
 const FIRST_FD: u16 = 3;
-/// A value that stands for the process id inside.
+/// Placeholder for the process's PID inside the container.
 const PID: &str = "@{lithos:pid}";
 
-/// A socket that a process gets.
+/// A listening TCP socket that is passed to a container's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Port.
     pub port: u16,
-    /// How it is made and where it goes.
+    /// The socket options and the file descriptor number in the process.
     pub socket: TcpPort,
 }
 
-/// Everything that variables have a say in.
+/// The settings of a container file that can contain template variables, after substitution.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Effective {
-    /// Arguments after the program's name.
+    /// Command-line arguments, excluding `argv[0]`.
     pub arguments: Vec<String>,
-    /// Environment, without what lithos adds about the container.
+    /// Environment variables, excluding the ones that lithos adds to describe the container.
     pub environ: BTreeMap<String, String>,
-    /// Variables that get the process id inside as their value.
+    /// Names of the environment variables that are set to the process's PID inside the container.
     pub pid_variables: Vec<String>,
-    /// Sockets.
+    /// Listening sockets to pass to the process.
     pub listeners: Vec<Listener>,
-    /// Host name, if the file has one.
+    /// The value of `host-name`, if set.
     pub host_name: Option<String>,
-    /// Port of `ready: {tcp}`.
+    /// Port of the TCP readiness check (`ready.tcp`).
     pub ready_port: Option<u16>,
-    /// Port of `health: {tcp}`.
+    /// Port of the TCP liveness check (`health.tcp`).
     pub health_port: Option<u16>,
 }
 
-/// The variables with socket activation, by name: the first gets descriptor 3.
+/// Returns the template variables that use socket activation, sorted by name, with their file descriptors.
+/// Descriptors start at 3.
 pub fn activated(declared: &BTreeMap<String, VariableType>) -> Vec<(&str, u16)> {
     let wanted =
         |kind: &VariableType| matches!(kind, VariableType::TcpPort(PortVariable { activation: Some(_) }));
@@ -51,9 +51,9 @@ pub fn activated(declared: &BTreeMap<String, VariableType>) -> Vec<(&str, u16)> 
 }
 
 impl Effective {
-    /// Substitutes everywhere.
+    /// Substitutes `variables` in every setting of `container` that supports them.
     ///
-    /// Errors: everything that is wrong, each with the key it stands in.
+    /// On failure, returns all errors, each prefixed with its key.
     pub fn of(container: &Container, variables: &Variables<'_>) -> Result<Effective, Vec<String>> {
         let mut work = Work {
             variables,
@@ -99,7 +99,8 @@ impl Effective {
     }
 }
 
-/// Adds what sd_listen_fds(3) describes, if a variable asks for it.
+/// Adds the sockets and environment variables of sd_listen_fds(3) if any template variable uses socket
+/// activation.
 fn activate(effective: &mut Effective, container: &Container, work: &mut Work<'_>) {
     let activated = activated(&container.variables);
     if activated.is_empty() {

@@ -1,5 +1,5 @@
-//! One container of a process entry: its name, the JSON that identifies it, and what variables make of its
-//! file.
+//! A single instance (container) of a process entry: its name, its identifying JSON configuration, and the
+//! substitution of template variables in its container file.
 
 mod effective;
 mod name;
@@ -17,32 +17,34 @@ pub use effective::{activated, Effective, Listener};
 pub use name::{is_component, InstanceName, Place};
 pub use substitute::Variables;
 
-/// The configuration of one instance. Its [`Instance::to_json`] is the identity of the running container: equal
-/// bytes mean "leave alone". The command line of the knot has it, too, but for the values of variables: see
-/// [`Instance::shown`].
+/// The configuration of one instance of a process entry.
+///
+/// Its JSON form identifies a running container: if the JSON is unchanged, the container keeps running. The
+/// JSON also appears on the `lithos_knot` command line, without the template variables (see
+/// `redact_variables`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Instance {
     instances: u32,
-    /// Directory below `image-dir`.
+    /// Image name, relative to `image-dir`.
     pub image: String,
-    /// Container file, a path in the image.
+    /// Path of the container file in the image.
     pub config: String,
-    /// Values of variables.
+    /// Values of template variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
-    /// Namespaces of secrets besides those of the sandbox.
+    /// Secret namespaces allowed in addition to the sandbox's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_secrets_namespaces: Vec<String>,
-    /// Address in a bridged sandbox.
+    /// The instance's IP address if the sandbox uses `bridged-network`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_address: Option<IpAddr>,
-    /// Supervised or not.
+    /// Whether the instance is a daemon or a one-off command.
     pub kind: ProcessKind,
 }
 
 impl Instance {
-    /// Instance `index` of an entry; a command is always the first.
+    /// Returns the configuration of instance `index` of `entry`. A command always uses index 0.
     pub fn of(entry: &ProcessEntry, index: u32) -> Instance {
         let index = match entry.kind {
             ProcessKind::Daemon => index as usize,
@@ -59,7 +61,8 @@ impl Instance {
         }
     }
 
-    /// The command that vagga exported under `name`, which needs no entry in the processes file.
+    /// Returns the configuration of the command that vagga exported as `name`. It needs no entry in the
+    /// processes file.
     pub fn command(image: &str, name: &str) -> Instance {
         Instance {
             instances: 1,
@@ -72,22 +75,23 @@ impl Instance {
         }
     }
 
-    /// Compact JSON, keys in a fixed order, absent parts left out.
+    /// Serializes to compact JSON with a fixed key order. Empty optional fields are omitted.
     pub fn to_json(&self) -> String {
-        // Strings, numbers and maps with text keys cannot fail.
+        // Serializing strings, numbers and maps with string keys cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// What all users may see of such a text: a variable can be a password. `None`: all of it.
+    /// Returns `json` without the template variables, which may contain passwords, so that any user may see
+    /// it. Returns `None` if there is nothing to redact.
     pub fn shown(json: &str) -> Option<String> {
         let mut instance = Instance::parse(json).ok()?;
         let hidden = std::mem::take(&mut instance.variables);
         (!hidden.is_empty()).then(|| instance.to_json())
     }
 
-    /// Reads what [`Instance::to_json`] wrote, or an older version of it.
+    /// Parses JSON that `to_json` wrote in this or an older release.
     ///
-    /// Errors: what is wrong, with its place in the text.
+    /// The error describes the problem and its position in the text.
     pub fn parse(json: &str) -> Result<Instance, String> {
         serde_json::from_str(json).map_err(|e| format!("invalid instance configuration: {e}"))
     }

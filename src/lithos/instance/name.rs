@@ -1,29 +1,29 @@
-//! Names of containers: `SB/PROC.N` of daemons, `SB/cmd.COMMAND.PID` of commands.
+//! Container names. A daemon is named `SANDBOX/PROCESS.NUMBER` and a command `SANDBOX/cmd.COMMAND.PID`.
 
 use std::fmt;
 
-/// A name taken apart.
+/// The parsed name of a lithos container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceName {
-    /// The sandbox.
+    /// The sandbox name.
     pub sandbox: String,
-    /// The process entry.
+    /// The name of the entry in the processes file.
     pub process: String,
-    /// Which of its containers.
+    /// The number that distinguishes this container from others of the same entry.
     pub place: Place,
 }
 
-/// Which container of an entry.
+/// The numeric suffix of a container name, which distinguishes containers of the same process entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Place {
-    /// Instance of a daemon, from 0.
+    /// The zero-based instance number of a daemon.
     Index(u32),
-    /// Process id of the `lithos_cmd` that runs the command.
+    /// The PID of the `lithos_cmd` process that runs the command.
     Command(u32),
 }
 
 impl InstanceName {
-    /// A daemon.
+    /// Returns the name of instance `index` of a daemon.
     pub fn daemon(sandbox: &str, process: &str, index: u32) -> InstanceName {
         InstanceName {
             sandbox: sandbox.into(),
@@ -32,7 +32,7 @@ impl InstanceName {
         }
     }
 
-    /// A command.
+    /// Returns the name of a command that is run by the `lithos_cmd` process `pid`.
     pub fn command(sandbox: &str, command: &str, pid: u32) -> InstanceName {
         InstanceName {
             sandbox: sandbox.into(),
@@ -41,8 +41,8 @@ impl InstanceName {
         }
     }
 
-    /// Takes a name apart; `None` for what cannot be one, as with slashes or dots where a path would be led
-    /// astray.
+    /// Parses a container name. Returns `None` if it is malformed or unsafe to use as a path, for example
+    /// because of extra slashes or a `..` component.
     pub fn parse(text: &str) -> Option<InstanceName> {
         let (sandbox, rest) = text.split_once('/')?;
         let (process, number) = rest.rsplit_once('.')?;
@@ -55,7 +55,7 @@ impl InstanceName {
         (is_component(sandbox) && is_component(&name.process)).then_some(name)
     }
 
-    /// The part below the sandbox: `PROC.N` or `cmd.COMMAND.PID`.
+    /// Returns the name without the sandbox: `PROCESS.NUMBER` or `cmd.COMMAND.PID`.
     pub fn directory(&self) -> String {
         let InstanceName { process, place, .. } = self;
         match place {
@@ -64,7 +64,7 @@ impl InstanceName {
         }
     }
 
-    /// Name of the control group, `SB:PROC.N.scope`.
+    /// Returns the name of the container's cgroup, `SANDBOX:PROCESS.NUMBER.scope`.
     pub fn scope(&self) -> String {
         format!("{}:{}.scope", self.sandbox, self.directory())
     }
@@ -76,7 +76,7 @@ impl fmt::Display for InstanceName {
     }
 }
 
-/// Whether a text can be one component of a path.
+/// Returns `true` if `text` is a single, normal path component.
 pub fn is_component(text: &str) -> bool {
     !matches!(text, "" | "." | "..") && !text.contains(['/', '\0'])
 }

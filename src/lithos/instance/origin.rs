@@ -1,29 +1,31 @@
-//! Which version of its files a container was started from. An edit of these files restarts nothing, it is
-//! only shown; another image under the same name does, as another instance configuration.
+//! Records the versions of the configuration files and image that a container was started from.
+//!
+//! Editing the files does not restart the container. The change is only reported. Replacing the image under
+//! the same name restarts it, as does a change to the instance configuration.
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::fs::Identity;
 
-/// What the files of a container say, as numbers (see `config::read_marked`).
+/// Fingerprints of the configuration files and image that a container was started from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// The container file in the image.
+    /// Fingerprint of the container file in the image.
     pub container: u64,
-    /// The file of the sandbox.
+    /// Fingerprint of the sandbox file.
     pub sandbox: u64,
-    /// The master file.
+    /// Fingerprint of the master file.
     pub master: u64,
-    /// What the name of the image led to; `None` = unknown.
+    /// Identity of the directory or file that the image name resolved to, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Identity>,
 }
 
 impl Origin {
-    /// What people call the file in the image.
+    /// The name of the container file in messages.
     pub const CONTAINER: &'static str = "container file";
 
-    /// The files that say something else now.
+    /// Returns the labels of the files whose fingerprints differ in `current`.
     pub fn edited(&self, now: &Origin) -> Vec<&'static str> {
         let files = [
             (Origin::CONTAINER, self.container, now.container),

@@ -1,28 +1,29 @@
-//! `@{name}` in arguments, values of the environment, and ports. There is no escape; a brace that is not
-//! closed stays.
+//! Substitutes `@{name}` template variables in arguments, environment variables and ports.
+//!
+//! There is no escape syntax. An `@{` without a closing brace is left unchanged.
 
 use std::collections::BTreeMap;
 
 use super::InstanceName;
 use crate::lithos::config::VariableType;
 
-/// What names stand for.
+/// The template variables available to one container instance.
 #[derive(Debug, Clone, Copy)]
 pub struct Variables<'a> {
-    /// What the container file declares.
+    /// The variables that the container file declares.
     pub declared: &'a BTreeMap<String, VariableType>,
-    /// What the processes file gives.
+    /// The values from the processes file.
     pub values: &'a BTreeMap<String, String>,
-    /// The container, for `lithos:name`.
+    /// The container name, which is the value of `lithos:name`.
     pub name: &'a InstanceName,
-    /// The container file, for `lithos:config_filename`.
+    /// The path of the container file, which is the value of `lithos:config_filename`.
     pub config: &'a str,
 }
 
 impl Variables<'_> {
-    /// The text with everything replaced.
+    /// Returns `text` with every `@{name}` replaced by its value.
     ///
-    /// Errors: what is wrong with each name, without the place in the file.
+    /// On failure, returns one message per invalid reference. The messages do not include a file location.
     pub fn substitute(&self, text: &str) -> Result<String, Vec<String>> {
         let (mut out, mut wrong) = (String::new(), Vec::new());
         let mut rest = text;
@@ -44,7 +45,8 @@ impl Variables<'_> {
         }
     }
 
-    /// Only what is declared counts, and nothing shadows our own names.
+    /// Looks up a variable. Undeclared variables are errors, and the predefined `lithos:` names cannot be
+    /// overridden.
     fn value(&self, name: &str) -> Result<String, String> {
         match name {
             "lithos:name" => Ok(self.name.to_string()),

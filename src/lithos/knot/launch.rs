@@ -1,6 +1,8 @@
-//! `lithos_knot` on the host: reads, opens and makes everything, then clones the first process of the
-//! container and is done. With a start channel that process becomes a child of the tree; without, this one
-//! waits for it.
+//! The host side of `lithos_knot`. It loads the configuration, creates the host resources, and clones the
+//! container's init process.
+//!
+//! With a start channel, the init process becomes a child of the caller (`lithos_tree` or `lithos_cmd`) and
+//! this process exits. Otherwise this process waits for the container.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -47,7 +49,7 @@ use crate::sys::namespace::{write_maps, MapMethod};
 use crate::sys::passing::Passage;
 use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::start::begin() {
         complain(&format!("Fatal error: {e}\n"));
@@ -65,7 +67,7 @@ pub fn main() -> i32 {
     run(&parsed, channel)
 }
 
-/// The life of a knot with this command line; the exit code.
+/// Launches the container described by the command line and returns the exit code.
 fn run(parsed: &Parsed<Opt>, channel: Option<Passage>) -> i32 {
     let (Some(name), Some(json)) = (parsed.last(Opt::Name), parsed.last(Opt::Config)) else {
         return TOOL.wrong("--name and --config are required");
@@ -87,8 +89,8 @@ fn start_channel() -> Option<Passage> {
     Passage::inherited(inherited(number)?).ok()
 }
 
-/// Reports to the program that has started us, which tells the user; started by hand, we tell the user
-/// ourselves.
+/// Sends a setup error over the start channel, for the caller to report. Prints it to stderr if there is no
+/// working channel.
 fn tell_failure(channel: Option<&Passage>, why: String) {
     let is_told =
         channel.is_some_and(|channel| message::send(channel, &Message::Failed(why.clone()), None).is_ok());
@@ -97,17 +99,17 @@ fn tell_failure(channel: Option<&Passage>, why: String) {
     }
 }
 
-/// Everything is decided, nothing is made yet.
+/// A fully planned container that is ready to be created.
 struct Launch {
     loaded: Loaded,
     design: Design,
     report: Report,
     sockets: Vec<(OwnedFd, i32)>,
-    /// To be put into files.
+    /// Decrypted secrets to provide as files.
     secrets: Vec<Plain>,
-    /// See [`Inner::kept`].
+    /// Whether the process inherits the caller's stdout and stderr, respectively.
     kept: [bool; 2],
-    /// See [`Inner::intake`].
+    /// Receives reopened log files from `lithos_tree`.
     intake: Option<Intake>,
 }
 
@@ -121,7 +123,8 @@ impl Launch {
         let master = parsed.last(Opt::Master);
         let master = Path::new(master.unwrap_or(crate::lithos::config::master::DEFAULT_PATH));
         if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
-            // The program was replaced, but not the tree yet. Two of one name must not run.
+            // `lithos_knot` was upgraded, but the running `lithos_tree` is older. Refuse standby mode,
+            // because two containers with the same name must not run.
             return Err(
                 "the running lithos_tree is older than lithos_knot; reload it with lithos tree --reload"
                     .into(),
@@ -140,7 +143,7 @@ impl Launch {
             format: loaded.sandbox.output_format,
             name: name.to_string(),
         };
-        // Its messages say which container it is: its process id is 1.
+        // Tag syslog messages with the sandbox name, because every container's init logs with PID 1.
         let syslog = lithos::log::syslog(&loaded.master, &format!("-{}", loaded.name.sandbox));
         let syslog = syslog.map(|syslog| syslog.map(Syslog::connected));
         let journal = umask::with(|| Journal::open_or_stderr(&log, &level, stderr)).with_syslog(syslog);
@@ -152,16 +155,18 @@ impl Launch {
         let mut design = loaded
             .design(&parsed.positionals, std::env::var("TERM").ok())
             .map_err(said)?;
-        // It is for commands: the standard descriptors of a tree are not for an image.
+        // `interactive` applies only to commands. An image must not get the standard streams of
+        // `lithos_tree`.
         design.process.interactive &= !loaded.is_of_tree(channel);
-        // After what the file says, before what lithos says.
+        // Secrets override the container file's environment variables, but not the reserved ones that lithos
+        // sets.
         let secrets = crate::lithos::knot::make::decrypted::open(&loaded).map_err(said)?;
         design.process.set(secrets.environ);
         let kept = match channel.is_some() && !loaded.is_of_tree(channel) {
             true => callers::output(&design.process, &loaded.output_log()),
             false => [design.process.interactive; 2],
         };
-        // Containers without a tree live too short for it.
+        // Containers that `lithos_tree` does not supervise are too short-lived to need log reopening.
         let intake = loaded
             .is_of_tree(channel)
             .then(|| Intake::new(loaded.output_log(), log));
@@ -181,12 +186,14 @@ impl Launch {
         })
     }
 
-    /// Sockets of the tree have the numbers of the configuration already; what else was inherited is closed.
-    /// Missing ones are opened here: without a tree no other process does that, and `reuse-port` means one
-    /// for each process.
+    /// Returns the container's listening sockets in the host network, and closes all other inherited
+    /// descriptors except `keep_open` and `channel`.
     ///
-    /// The numbers are the image's choice, and it may have chosen others since the tree has read them: what
-    /// is not the socket itself stays here.
+    /// `lithos_tree` passes sockets at their configured descriptor numbers. Missing sockets are opened here,
+    /// which is necessary without `lithos_tree` and for `reuse-port` (one socket per process).
+    ///
+    /// The image chooses the numbers, and may have changed since `lithos_tree` read it. An inherited
+    /// descriptor is therefore passed on only if it is the expected socket.
     fn sockets(
         design: &Design,
         known: &[BorrowedFd<'_>],
@@ -226,7 +233,8 @@ impl Launch {
         exit::SETUP
     }
 
-    /// Without a tree this process stays until the container has ended, and cleans up.
+    /// Starts the container and returns the exit code. Without a start channel, waits for the container to
+    /// exit and removes its state directory.
     fn run(self, channel: Option<Passage>) -> u8 {
         let (name, base) = (self.design.name.clone(), self.loaded.master.state_dir());
         if channel.is_some() {
@@ -239,7 +247,8 @@ impl Launch {
         code
     }
 
-    /// The exit code, and whether this is the process outside.
+    /// Creates the container. Returns the exit code, and `true` in the host process or `false` in the cloned
+    /// child.
     fn start(mut self, channel: Option<Passage>) -> (u8, bool) {
         let prepared = self.make(channel.is_some()).and_then(|made| {
             let root = self.root(channel.as_ref())?;
@@ -273,11 +282,12 @@ impl Launch {
                 self.inner(channel, made).run(root)
             }
             Ok((Fork::Parent(child), _, write)) => {
-                // Closed by the end of this process, or with the container.
+                // The descriptors are closed when this process or the container exits.
                 std::mem::forget(root);
                 let code = self.outside(&child, write, channel.as_ref(), made.scope.as_ref());
                 if channel.is_some() {
-                    // All at once what is open, instead of one by one.
+                    // Exit immediately, so that the kernel closes all descriptors at once instead of one by
+                    // one.
                     process::exit_now(code.into());
                 }
                 (code, true)
@@ -285,10 +295,10 @@ impl Launch {
         }
     }
 
-    /// Everything of the host that the root is made of, and what a service of a tree has for its standard
-    /// input.
+    /// Opens the host resources for the root file system. Also opens `/dev/null` as the standard input of a
+    /// supervised daemon.
     fn root(&mut self, channel: Option<&Passage>) -> Result<Prepared<'static>, String> {
-        // As long as this process and its copies.
+        // The plan must live as long as this process and its clones.
         let plan: &'static Plan = Box::leak(Box::new(Plan {
             base: self.design.root.base.clone(),
             ops: std::mem::take(&mut self.design.root.ops),
@@ -325,7 +335,7 @@ impl Launch {
         set
     }
 
-    /// What has to exist before the root can be prepared.
+    /// Creates the host resources that must exist before the root file system is prepared.
     fn make(&mut self, has_tree: bool) -> Result<Made, String> {
         let master = &self.loaded.master;
         let own = &self.design.name;
@@ -350,7 +360,7 @@ impl Launch {
                 files.push(fd);
             }
         }
-        // Dropped here, and wiped: the container's init is a copy of this process.
+        // Drop and zeroize the secrets here, because the container's init is a copy of this process.
         let secrets = std::mem::take(&mut self.secrets);
         if !secrets.is_empty() {
             let made = secret_files::make(&secrets, &self.design.ids);
@@ -362,7 +372,7 @@ impl Launch {
         rlimits::permit(&self.design.process).map_err(|e| e.to_string())?;
         let scope = own_cgroup::make(&self.loaded, &self.design, &self.report, has_tree)?;
         if let Some(scope) = &scope {
-            // Programs do without it, if need be.
+            // Failure is not fatal, because programs can run without seeing their cgroup.
             match own_cgroup::show(scope) {
                 Ok((trees, ops)) => {
                     self.design.root.ops.extend(ops);
@@ -382,14 +392,14 @@ impl Launch {
         Ok(Made { files, scope, record })
     }
 
-    /// The file of the [`Record`].
+    /// Creates the container's exit record file.
     fn record(&self) -> Result<File, String> {
         let dir = self.loaded.master.runtime_dir.join("knots");
         let path = dir.join(format!("{}.exit", self.design.name));
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
         std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, libc::O_NOFOLLOW);
-        // A tree has made the directory.
+        // The directory usually exists, because `lithos_tree` creates it.
         let made = match (options.open(&path), path.parent()) {
             (Err(e), Some(parent)) if e.kind() == io::ErrorKind::NotFound => {
                 fs::create_dir_all(parent).and_then(|()| options.open(&path))
@@ -405,8 +415,8 @@ impl Launch {
     }
 
     fn inner(self, channel: Option<Passage>, made: Made) -> Inner {
-        // Closed with everything else once the root is put together: a mount that is attached nowhere goes
-        // with the last descriptor of it, and the process outside may have ended by then.
+        // Keep the descriptors open until the root is assembled. A detached mount disappears with its last
+        // descriptor, and the host process may have exited by then.
         std::mem::forget(made.files);
         let counter = made.scope.as_ref().and_then(Scope::oom_counter);
         let Design {
@@ -442,19 +452,21 @@ impl Launch {
         }
     }
 
-    /// Tells the tree of the container.
+    /// Announces the new container on the start channel.
     fn tell(&self, channel: &Passage, pid: i32) {
-        // First: the record that is made at the start tells it.
+        // Send the fingerprints first, because `lithos_tree` includes them in the record that it writes on
+        // `Started`.
         let _ = message::send(channel, &Message::Origin(self.loaded.origin), None);
         let _ = message::send(channel, &Message::Started(pid), None);
     }
 
-    /// The rest of the work outside; then the container is on its own.
+    /// Completes the setup from the host process and then releases the container's init through
+    /// `release_pipe`. Returns the exit code.
     fn outside(&self, child: &Child, go: OwnedFd, channel: Option<&Passage>, scope: Option<&Scope>) -> u8 {
         if let Some(channel) = channel {
             self.tell(channel, child.pid);
         }
-        // By hand: this process lives on outside of the group.
+        // When started manually, this process keeps running and must stay outside the container's cgroup.
         let alone = channel.is_none();
         let group = scope.filter(|_| alone);
         let done = self.equip(child.pid, group).and_then(|claim| {
@@ -469,9 +481,11 @@ impl Launch {
         let claim = match done {
             Ok(claim) => claim,
             Err(e) => {
-                // The reason first: after the end of the container no process would wait for it any more.
+                // Report the error first, because the caller stops waiting for messages once the container
+                // has exited.
                 let code = self.fail(channel, e);
-                // Below a tree our end is enough: it closes the pipe that the container waits for.
+                // With a start channel, exiting is enough. It closes the pipe on which the container's init
+                // is waiting.
                 if alone {
                     let _ = child.signal(libc::SIGKILL);
                     let _ = process::wait(Some(child.pid), WaitOptions::default());
@@ -490,7 +504,8 @@ impl Launch {
         exit::NORMAL
     }
 
-    /// What a container needs before it goes on, and what is to be said about its address then.
+    /// Writes the ID mappings of `pid`, adds it to `cgroup`, and connects its network. Returns the pending
+    /// announcement of its IP address.
     fn equip(&self, pid: i32, group: Option<&Scope>) -> Result<Option<Claim>, String> {
         let ids = &self.design.ids;
         if ids.is_mapped() {
@@ -509,9 +524,9 @@ impl Launch {
     }
 }
 
-/// What the host has for the container until its root is prepared.
+/// Host resources that are created for a container before its root file system is prepared.
 struct Made {
-    /// Nameless files and file systems that mounts are made of.
+    /// Descriptors of the generated files and detached file systems to mount.
     files: Vec<OwnedFd>,
     scope: Option<Scope>,
     record: Record,

@@ -1,9 +1,11 @@
-//! What a knot tells the tree: messages of the start channel, and the record of how a container ended.
+//! The messages that `lithos_knot` sends on the start channel, and the format of a container's exit record.
 //!
-//! The channel is a pair of `SOCK_SEQPACKET` sockets ([`Passage`]); the number of the knot's end is in the
-//! variable [`START_FD`] of its environment. Each packet is one message as a JSON object with a single key.
-//! The tree says nothing; the end of the channel (the other one is gone, or never understood it) is an event
-//! of its own.
+//! The start channel is a `SOCK_SEQPACKET` socket pair. The environment variable named by [`START_FD`] holds
+//! the descriptor number of the `lithos_knot` end. Each packet is one message, encoded as a JSON object with
+//! a single key.
+//!
+//! `lithos_tree` never sends anything. EOF on the channel is a separate event: the peer has exited or does
+//! not support the protocol.
 
 use std::os::fd::BorrowedFd;
 use std::{fmt, io};
@@ -15,84 +17,85 @@ use crate::lithos::log::renewal::Logs;
 use crate::sys::passing::Passage;
 use crate::sys::process::Status;
 
-/// Variable of the environment by which a tree says that the container must not outlive it.
+/// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
 
-/// Variable of the knot's environment with the descriptor number of its end; removed before the service
-/// starts.
+/// Environment variable with the descriptor number of the start channel in `lithos_knot`. The service does
+/// not inherit it.
 pub const START_FD: &str = "LITHOS_START_FD";
-/// Variable of the environment with the configuration of the instance. The command line, which all users can
-/// read, has not all of it; that of older versions has.
+/// Environment variable with the complete instance configuration. The command line is world-readable, so it
+/// has only a redacted copy. Older releases pass the complete configuration there.
 pub const INSTANCE: &str = "LITHOS_INSTANCE";
-/// Variable of the environment by which a tree of an older version asks for a container that only waits for
-/// the end of another.
+/// Environment variable with which an older `lithos_tree` requests a standby container, which waits for
+/// another container to exit.
 pub const STANDBY: &str = "LITHOS_STANDBY";
-/// Longest text of a failure that is sent, bytes; more is cut off.
+/// Failure messages are truncated to this length before they are sent.
 const LONGEST: usize = 3000;
 
-/// Exit codes of a knot.
+/// Exit codes of `lithos_knot`.
 pub mod exit {
-    /// The process ended as it should, or after it was asked to stop.
+    /// The process exited normally, or after a stop request.
     pub const NORMAL: u8 = 0;
-    /// The container could not be set up; nothing of the service ran.
+    /// The container could not be set up, so the service never ran.
     pub const SETUP: u8 = 1;
-    /// The process ended as it should not; also a wrong command line.
+    /// The process failed, or the command line is invalid.
     pub const FAILURE: u8 = 2;
-    /// The process did not end in `kill-timeout` after it was asked to stop.
+    /// The process did not exit within `kill-timeout` after a stop request.
     pub const TIMEOUT: u8 = 3;
 }
 
-/// One packet of the start channel.
+/// A message that `lithos_knot` sends on the start channel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
-    /// What the container is made from, before `Started`.
+    /// Fingerprints of the container's configuration and image. Sent before `Started`.
     Origin(Origin),
-    /// The init of the container exists: its process id as the tree sees it, whose child it is from now on.
-    /// With a pidfd of it as the packet's only descriptor where the kernel has pidfds. The sender exits with
-    /// 0 soon after.
+    /// The container's init process was created. Holds its PID in the namespace of `lithos_tree`, which is
+    /// its parent.
+    ///
+    /// The packet may carry a pidfd of the process as its only descriptor. The sender exits with code 0 soon
+    /// afterwards.
     Started(i32),
-    /// The container could not be set up, why; the sender exits with [`exit::SETUP`].
+    /// Container setup failed for the given reason. The sender exits with [`exit::SETUP`].
     Failed(String),
-    /// The service says that it is ready, or the condition of `ready:` became true; `false` = not in its
-    /// time.
+    /// The result of the readiness check: `true` if the service is ready, or `false` if it timed out.
     Ready(bool),
-    /// The main process ended and the knot is about to exit; also said for every end inside of a container
-    /// with `restart-process-only`, after which the knot goes on (`restarts` tells).
+    /// The main process exited. `lithos_knot` exits next, unless `restarts` is set because of
+    /// `restart-process-only`.
     Exit(Outcome),
 }
 
-/// How the main process of a container ended; the line of the exit record.
+/// The exit status of a container's main process, as stored in the first line of the exit record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Exit code, 0 to 255, unless a signal ended it.
+    /// The exit code, unless a signal killed the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<u8>,
-    /// Number of the signal that ended it.
+    /// The number of the signal that killed the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// The kernel killed a process of the container for want of memory.
+    /// Whether the OOM killer killed any process in the container.
     pub oom: bool,
-    /// It counts as an end without failure: the knot's exit code is 0.
+    /// Whether the exit counts as a success, in which case `lithos_knot` exits with code 0.
     pub normal: bool,
-    /// Seconds between the start of the process and its end.
+    /// Run time of the process in seconds.
     pub uptime: f64,
-    /// The knot had been asked to stop.
+    /// Whether `lithos_knot` had received a stop request.
     pub stop: bool,
-    /// It was killed since it did not stop in `kill-timeout`.
+    /// Whether the process was killed because it did not exit within `kill-timeout`.
     #[serde(default)]
     pub timeout: bool,
-    /// The process is started again inside of the same container.
+    /// Whether the process is being restarted in the same container.
     #[serde(default)]
     pub restarts: bool,
-    /// It was ended since its `health` was gone.
+    /// Whether the process was stopped because its liveness check failed.
     #[serde(default)]
     pub unhealthy: bool,
 }
 
 impl Outcome {
-    /// The outcome of a container whose init was killed by the OOM killer and so could not report it. The kernel picks the init
-    /// when a tmpfs holds the memory, because those pages belong to no process.
+    /// The status of a container whose init process was killed by the OOM killer and so could not report a
+    /// status. The kernel picks init when a tmpfs holds the memory, because those pages belong to no process.
     pub const INIT_OOM_KILLED: Outcome = Outcome {
         code: None,
         signal: Some(libc::SIGKILL),
@@ -105,7 +108,7 @@ impl Outcome {
         unhealthy: false,
     };
 
-    /// Exit code of the knot for this outcome.
+    /// Returns the exit code of `lithos_knot` for this status.
     pub fn knot_code(&self) -> u8 {
         match (self.timeout, self.normal) {
             (true, _) => exit::TIMEOUT,
@@ -114,7 +117,7 @@ impl Outcome {
         }
     }
 
-    /// What it ended for, if that is known, behind how it ended.
+    /// Returns a log message suffix with the cause of the exit, or an empty string if the cause is unknown.
     pub fn cause(&self) -> &'static str {
         match (self.oom, self.unhealthy) {
             (true, _) => ", out of memory",
@@ -123,30 +126,30 @@ impl Outcome {
         }
     }
 
-    /// Reads an exit record, of which it is the first line; `None` for anything else.
+    /// Parses the first line of an exit record. Returns `None` if that line is not an exit status.
     pub fn parse(text: &str) -> Option<Outcome> {
         serde_json::from_str(text.lines().next()?).ok()
     }
 
-    /// The exit record, with the end of the line.
+    /// Serializes the status as a line of the exit record, including the newline.
     pub fn to_line(&self) -> String {
-        // Plain data: it cannot fail.
+        // Serializing plain data cannot fail.
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 }
 
-/// What a knot says of itself while its container lives: the last line of the exit record, alone or behind
-/// the end of a process that is started again.
+/// The state of a running container, stored as the last line of its exit record. After an in-place restart,
+/// it follows the previous process's exit status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Living {
-    /// Time in which it ends its process after a request to stop, milliseconds.
+    /// Grace period between a stop request and SIGKILL, in milliseconds.
     pub kill_timeout: u64,
-    /// What it has said by [`Message::Ready`]; `None` = nothing yet.
+    /// The result of the readiness check, or `None` while it is pending.
     pub ready: Option<bool>,
-    /// Its process has asked for time to end until then, milliseconds of the monotonic clock.
+    /// The extended stop deadline that the process requested, in milliseconds of the monotonic clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stops_until: Option<u64>,
-    /// What it writes to; `None`: it keeps what it has.
+    /// The log files that the container writes to. `None` if the container cannot reopen its logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logs: Option<Logs>,
     /// OOM kills that the cgroup had counted before this container started. A cgroup is reused across restarts.
@@ -155,20 +158,20 @@ pub struct Living {
 }
 
 impl Living {
-    /// Reads an exit record; `None`: the container has ended, or the knot is of a version that does not say
-    /// this.
+    /// Parses the last line of an exit record. Returns `None` if the container has exited or its
+    /// `lithos_knot` is too old to record this state.
     pub fn parse(text: &str) -> Option<Living> {
         serde_json::from_str(text.lines().last()?).ok()
     }
 
-    /// The line, with its end.
+    /// Serializes the state as a line of the exit record, including the newline.
     pub fn to_line(&self) -> String {
-        // Plain data: it cannot fail.
+        // Serializing plain data cannot fail.
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 }
 
-/// `exited with code 5`, `killed by signal SIGKILL[9]`, as logs and markers have it.
+/// Formats the status for logs, such as `exited with code 5` or `killed by signal SIGKILL[9]`.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.signal, self.code) {
@@ -178,8 +181,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// The same for a process that left nothing but its status: `exited with code 5`,
-/// `killed by signal SIGKILL[9]`.
+/// Formats a raw wait status for logs, such as `exited with code 5` or `killed by signal SIGKILL[9]`.
 pub fn shown(status: Status) -> String {
     match status {
         Status::Exited(code) => format!("exited with code {code}"),
@@ -188,12 +190,14 @@ pub fn shown(status: Status) -> String {
     }
 }
 
-/// `SIGTERM` for 15; real-time signals and unknown ones are `SIGNAL`.
+/// Returns the name of a signal, such as `SIGTERM` for 15. Returns `SIGNAL` for real-time and unknown
+/// signals.
 pub fn signal_name(number: i32) -> &'static str {
     nix::sys::signal::Signal::try_from(number).map_or("SIGNAL", |signal| signal.as_str())
 }
 
-/// Sends a message and at most one descriptor. Errors: the other end is gone (EPIPE), or full (EAGAIN).
+/// Sends `message` with an optional descriptor. Fails with `EPIPE` if the peer has closed the channel, or
+/// `EAGAIN` if the channel is full.
 pub fn send(channel: &Passage, message: &Message, fd: Option<BorrowedFd<'_>>) -> io::Result<()> {
     let text = match message {
         Message::Failed(why) => serde_json::to_string(&Message::Failed(cut(why).into())),
@@ -203,7 +207,7 @@ pub fn send(channel: &Passage, message: &Message, fd: Option<BorrowedFd<'_>>) ->
     channel.send(text?.as_bytes(), &fds)
 }
 
-/// Reads the bytes of a packet; `None` for what no knot sends.
+/// Parses a packet from the start channel. Returns `None` if it is not a valid message.
 pub fn parse(packet: &[u8]) -> Option<Message> {
     serde_json::from_slice(packet).ok()
 }

@@ -1,7 +1,7 @@
-//! One container: from its configuration to a supervised process, and back to an exit code.
+//! Implements `lithos_knot`, which sets up and supervises a single container and reports its exit status.
 //!
-//! `launch` goes through all of it: `decide` says what the container is, `make` makes it, `watch` stays with
-//! its process. Nothing here knows about other containers or starts a second one.
+//! `launch` drives three stages: `planning` computes the container spec, `setup` creates the container, and
+//! `supervision` monitors its process.
 
 pub mod decide;
 mod launch;

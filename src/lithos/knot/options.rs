@@ -1,10 +1,10 @@
-//! The command line of `lithos_knot`. The order of the first three options is part of the contract with the
-//! tree.
+//! Command-line options of `lithos_knot`. The order of the first three options is part of its interface with
+//! `lithos_tree`.
 
 use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 use crate::lithos::options;
 
-/// What an option means.
+/// A command-line option of `lithos_knot`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--name`
@@ -19,7 +19,7 @@ pub enum Opt {
     LogLevel,
 }
 
-/// The tool.
+/// Command-line definition and manual page of `lithos_knot`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(Opt::Name, &["--name"], "Name of the container, SANDBOX/PROCESS.N").takes("CONTAINER"),

@@ -1,5 +1,5 @@
-//! When logs may have grown: they are looked at again and again while something writes to them, and never
-//! while nothing does.
+//! Schedules log size checks. Logs are checked periodically while they are being written, and not at all
+//! while they are idle.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 use crate::daemon::handover::{claim, pass};
 use crate::sys::inotify::Watch;
 
-/// Time between two looks.
+/// Interval between size checks while logs are being written.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// The directories of logs.
+/// Watches the log directories for writes, to determine when logs may need rotation.
 #[derive(Debug, Default)]
 pub struct Growth {
-    /// `None`: the kernel has none for us, so something may have been written at any time.
+    /// The inotify instance. If it is `None`, inotify is unavailable and writes can happen unnoticed.
     watch: Option<Watch>,
-    /// `None`: when the watch tells.
+    /// Time of the next check, or `None` while waiting for an inotify event.
     looks_at: Option<Instant>,
 }
 
 impl Growth {
-    /// There may be other logs now, and they may have grown.
+    /// Schedules an immediate check, because the set of logs may have changed.
     pub fn renew(&mut self) {
         let watch = self.watch.take().or_else(|| Watch::new().ok());
         *self = Growth {
@@ -31,33 +31,35 @@ impl Growth {
         };
     }
 
-    /// Marks the watch for the next program (or takes that back); its number. Closing it would hold up each
-    /// reload for some 20 ms, in which the kernel waits for its readers.
+    /// Sets whether the inotify descriptor survives a re-exec, and returns its number.
+    ///
+    /// Closing the descriptor would delay each reload by about 20 ms, during which the kernel waits for its
+    /// readers.
     pub fn pass(&self, on: bool) -> Option<i32> {
         pass(self.watch()?, on)
     }
 
-    /// Takes over that of the former program.
+    /// Adopts the inotify descriptor `number` that was passed across a re-exec.
     pub fn inherit(&mut self, number: Option<i32>) {
         self.watch = claim(number).map(Watch::from);
     }
 
-    /// When to ask again.
+    /// Returns the time at which `is_check_due` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         self.looks_at
     }
 
-    /// Without a deadline: readable when to ask again.
+    /// Returns the descriptor to poll if there is no deadline. Call `is_check_due` when it becomes readable.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.watch().filter(|_| self.looks_at.is_none())
     }
 
-    /// What a copy of this process needs to [`arm`](Growth::arm) it.
+    /// Returns the inotify descriptor, which a forked child must keep open to call `arm`.
     pub fn watch(&self) -> Option<BorrowedFd<'_>> {
         self.watch.as_ref().map(AsFd::as_fd)
     }
 
-    /// Whether logs are to be looked at now. No disk is asked for this.
+    /// Returns `true` if the logs should be checked at `now`. Performs no disk I/O.
     pub fn is_possible(&mut self, now: Instant) -> bool {
         if self.looks_at.is_some_and(|at| now < at) {
             return false;
@@ -75,16 +77,17 @@ impl Growth {
         true
     }
 
-    /// Before each look: what is written in these from now on leads to another one. `false`: not in all, so
-    /// [`look_again`](Growth::look_again).
+    /// Watches `directories`, so that the next write triggers another check. Call this before each check.
+    ///
+    /// Returns `false` if a directory cannot be watched. The caller must then use `schedule_check`.
     pub fn arm(&self, directories: &BTreeSet<PathBuf>) -> bool {
-        // Nothing grows in a directory that is missing: a reload makes it.
+        // A missing directory has no logs to grow, and only a reload creates it.
         let is_blind =
             |dir: &&PathBuf| self.watch.as_ref().is_none_or(|watch| watch.add(dir).is_err()) && dir.exists();
         directories.iter().filter(is_blind).count() == 0
     }
 
-    /// Whether something is written or not.
+    /// Schedules another check, regardless of whether anything is written.
     pub fn look_again(&mut self, now: Instant) {
         self.looks_at = self.looks_at.or(now.checked_add(PAUSE));
     }

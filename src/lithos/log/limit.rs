@@ -1,8 +1,9 @@
-//! The limit of logs that no key rotates. Beyond it a log is renamed, which takes no room, and its writers
-//! are [given](super::renewal) a new one.
+//! Enforces a default size limit on logs that have no rotation settings. An oversized log is renamed, which
+//! needs no disk space, and its writers get a new file (see `super::reopen`).
 //!
-//! Operators have not asked for this, so what they may have counted on stays: the first part, with all that an
-//! earlier version has stored, is never replaced, and logs that another program rotates are left alone.
+//! Operators have not opted into this limit, so it is conservative. The first rotated file, which holds
+//! everything that earlier releases stored, is never replaced. Logs that another program rotates are left
+//! alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
@@ -16,57 +17,59 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::fs::{space, Space};
 
-/// A log may take one of so many parts of its file system…
+/// The size limit of a log is its file system's size divided by this number.
 const SHARE: u64 = 20;
-/// …but at least and at most so many bytes.
+/// Lower bound of a log's size limit.
 const LEAST: u64 = 1 << 20;
 const MOST: u64 = 1 << 30;
-/// An old log that is younger shows that something rotates: the longest period in common use is a month.
+/// A rotated file newer than this indicates that another program rotates the log. The longest common rotation
+/// period is one month.
 const ROTATED_WITHIN: Duration = Duration::from_secs(40 * 86_400);
 
-/// The logs that have the limit.
+/// Tracks the sizes of the logs that are subject to the default size limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Limits {
-    /// `None`: not looked at yet.
+    /// The last observed state of each log, or `None` before its first check.
     logs: BTreeMap<PathBuf, Option<Seen>>,
 }
 
-/// A log at the last look.
+/// The state of a log file at the last size check.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 struct Seen {
     inode: u64,
     size: u64,
-    /// Its size when it was found too large. If it stays, it has to grow as much again before the next try.
+    /// The log's size at the last rotation attempt. If the log was not rotated, it must grow by another full
+    /// limit before the next attempt.
     tried: u64,
 }
 
-/// A log beyond its limit.
+/// A log that has exceeded the default size limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Large {
-    /// The log.
     pub path: PathBuf,
-    /// Bytes.
+    /// The size limit in bytes.
     limit: u64,
-    /// So many bytes it had at the look before, or at the first one.
+    /// The log's size in bytes at the previous check, or at this check if it is the first.
     before: u64,
 }
 
 impl Limits {
-    /// The logs there are now.
+    /// Replaces the set of tracked logs, keeping the state of those already tracked.
     pub fn set(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
         let seen = |path: PathBuf| (self.logs.get(&path).copied().flatten(), path);
         let logs = paths.into_iter().map(seen).map(|(seen, path)| (path, seen));
         self.logs = logs.collect();
     }
 
-    /// Takes over what a copy has seen, which may have had other logs.
+    /// Merges the observations of a forked `copy`, whose set of logs may differ.
     pub fn learn(&mut self, copy: &Limits) {
         for (path, seen) in &mut self.logs {
             *seen = copy.logs.get(path).copied().unwrap_or(*seen);
         }
     }
 
-    /// Where they grow. A device in place of a log does not.
+    /// Returns the directories to watch for writes. Logs that are not regular files, such as devices, are
+    /// skipped.
     pub fn directories(&self) -> BTreeSet<PathBuf> {
         let grows = |path: &&PathBuf| fs::symlink_metadata(path).map_or(true, |about| about.is_file());
         let logs = self.logs.keys().filter(grows);
@@ -74,7 +77,7 @@ impl Limits {
             .collect()
     }
 
-    /// Those to [`put_aside`].
+    /// Returns the logs that have exceeded their limit and must be passed to `rotate`.
     pub fn due(&mut self) -> Vec<Large> {
         let mut due = Vec::new();
         for (path, last) in &mut self.logs {
@@ -98,7 +101,7 @@ impl Limits {
     }
 }
 
-/// The file system of a file; `None`: it does not tell its size.
+/// Returns the capacity of the file system that holds `path`, or `None` if it reports no size.
 fn disk(path: &Path) -> Option<Space> {
     space(path).ok().filter(|disk| disk.size > 0)
 }
@@ -107,7 +110,7 @@ fn limit_of(path: &Path) -> u64 {
     disk(path).map_or(MOST, |disk| (disk.size / SHARE).clamp(LEAST, MOST))
 }
 
-/// A log under its new name.
+/// An oversized log that has been renamed.
 #[derive(Debug)]
 pub struct Aside {
     log: Large,
@@ -115,7 +118,10 @@ pub struct Aside {
     is_first: bool,
 }
 
-/// Renames a log. `None`: another program rotates it. Errors: a line for the log of the tree.
+/// Renames `log` to `LOG.first`, or to `LOG.previous` if that file exists. Returns `None` if another program
+/// rotates the log.
+///
+/// An error is a line for the `lithos_tree` log.
 pub fn put_aside(log: &Large) -> Result<Option<Aside>, String> {
     if is_rotated(&log.path) {
         return Ok(None);
@@ -135,7 +141,8 @@ pub fn put_aside(log: &Large) -> Result<Option<Aside>, String> {
     Ok(Some(Aside { log, path, is_first }))
 }
 
-/// Whether there is a recent `LOG.1`, `LOG.2.gz` or `LOG-20261123`, as logrotate(8) and its like make them.
+/// Returns `true` if a recent `LOG.1`, `LOG.2.gz` or `LOG-20261123` exists, as created by logrotate(8) and
+/// similar tools.
 fn is_rotated(log: &Path) -> bool {
     let (Some(dir), Some(name)) = (log.parent(), log.file_name()) else {
         return false;
@@ -152,8 +159,10 @@ fn is_rotated(log: &Path) -> bool {
 }
 
 impl Aside {
-    /// When its writers have a new log: makes room if a flood has taken all. The result is a line for the log
-    /// of the tree, if there is something to know.
+    /// Truncates the renamed file if the disk is nearly full. Call this after the writers have switched to
+    /// the new log.
+    ///
+    /// Returns a line for the `lithos_tree` log if there is anything to report.
     pub fn finish(&self) -> Option<String> {
         let (log, aside) = (self.log.path.display(), self.path.display());
         let is_full = disk(&self.path).is_some_and(|disk| disk.available < self.log.limit);
@@ -175,7 +184,8 @@ impl Aside {
         ))
     }
 
-    /// Drops what is beyond the limit and has come since the look before. Returns how many bytes those were.
+    /// Truncates the renamed file to the limit and returns the number of bytes dropped. For `LOG.first`, data
+    /// from before the previous check is always kept.
     fn cut(&self) -> io::Result<u64> {
         let file = OpenOptions::new()
             .write(true)
@@ -198,7 +208,7 @@ mod tests {
     use std::fs::File;
     use std::time::SystemTime;
 
-    /// It takes no room.
+    /// Creates a sparse file of `size` bytes.
     fn sparse(path: &Path, size: u64) {
         File::create(path).unwrap().set_len(size).unwrap();
     }

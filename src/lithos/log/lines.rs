@@ -1,22 +1,21 @@
-//! From the bytes of a process to the lines of an output log.
+//! Splits a process's output into lines and formats them for the output log.
 //!
-//! A line is as long as it is up to [`LONGEST`]; what is longer comes in parts, so that memory is bounded
-//! whatever a process writes.
+//! Lines longer than `MAX_LINE_BYTES` are split into parts, which bounds memory use for any output.
 
 use serde_derive::Serialize;
 
 use crate::lithos::config::sandbox::OutputFormat;
 use crate::sys::calendar::Date;
 
-/// Longest part of a line, bytes.
+/// Maximum length of a line. Longer lines are split.
 pub const LONGEST: usize = 8192;
 
-/// The form of the lines of one container.
+/// Formats the lines of one container's output log.
 #[derive(Debug, Clone)]
 pub struct Form {
-    /// As configured.
+    /// The sandbox's `output-format`.
     pub format: OutputFormat,
-    /// `SB/PROC.N`.
+    /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: String,
 }
 
@@ -26,7 +25,7 @@ struct Object<'a> {
     name: &'a str,
     stream: &'a str,
     text: &'a str,
-    /// The line goes on in the next object.
+    /// Whether the line continues in the next JSON object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     partial: bool,
 }
@@ -39,7 +38,8 @@ struct Event<'a> {
 }
 
 impl Form {
-    /// The current time for a line. JSON gets fractions of a second, because log collectors sort by it.
+    /// Returns the current time for a log line. The JSON format includes fractions of a second, because log
+    /// collectors sort by it.
     pub fn timestamp(&self) -> String {
         match self.format {
             OutputFormat::Json => Date::now_exactly(),
@@ -47,7 +47,7 @@ impl Form {
         }
     }
 
-    /// One line of the log, with its end. `bytes` without one.
+    /// Formats one log line, including the trailing newline. `bytes` must not end with a newline.
     pub fn line(&self, time: &str, stream: &str, bytes: &[u8], partial: bool) -> Vec<u8> {
         match self.format {
             OutputFormat::Plain => [bytes, b"\n"].concat(),
@@ -66,7 +66,7 @@ impl Form {
         }
     }
 
-    /// What lithos itself has to say among the output.
+    /// Formats a message from lithos itself, such as a start or exit marker, for the output log.
     pub fn marker(&self, time: &str, text: &str) -> Vec<u8> {
         match self.format {
             OutputFormat::Plain | OutputFormat::Prefix => {
@@ -82,13 +82,13 @@ impl Form {
 }
 
 fn object(value: &impl serde::Serialize) -> Vec<u8> {
-    // Texts always have a JSON form.
+    // Serializing strings cannot fail.
     let mut bytes = serde_json::to_vec(value).unwrap_or_default();
     bytes.push(b'\n');
     bytes
 }
 
-/// One stream of a process, cut into lines.
+/// Splits one output stream of a process into lines.
 #[derive(Debug)]
 pub struct Lines {
     stream: &'static str,
@@ -96,7 +96,7 @@ pub struct Lines {
 }
 
 impl Lines {
-    /// `stdout` or `stderr`.
+    /// Creates a splitter for `stream`, which is `stdout` or `stderr`.
     pub fn new(stream: &'static str) -> Lines {
         Lines {
             stream,
@@ -104,7 +104,7 @@ impl Lines {
         }
     }
 
-    /// Adds what the process wrote; returns the lines that are complete now, in the given form.
+    /// Buffers `bytes` and returns the completed lines, formatted with `formatter`.
     pub fn take(&mut self, bytes: &[u8], form: &Form, time: &str) -> Vec<u8> {
         let mut out = Vec::new();
         for piece in bytes.split_inclusive(|b| *b == b'\n') {
@@ -132,7 +132,7 @@ impl Lines {
         self.rest.extend_from_slice(text);
     }
 
-    /// The last line, should it have no end.
+    /// Returns the buffered last line if the output did not end with a newline.
     pub fn end(&mut self, form: &Form, time: &str) -> Vec<u8> {
         match std::mem::take(&mut self.rest) {
             rest if rest.is_empty() => Vec::new(),

@@ -1,5 +1,4 @@
-//! What supervisors say, and what becomes of the output of processes: the form of its lines, and the files
-//! that are put aside.
+//! Logging for lithos: supervisor logs, the line format of container output, and log rotation.
 
 pub mod growth;
 pub mod limit;
@@ -11,9 +10,10 @@ pub mod umask;
 use super::config::Master;
 use crate::daemon::syslog::Syslog;
 
-/// Syslog, if the master file asks for it; `tag` follows the name that messages have there.
+/// Returns a syslog writer if the master file sets `syslog-facility`. `tag` is appended to the application
+/// name.
 ///
-/// Errors: a text that names the key.
+/// The error message names the invalid configuration key.
 pub fn syslog(master: &Master, tag: &str) -> Result<Option<Syslog>, String> {
     let facility = master.syslog_facility.as_ref();
     let tag = format!("{}{tag}", master.syslog_app_name);

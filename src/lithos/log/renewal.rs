@@ -1,9 +1,11 @@
-//! Logs that were deleted or renamed while containers write to them, as logrotate(8) does it, and an operator
-//! whose disk is full. A knot sees nothing of the host, so that it cannot open a log again: the tree does,
-//! and hands it over.
+//! Reopens logs that were deleted or renamed while containers write to them, for example by logrotate(8) or
+//! by an operator freeing disk space.
 //!
-//! Nothing is kept open for that but a [`Passage`] whose ends are both in the knot. The tree, and only root
-//! of the host, can take a copy of one of them (pidfd_getfd(2)).
+//! `lithos_knot` cannot access the host's file system, so `lithos_tree` opens the new file and passes the
+//! descriptor.
+//!
+//! The only state needed is a socket pair with both ends in `lithos_knot`. `lithos_tree` duplicates one end
+//! with pidfd_getfd(2), which only the host's root can do.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -17,39 +19,39 @@ use super::umask;
 use crate::sys::passing::Passage;
 use crate::sys::pidfd;
 
-/// What a knot writes to, as it says in its record.
+/// The log files that a `lithos_knot` process writes to, as listed in its exit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Logs {
-    /// Number of the descriptor in the knot by which it can be given others.
+    /// Descriptor number, in `lithos_knot`, of the socket that accepts reopened log files.
     pub by: i32,
-    /// The output of its process.
+    /// The output log, which holds the process's stdout and stderr.
     pub output: PathBuf,
-    /// What it says itself.
+    /// The sandbox log, which holds the messages of `lithos_knot`.
     pub own: PathBuf,
 }
 
-/// Which log a descriptor is.
+/// Identifies one of a container's two log files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Which {
-    /// [`Logs::output`]
+    /// The output log, which holds the process's stdout and stderr.
     Output,
-    /// [`Logs::own`]
+    /// The sandbox log, which holds the messages of `lithos_knot` itself.
     Own,
 }
 
-/// In the knot: where new logs arrive.
+/// Receives reopened log files from `lithos_tree` inside `lithos_knot`.
 #[derive(Debug)]
 pub struct Intake {
     arrives: Passage,
-    /// For the tree.
+    /// The socket end that `lithos_tree` duplicates to send files.
     enters: Passage,
     output: PathBuf,
     own: PathBuf,
 }
 
 impl Intake {
-    /// For logs of these names. Errors: EMFILE.
+    /// Creates a receiver for the logs at the given paths. Fails if no file descriptors are available.
     pub fn new(output: PathBuf, own: PathBuf) -> io::Result<Intake> {
         let (arrives, enters) = Passage::pair()?;
         Ok(Intake {
@@ -60,7 +62,7 @@ impl Intake {
         })
     }
 
-    /// For the record.
+    /// Returns the log paths and descriptor number to publish in the exit record.
     pub fn logs(&self) -> Logs {
         Logs {
             by: self.enters.as_fd().as_raw_fd(),
@@ -69,17 +71,17 @@ impl Intake {
         }
     }
 
-    /// Readable when there is something to [`take`](Intake::take).
+    /// Returns the descriptor that becomes readable when log files have arrived.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.arrives.as_fd()
     }
 
-    /// Descriptors to keep.
+    /// Returns the descriptors that must stay open.
     pub fn fds(&self) -> [BorrowedFd<'_>; 2] {
         [self.arrives.as_fd(), self.enters.as_fd()]
     }
 
-    /// The logs that have come.
+    /// Returns the reopened log files that have arrived.
     pub fn take(&self) -> Vec<(Which, File)> {
         let Ok(Some((text, fds))) = self.arrives.receive() else {
             return Vec::new();
@@ -89,10 +91,11 @@ impl Intake {
     }
 }
 
-/// Gives a knot what is now under the names of its logs, if that is not what it has; a missing file is made.
+/// Reopens the logs of the `lithos_knot` process `pid` whose paths no longer refer to the files it has open,
+/// and sends it the new files. Missing files are created.
 ///
-/// Errors: a log cannot be opened, the knot is gone, or its descriptors cannot be had (some outer sandboxes
-/// refuse it).
+/// Fails if a log cannot be opened, the process has exited, or pidfd_getfd(2) is denied, as in some outer
+/// sandboxes.
 pub fn renew(pid: i32, logs: &Logs) -> io::Result<()> {
     let held = held(pid);
     let (mut which, mut files) = (Vec::new(), Vec::new());
@@ -111,13 +114,13 @@ pub fn renew(pid: i32, logs: &Logs) -> io::Result<()> {
     enters.send(&serde_json::to_vec(&which)?, &files)
 }
 
-/// Opens a log, and makes a missing one. Errors name it.
+/// Opens a log for appending, creating it if necessary. Error messages include the path.
 pub fn append(path: &Path) -> io::Result<File> {
     let opened = umask::with(|| OpenOptions::new().append(true).create(true).open(path));
     opened.map_err(|e| io::Error::new(e.kind(), format!("cannot open log {}: {e}", path.display())))
 }
 
-/// Device and inode of everything that a process has open.
+/// Returns the device and inode numbers of all files that process `pid` has open.
 fn held(pid: i32) -> Vec<(u64, u64)> {
     let open = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
@@ -127,8 +130,8 @@ fn held(pid: i32) -> Vec<(u64, u64)> {
     about.map(|about| (about.dev(), about.ino())).collect()
 }
 
-/// For a knot of an older version, which cannot be given another: a log in this directory that it writes to
-/// although it was deleted.
+/// Returns a deleted log in `dir` that process `pid` still has open. Used for older `lithos_knot` releases,
+/// which cannot receive reopened logs.
 pub fn deleted(pid: i32, dir: &Path) -> Option<PathBuf> {
     let open = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
@@ -158,7 +161,7 @@ mod tests {
         fs::rename(&output, t.0.join("out.1")).unwrap();
         match renew(me, &intake.logs()) {
             Ok(()) => {}
-            // Some outer sandboxes refuse to give descriptors of others.
+            // Some outer sandboxes deny access to another process's descriptors.
             Err(e) => return assert_eq!(e.raw_os_error(), Some(libc::EPERM), "{e}"),
         }
         let mut new = intake.take();

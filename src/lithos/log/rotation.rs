@@ -1,11 +1,12 @@
-//! Output logs that grew too large or too old are put aside as `FILE.1`, `FILE.2`…, while processes go on
-//! writing to the file they have open: they need not open it again, and no process stands between them and
-//! it.
+//! Rotates output logs by size or age into `FILE.1`, `FILE.2` and so on. Writers keep their open file, so
+//! they need no reopening and no intermediate process.
 //!
-//! The content is copied and then cut from the front of the file (`FALLOC_FL_COLLAPSE_RANGE`, fallocate(2):
-//! ext4, xfs), so that not a byte is lost that is written meanwhile. The cut is at the end of a block: a line
-//! may begin in one file and end in the next, all files one after the other are what was written. Other file
-//! systems can only truncate: what is written in the moment between the copy and that is lost.
+//! The contents are copied and then removed from the front of the file with `FALLOC_FL_COLLAPSE_RANGE` (see
+//! fallocate(2), supported by ext4 and XFS), so concurrent writes are not lost. The cut is at a block
+//! boundary, so a line may span two files. Concatenating the files restores the output.
+//!
+//! On other file systems the log is truncated instead, which loses anything written between the copy and the
+//! truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -19,29 +20,30 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::fs::{collapse, lock_file, make_hole, next_data};
 
-/// Blocks of all file systems that can do it divide this, bytes.
+/// A multiple of the block size of every file system that supports collapsing a range.
 const BLOCK: u64 = 4096;
 
-/// Of a file that grew beyond its size so many times since the last look only the end is put aside: a process
-/// that writes without end would have us copy without end, and fill the disk all the same.
+/// If a log exceeds its rotation size by more than this factor, only its tail is kept. Otherwise a process
+/// that writes endlessly would cause endless copying and still fill the disk.
 const MOST: u64 = 100;
 
-/// By sandbox: its files.
+/// Log rotation rules by sandbox name and log path.
 pub type Rules = BTreeMap<String, BTreeMap<PathBuf, Rule>>;
 
-/// When a file is put aside, and how many are kept.
+/// The conditions for rotating a log, and the number of rotated files to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
-    /// Beyond so many bytes.
+    /// Rotate when the log exceeds this many bytes.
     pub size: Option<u64>,
-    /// After this time.
+    /// Rotate when the log reaches this age.
     pub age: Option<Duration>,
-    /// Old files to keep.
+    /// Number of rotated files to keep.
     pub keep: u32,
 }
 
 impl Rule {
-    /// No key says when: the file has the [limit](super::limit) of all logs.
+    /// The rule for a log without rotation settings. The default size limit in `super::limit` applies
+    /// instead.
     pub const NONE: Rule = Rule {
         size: None,
         age: None,
@@ -49,36 +51,36 @@ impl Rule {
     };
 }
 
-/// The files of all sandboxes.
+/// Tracks the output logs of all sandboxes to decide when each must be rotated.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Rotation {
     #[serde(skip)]
     rules: BTreeMap<PathBuf, Rule>,
-    /// When the content of each file began to be collected.
+    /// The time at which each log was created or last rotated.
     since: BTreeMap<PathBuf, SystemTime>,
-    /// Files that were there at the last look.
+    /// The logs that existed at the last check.
     there: BTreeSet<PathBuf>,
 }
 
 impl Rotation {
-    /// The files there are now.
+    /// Replaces the set of tracked logs and their rules.
     pub fn set(&mut self, rules: BTreeMap<PathBuf, Rule>) {
         self.since.retain(|path, _| rules.contains_key(path));
         self.rules = rules;
     }
 
-    /// Takes over what a copy has seen, which may have had other files.
+    /// Merges the observations of a forked `copy`, whose set of logs may differ.
     pub fn learn(&mut self, copy: Rotation) {
         (self.since, self.there) = (copy.since, copy.there);
         self.since.retain(|path, _| self.rules.contains_key(path));
     }
 
-    /// Nothing has to be looked at, now or later.
+    /// Returns `true` if no log has a rotation rule.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// Files whose time has come, for [`put_aside`]; they count as new from now on.
+    /// Returns the logs that must be passed to `rotate_all`, and resets their age.
     pub fn due(&mut self, now: SystemTime) -> Vec<Due> {
         let mut due = Vec::new();
         for (path, rule) in &self.rules {
@@ -86,7 +88,7 @@ impl Rotation {
                 .since
                 .entry(path.clone())
                 .or_insert_with(|| began(path).unwrap_or(now));
-            // A file that cannot be examined is due, too: putting it aside reports the error.
+            // A file that cannot be examined counts as due, so that the rotation attempt reports the error.
             if is_due(path, rule, since, now).unwrap_or(true) {
                 self.since.insert(path.clone(), now);
                 due.push((path.clone(), *rule));
@@ -95,7 +97,7 @@ impl Rotation {
         due
     }
 
-    /// Whether one of the files was deleted or renamed since the last look.
+    /// Returns `true` if a tracked log was deleted or renamed since the last check.
     pub fn has_lost(&mut self) -> bool {
         let paths = self.rules.keys();
         let there = paths
@@ -108,16 +110,17 @@ impl Rotation {
             .any(|path| self.rules.contains_key(path) && !self.there.contains(path))
     }
 
-    /// Not all could be put aside: what they are is looked up again.
+    /// Discards the recorded ages after a failed rotation, so that they are read from disk again.
     pub fn forget(&mut self) {
         self.since.clear();
     }
 }
 
-/// A file, and its rule.
+/// The path and rule of a log that is due for rotation.
 pub type Due = (PathBuf, Rule);
 
-/// Puts files aside, which takes as long as they are large; returns what could not be done, a line for each.
+/// Rotates the logs in `due` and returns one message per problem. The time taken is proportional to their
+/// size.
 pub fn put_aside(due: &[Due]) -> Vec<String> {
     let failure = |(path, rule): &Due| {
         let why = match put_one_aside(path, rule) {
@@ -133,7 +136,7 @@ pub fn put_aside(due: &[Due]) -> Vec<String> {
     due.iter().filter_map(failure).collect()
 }
 
-/// The last rotation, or the birth of the file.
+/// Returns the time of the log's last rotation, or else its creation time.
 fn began(path: &Path) -> Option<SystemTime> {
     let last = fs::symlink_metadata(numbered(path, 1)).and_then(|about| about.modified());
     let birth = || fs::symlink_metadata(path).and_then(|about| about.created());
@@ -146,28 +149,29 @@ fn numbered(path: &Path, number: u32) -> PathBuf {
     name.into()
 }
 
-/// A file that is not there, or not one, never is.
+/// Returns `true` if the log exceeds the size or age in `rule`. Missing, empty and non-regular files are
+/// never due.
 fn is_due(path: &Path, rule: &Rule, since: SystemTime, now: SystemTime) -> io::Result<bool> {
     let about = match fs::symlink_metadata(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
         result => result?,
     };
     let large = rule.size.is_some_and(|size| about.size() > size);
-    // A clock that was set back makes nothing old.
+    // If the clock was set back, the log does not count as old.
     let old = rule
         .age
         .is_some_and(|age| now.duration_since(since).is_ok_and(|passed| passed >= age));
     Ok(about.is_file() && about.size() > 0 && (large || old))
 }
 
-/// Returns the bytes that are gone.
+/// Rotates one log and returns the number of bytes that were dropped.
 fn put_one_aside(path: &Path, rule: &Rule) -> io::Result<u64> {
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC)
         .open(path)?;
-    // A reload may have come while another process is still at it.
+    // After a reload, an earlier process may still be rotating this log.
     let Some(lock) = lock_file(file, true)? else {
         return Ok(0);
     };
@@ -180,7 +184,7 @@ fn put_one_aside(path: &Path, rule: &Rule) -> io::Result<u64> {
         let Err(e) = move_aside(path, file, lost, rule.keep) else {
             return Ok(lost);
         };
-        // A full disk has no room for a copy either: the older half makes some.
+        // A full disk has no space for the copy. Free some by dropping the older half of the remaining data.
         let half = (size.saturating_sub(lost) / 2).div_ceil(BLOCK) * BLOCK;
         let is_full = matches!(e.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
         if !is_full || half == 0 || lost >= size || make_hole(file.as_fd(), 0, lost + half).is_err() {
@@ -190,10 +194,10 @@ fn put_one_aside(path: &Path, rule: &Rule) -> io::Result<u64> {
     }
 }
 
-/// The same but for the first `lost` bytes.
+/// Moves the log's contents, except for the first `dropped` bytes, to rotated file number 1.
 fn move_aside(path: &Path, file: &File, lost: u64, keep: u32) -> io::Result<()> {
     let size = file.metadata()?.size();
-    // Not to its very end, which the kernel does not do.
+    // The kernel rejects a collapse range that reaches the end of the file.
     let whole = size.saturating_sub(1) / BLOCK * BLOCK;
     let mut aside = match keep {
         0 => None,
@@ -222,7 +226,7 @@ fn move_aside(path: &Path, file: &File, lost: u64, keep: u32) -> io::Result<()> 
     }
 }
 
-/// The file that takes the content, under a name of its own until it is complete.
+/// A rotated log file that is being written. It has a temporary name until it is complete.
 struct Aside {
     path: PathBuf,
     file: File,
@@ -251,9 +255,10 @@ impl Aside {
         })
     }
 
-    /// Copies the bytes from one offset to another. Holes are left out: they were never written, and a
-    /// process that has the file as its output can make one of any size (ftruncate(2)), which would take us
-    /// hours, and the whole disk.
+    /// Appends the bytes from `begin` to `end` of the file `from`, skipping holes.
+    ///
+    /// A process that has the log open can create a hole of any size with ftruncate(2). Copying it could take
+    /// hours and fill the disk.
     fn add(&mut self, mut from: &File, begin: u64, end: u64) -> io::Result<()> {
         let mut at = begin;
         while let Some(part) = next_data(from, at, end)? {
@@ -284,7 +289,7 @@ impl Drop for Aside {
     }
 }
 
-/// Makes room for number 1; what would be above `keep` goes.
+/// Renumbers the rotated files to free number 1, and deletes any that would exceed `keep`.
 fn shift(log: &Path, keep: u32) -> io::Result<()> {
     let mut last = 0;
     while fs::symlink_metadata(numbered(log, last + 1)).is_ok() {
@@ -393,7 +398,7 @@ mod tests {
             (fs::read(numbered(&path, 1)).unwrap(), fs::read(&path).unwrap()),
             (b"x\n".to_vec(), vec![])
         );
-        // Nothing new: nothing to put aside.
+        // An empty log is not rotated.
         look(&mut rotation, NOW() + 3 * day);
         assert!(fs::symlink_metadata(numbered(&path, 2)).is_err());
     }

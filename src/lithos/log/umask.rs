@@ -1,6 +1,7 @@
-//! Who may read logs is decided by the umask with which the tree was started (`UMask=` of its unit): new logs
-//! and their directories have the modes that it gives them, whichever program makes them. Everything else has
-//! the usual umask, see [`crate::lithos::knot::make::inherited`].
+//! Applies the umask that `lithos_tree` was started with (`UMask=` in its unit) to new logs and log
+//! directories, whichever lithos program creates them.
+//!
+//! All other files use the default umask of 022.
 
 use std::path::{Path, PathBuf};
 
@@ -8,23 +9,22 @@ use nix::sys::stat::{umask, Mode};
 
 use crate::sys::fs::replace;
 
-/// Variable with the umask of logs, octal: for knots, and for the tree after a reload.
+/// Environment variable that passes the log umask, in octal, to `lithos_knot` and across a reload of
+/// `lithos_tree`.
 pub const UMASK: &str = "LITHOS_LOG_UMASK";
 
-/// What everything else has.
+/// The umask for all files other than logs.
 pub const USUAL: Mode = Mode::from_bits_truncate(0o022);
 
-/// At the beginning of a program, with the umask that it was started with: one that the tree has handed on
-/// takes precedence.
+/// Saves the program's initial umask as the log umask, unless `lithos_tree` has already passed one in the
+/// environment.
 pub fn keep(own: Mode) {
     if handed_on().is_none() {
         std::env::set_var(UMASK, octal(own));
     }
 }
 
-/// Tells those that the tree does not start.
-///
-/// Errors: of the file system.
+/// Writes the log umask to the runtime directory, for programs that `lithos_tree` does not start.
 pub fn publish(runtime: &Path) -> std::io::Result<()> {
     match handed_on() {
         Some(own) if of_tree(runtime) != Some(own) => replace(&file(runtime), octal(own).as_bytes(), 0o644),
@@ -32,15 +32,15 @@ pub fn publish(runtime: &Path) -> std::io::Result<()> {
     }
 }
 
-/// For a program that the tree has not started: logs are as the last tree would have them. Without one the
-/// program's own umask counts.
+/// Uses the log umask that `lithos_tree` last published, in a program that it did not start. Keeps the
+/// program's own umask if none was published.
 pub fn adopt(runtime: &Path) {
     if let Some(of_tree) = of_tree(runtime) {
         std::env::set_var(UMASK, octal(of_tree));
     }
 }
 
-/// Makes a log, or a directory of logs.
+/// Runs `create`, which creates a log or log directory, with the log umask in effect.
 pub fn with<T>(make: impl FnOnce() -> T) -> T {
     let Some(of_logs) = handed_on().filter(|mode| *mode != USUAL) else {
         return make();

@@ -1,12 +1,12 @@
-//! The command line of `lithos_mkdev`.
+//! Command-line definition of `lithos_mkdev`.
 
 use crate::cli::{Arity, Manual, Offer, Positional, Tool};
 
-/// There are no options.
+/// The command-line options of `lithos_mkdev`, of which there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {}
 
-/// The tool.
+/// Command-line definition and manual page of `lithos_mkdev`.
 pub const TOOL: Tool<Opt> = Tool {
     positionals: &[Positional {
         name: "dir",

@@ -1,4 +1,5 @@
-//! `lithos_mkdev DIR`: the device nodes that containers get as `/dev`. All of them are made, or none.
+//! Implements `lithos_mkdev DIR`, which creates the directory that containers see as `/dev`. It creates
+//! either all entries or none.
 
 pub(super) mod flags;
 mod nodes;
@@ -11,7 +12,7 @@ use crate::cli::output::print;
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_mkdev` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
         let dir = parsed.positionals.first().map(PathBuf::from).unwrap_or_default();
@@ -22,15 +23,15 @@ pub fn main() -> i32 {
     })
 }
 
-/// Makes the directory with its parents and everything in it; the steps, one a line.
+/// Creates `dir`, its parents and its entries. Returns the equivalent shell commands, one per line.
 ///
-/// Errors: what could not be made; then nothing that was made remains.
+/// On failure, removes everything that it created.
 fn make(dir: &Path) -> Result<String, String> {
     let dir = std::path::absolute(dir).map_err(|e| format!("{dir:?}: {e}"))?;
     let made = parents(&dir)?;
     let undo = |e| {
         made.iter().rev().for_each(|path| {
-            // Another program may use it by now.
+            // Ignore failures, because another program may be using the directory by now.
             let _ = std::fs::remove_dir(path);
         });
         e
@@ -40,7 +41,7 @@ fn make(dir: &Path) -> Result<String, String> {
     Ok(steps.join("\n") + "\n")
 }
 
-/// Makes the directories that are missing, outermost first.
+/// Creates `dir` and its missing ancestors, outermost first, and returns the created paths.
 fn parents(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|p| !p.exists()).collect();
     let mut made = Vec::new();
@@ -56,7 +57,7 @@ fn parents(dir: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(made)
 }
 
-/// Makes everything in the directory, beneath its descriptor.
+/// Creates all entries in `dir`, relative to its directory descriptor.
 fn within(dir: &Path) -> Result<Vec<String>, String> {
     let root = Root::open(dir).map_err(|e| format!("cannot open {dir:?}: {e}"))?;
     if let Some(name) = nodes::ALL.iter().map(|n| n.name).find(|name| root.exists(name)) {
@@ -96,7 +97,7 @@ impl nodes::Node {
             nodes::What::Dir(mode) => root.mkdir(self.name, mode),
             nodes::What::Link(to) => return root.symlink(to, self.name),
         };
-        // The umask of the caller took bits away.
+        // Restore the permission bits that the caller's umask cleared.
         let chmod = made.and_then(|()| root.chmod(self.name, self.mode()));
         chmod.inspect_err(|e| {
             if e.kind() != io::ErrorKind::AlreadyExists {
@@ -106,7 +107,7 @@ impl nodes::Node {
     }
 
     fn remove(&self, root: &Root) {
-        // The error that led here is the one to report.
+        // Ignore cleanup errors, so that the original error is reported.
         let _ = match root.lstat(self.name).map(|s| s.kind()) {
             Ok(Kind::Dir) => root.rmdir(self.name),
             Ok(_) => root.unlink(self.name),

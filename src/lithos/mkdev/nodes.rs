@@ -1,27 +1,27 @@
-//! What is made, see devices.txt of the kernel's admin guide for the numbers.
+//! The entries of a container's `/dev`. The device numbers are from `devices.txt` in the kernel's admin
+//! guide.
 
 use std::path::Path;
 
-/// A kind of entry.
+/// The type of an entry in a container's `/dev`.
 pub enum What {
-    /// A character device: major and minor number, for all users.
+    /// A character device with this major and minor number, accessible to all users.
     Device(u32, u32),
     /// A directory with this mode.
     Dir(u32),
-    /// A symbolic link with this text.
+    /// A symlink to this target.
     Link(&'static str),
 }
 
-/// An entry of the directory.
+/// An entry in a container's `/dev`.
 pub struct Node {
-    /// Its name.
+    /// The file name.
     pub name: &'static str,
-    /// What it is.
     pub what: What,
 }
 
 impl Node {
-    /// Permission bits; meaningless for a link.
+    /// Returns the entry's permission bits, which have no effect for a symlink.
     pub fn mode(&self) -> u32 {
         match self.what {
             What::Device(..) => 0o666,
@@ -30,7 +30,7 @@ impl Node {
         }
     }
 
-    /// The step as a command.
+    /// Returns the shell command that would create this entry in `dir`.
     pub fn describe(&self, dir: &Path) -> String {
         let path = dir.join(self.name);
         let path = path.display();
@@ -46,7 +46,7 @@ const fn node(name: &'static str, what: What) -> Node {
     Node { name, what }
 }
 
-/// Everything, in the order it is made.
+/// All entries, in creation order.
 pub const ALL: &[Node] = &[
     node("null", What::Device(1, 3)),
     node("zero", What::Device(1, 5)),

@@ -1,15 +1,14 @@
-//! Telling the neighbours of a fresh container where its address is now, and asking whether another machine
-//! has it.
+//! Announces a new container's IP address to its neighbors, and probes for address conflicts.
 //!
-//! The container does not wait for the answer. It starts whatever that is: the other one may be its
-//! predecessor on another machine, about to end. So the answer is awaited by the process that has set the
-//! container up, after its release.
+//! The container starts regardless of the result, because the conflicting host may be its predecessor on
+//! another node that is about to exit. The host process waits for the response after it has released the
+//! container.
 //!
-//! The address of the hardware is always the same for the same bridge and address
-//! ([`Attachment::hardware_address`]), so what neighbours know stays right. What switches know does not when
-//! a container comes from another machine: they learn from where a frame comes, and the announcement is that
-//! frame. On this machine the bridge has forgotten the predecessor with its cable; a spare has an address of
-//! its own.
+//! The MAC address is the same for the same bridge and IP address, so neighbor caches stay valid. Switches do
+//! need updating when a container moves between nodes. They learn the new port from the announcement frame.
+//!
+//! The local bridge forgets a predecessor when its veth pair is removed. A surge instance has its own IP
+//! address.
 
 use std::io;
 use std::net::IpAddr;
@@ -22,35 +21,36 @@ use crate::sys::netlink::Netlink;
 use crate::sys::packet::Wire;
 use crate::sys::poll;
 
-/// Longest wait for an answer: in a local network it takes less than a millisecond.
+/// Maximum time to wait for a response. On a local network, it arrives in under a millisecond.
 const PATIENCE: Duration = Duration::from_millis(50);
-/// Room for the part of a frame that is looked at.
+/// Size of the receive buffer. Only this prefix of a frame is inspected.
 const LOOKED_AT: usize = 128;
 
-/// A container with its cable, which was not announced yet.
+/// The pending announcement of a newly connected container's IP address.
 #[derive(Debug)]
 pub struct Claim {
     pub(super) plan: Attachment,
     pub(super) host: Netlink,
     pub(super) container: Netlink,
-    /// In the container's network.
+    /// A packet socket in the container's network namespace.
     pub(super) wire: io::Result<Wire>,
 }
 
 impl Claim {
-    /// What it is about.
+    /// Returns the IP address to announce.
     pub fn ip(&self) -> IpAddr {
         self.plan.address.ip
     }
 
-    /// Announces the address. The result is the hardware address of another machine that has it, too. Ends
-    /// early when `end` becomes readable.
+    /// Announces the address. Returns the MAC address of another host that uses it too, if any. Returns early
+    /// when `cancel` becomes readable.
     ///
-    /// Errors: NotFound, NetworkDown (the container has ended), PermissionDenied (without CAP_NET_RAW).
+    /// Fails with `NotFound` or `NetworkDown` if the container has exited, and with `PermissionDenied`
+    /// without `CAP_NET_RAW`.
     pub fn make(mut self, end: Option<BorrowedFd<'_>>) -> io::Result<Option<Mac>> {
         let (ip, own) = (self.ip(), self.plan.hardware_address());
         let wire = self.wire?;
-        // The bridge takes nothing from a cable until the kernel has noticed that it is plugged in.
+        // The bridge drops frames from a port until the kernel has marked its link as running.
         self.host.wait_running(&self.plan.outer(), PATIENCE)?;
         wire.bind(self.container.link(&self.plan.inner())?.index, kind(ip))?;
         wire.send(&question(ip, asker(own)))?;
@@ -65,7 +65,7 @@ impl Claim {
             }
             let other = holder(wire.receive(&mut buffer)?, ip, asker(own));
             if other.is_some() {
-                // Switches have learned from the answer that the address is there.
+                // Announce again, because the response may have redirected switches to the other host.
                 wire.send(&announcement(ip, own))?;
                 return Ok(other);
             }
@@ -73,8 +73,10 @@ impl Claim {
     }
 }
 
-/// The hardware address to ask from. The container's own is also that of its twin on another machine, with
-/// the same configuration: no switch would bring an answer to that here.
+/// Returns the source MAC address for conflict probes.
+///
+/// It must differ from the container's. An identically configured container on another node has the same MAC
+/// address, so switches would not deliver its response here.
 fn asker([_, b, c, d, e, f]: Mac) -> Mac {
     [0x06, b, c, d, e, f]
 }

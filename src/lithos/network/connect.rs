@@ -1,5 +1,5 @@
-//! Carries out an [`Attachment`]. The process must be in the host's network namespace, with CAP_NET_ADMIN
-//! over both.
+//! Creates and configures the veth pair of a `BridgeAttachment`. The calling process must be in the host's
+//! network namespace and have `CAP_NET_ADMIN` in both namespaces.
 
 use std::fs::File;
 use std::io;
@@ -12,26 +12,26 @@ use crate::sys::netlink::{LinkKind, Netlink, Route};
 use crate::sys::packet::Wire;
 use crate::sys::process::Namespaces;
 
-/// The network namespace of this process.
+/// The network namespace of the current process.
 const OWN: &str = "/proc/self/ns/net";
-/// Hardware address of all outer ends. A bridge without one of its own takes the lowest of its ports: with
-/// others, each start and each end of a container could change it, and all the others would lose their router
-/// until they ask for it again.
+/// The MAC address of the host end of every veth pair.
+///
+/// A bridge without its own MAC address uses the lowest address among its ports. With distinct addresses,
+/// starting or stopping a container could change it, and the other containers would lose their gateway until
+/// they resolve it again.
 const OUTER_ADDRESS: Mac = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff];
 
 impl Attachment {
-    /// Connects the container whose network namespace is `netns`; whatever had the outer name is removed
-    /// first.
+    /// Attaches the network namespace `netns` to the bridge, first deleting any interface that has the host
+    /// end's name. Returns the announcement to send once the container resumes.
     ///
-    /// The cable is made from the container's side: when anything fails, or the container dies, it goes with
-    /// that namespace and nothing remains on the host. Errors say what was attempted.
-    ///
-    /// The result is to be used once the container goes on.
+    /// The veth pair is created in the container's namespace. If setup fails or the container dies, the pair
+    /// disappears with that namespace and leaves nothing on the host. Errors describe the failed operation.
     pub fn connect(&self, netns: BorrowedFd<'_>) -> io::Result<Claim> {
         let here = File::open(OWN)?;
         let (inner, outer) = (self.inner(), self.outer());
         let mut host = Netlink::route()?;
-        // A missing bridge is found before anything is made.
+        // Check that the bridge exists before creating anything.
         host.link(&self.bridge)?;
         remove(&mut host, &outer)?;
         let (mut container, wire) = within(netns, || Ok((Netlink::route()?, Wire::open())))?;
@@ -48,7 +48,7 @@ impl Attachment {
         container.add_address(&inner, self.address)?;
         container.set_up(&inner, true)?;
         if let Some(gateway) = self.gateway {
-            // An address of the link, as routers of IPv6 have it, means nothing without the device.
+            // Specify the device, because IPv6 gateways often have link-local addresses.
             let device = Some(inner);
             container.add_route(&Route {
                 device,
@@ -71,8 +71,8 @@ fn remove(host: &mut Netlink, name: &str) -> io::Result<()> {
     }
 }
 
-/// Runs something in another network namespace and comes back. When the way back fails, nothing of this
-/// process may go on: the error says so.
+/// Calls `run` in the network namespace `netns`, then switches back. If switching back fails, the error is
+/// returned and the process must not continue.
 pub fn within<T>(netns: BorrowedFd<'_>, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let here = File::open(OWN)?;
     setns(netns, Namespaces::NET)?;
@@ -93,7 +93,8 @@ mod tests {
 
     const ROUTER: &str = "10.88.0.1";
 
-    /// Runs a test in a private network that plays the host; it has a bridge with the router's address.
+    /// Runs `test` in a private network namespace that simulates the host. Its bridge `br0` has the gateway's
+    /// address.
     fn on_a_host(test: impl FnOnce(&mut Netlink) -> io::Result<()>) {
         let Fork::Parent(child) = fork(Namespaces::USER | Namespaces::NET).unwrap() else {
             let result = Netlink::route().and_then(|mut host| {
@@ -126,7 +127,7 @@ mod tests {
         }
     }
 
-    /// A network namespace for a container.
+    /// Creates a network namespace for a container.
     fn container() -> io::Result<File> {
         let here = File::open(OWN)?;
         unshare(Namespaces::NET)?;
@@ -206,7 +207,7 @@ mod tests {
                     bridge(host)? == OUTER_ADDRESS,
                     "the bridge has the address of all cables",
                 )?;
-                // The same configuration, on the other side of the bridge.
+                // Simulate an identically configured container on another node.
                 let twin = container()?;
                 let mut inside = within(twin.as_fd(), Netlink::route)?;
                 let netns = Some(twin.as_fd());

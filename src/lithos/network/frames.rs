@@ -1,31 +1,33 @@
-//! What neighbours hear about an address, and what they answer: ARP (RFC 826, RFC 5227) and neighbour
-//! discovery (RFC 4861) as Ethernet frames. Pure. Answers may come from any machine, and hold anything.
+//! Builds and parses the Ethernet frames that probe for and announce an IP address: ARP (RFC 826, RFC 5227)
+//! and IPv6 neighbour discovery (RFC 4861).
+//!
+//! This module performs no I/O. Received frames are untrusted and may contain arbitrary bytes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A hardware address.
 pub type Mac = [u8; 6];
 
-/// ETH_P_ARP.
+/// The EtherType of ARP (`ETH_P_ARP`).
 const ARP: u16 = 0x0806;
-/// ETH_P_IPV6.
+/// The EtherType of IPv6 (`ETH_P_IPV6`).
 const IPV6: u16 = 0x86dd;
-/// Ethernet, IPv4, and the lengths of their addresses.
+/// The start of an ARP header: hardware type (Ethernet), protocol type (IPv4) and the two address lengths.
 const ARP_KINDS: [u8; 6] = [0, 1, 8, 0, 6, 4];
 const ARP_REQUEST: u8 = 1;
 const ARP_REPLY: u8 = 2;
 const ICMP_V6: u8 = 58;
-/// Neighbour discovery never passes a router: what has another hop limit comes from elsewhere.
+/// The hop limit of neighbour discovery packets. A packet with any other value has crossed a router and is
+/// invalid.
 const OWN_LINK: u8 = 255;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
-/// Flag of an advertisement: replace what you know.
+/// The neighbour advertisement flag that makes receivers replace their cached MAC address.
 const OVERRIDE: u8 = 0x20;
-/// Type and length (in units of 8 bytes) of the option with the hardware address of the target.
+/// The type and length (in units of 8 bytes) of the "target link-layer address" option.
 const TARGET_ADDRESS: [u8; 2] = [2, 1];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// The EtherType of all frames about an address.
+/// Returns the EtherType of the frames that probe for or announce `ip`.
 pub fn kind(ip: IpAddr) -> u16 {
     match ip {
         IpAddr::V4(_) => ARP,
@@ -33,8 +35,10 @@ pub fn kind(ip: IpAddr) -> u16 {
     }
 }
 
-/// "Who has this address?", from a sender that has none: neighbours learn nothing from it (RFC 5227, 2.1.1;
-/// RFC 4862, 5.4.2).
+/// Builds a probe that detects whether `ip` is already in use.
+///
+/// The source IP address is unspecified, so neighbours do not update their caches (RFC 5227, 2.1.1; RFC 4862,
+/// 5.4.2).
 pub fn question(ip: IpAddr, from: Mac) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp(from, Ipv4Addr::UNSPECIFIED, ip),
@@ -55,7 +59,8 @@ pub fn question(ip: IpAddr, from: Mac) -> Vec<u8> {
     }
 }
 
-/// "I have this address" (RFC 5227, 3; RFC 4861, 7.2.6).
+/// Builds a gratuitous ARP request or an unsolicited neighbour advertisement for `ip` (RFC 5227, 3; RFC 4861,
+/// 7.2.6).
 pub fn announcement(ip: IpAddr, own: Mac) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => arp(own, ip, ip),
@@ -66,21 +71,21 @@ pub fn announcement(ip: IpAddr, own: Mac) -> Vec<u8> {
     }
 }
 
-/// The hardware address of the sender, if the frame answers a [`question`].
+/// Returns the sender's MAC address if `frame` is a reply to an `address_probe` for `ip`.
 pub fn holder(frame: &[u8], ip: IpAddr, asker: Mac) -> Option<Mac> {
     let source: Mac = frame.get(6..12)?.try_into().ok()?;
     let body = frame.get(14..)?;
     let is_answer = frame.get(12..14)? == kind(ip).to_be_bytes()
         && match ip {
-            // Requests and announcements are left out: a network that sends broadcasts back would be taken
-            // for another machine.
+            // Accept only ARP replies. If the network echoes broadcasts, our own requests and announcements
+            // would otherwise look like an address conflict.
             IpAddr::V4(ip) => {
                 body.get(..6)? == ARP_KINDS
                     && body.get(6..8)? == [0, ARP_REPLY]
                     && body.get(14..18)? == ip.octets()
                     && body.get(18..24)? == asker
             }
-            // Without its checksum: the kernel leaves that out between containers of one machine.
+            // The checksum is not verified, because the kernel omits it between containers on the same host.
             IpAddr::V6(ip) => {
                 body.first()? >> 4 == 6
                     && body.get(6..8)? == [ICMP_V6, OWN_LINK]
@@ -91,7 +96,7 @@ pub fn holder(frame: &[u8], ip: IpAddr, asker: Mac) -> Option<Mac> {
     is_answer.then_some(source)
 }
 
-/// A request to all machines.
+/// Builds a broadcast ARP request.
 fn arp(from: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     let mut frame = ethernet([0xff; 6], from, ARP);
     frame.extend(ARP_KINDS);
@@ -103,7 +108,7 @@ fn arp(from: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     frame
 }
 
-/// A message about `target` from one address to another, with its type and flags.
+/// Builds a neighbour discovery frame about `target` with the given ICMPv6 type and flags.
 fn discovery(
     from: Mac,
     (source, to): (Ipv6Addr, Ipv6Addr),
@@ -115,7 +120,7 @@ fn discovery(
     message.extend(target.octets());
     message.extend(option);
     let addresses = [source.octets(), to.octets()].concat();
-    // With a header of addresses, length and protocol (RFC 8200, 8.1).
+    // The checksum includes a pseudo-header of addresses, length and protocol (RFC 8200, 8.1).
     let sum = checksum(
         &[
             &addresses[..],
@@ -137,7 +142,7 @@ fn ethernet(to: Mac, from: Mac, kind: u16) -> Vec<u8> {
     [&to[..], &from, &kind.to_be_bytes()].concat()
 }
 
-/// RFC 1071, of an even number of bytes.
+/// Computes the Internet checksum (RFC 1071). `bytes` must have an even length.
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes
         .chunks_exact(2)
@@ -161,7 +166,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// What a machine with the address says.
+    /// Builds the reply that the owner of the address sends to a probe.
     fn answer(to: IpAddr) -> Vec<u8> {
         match to {
             IpAddr::V6(_) => announcement(to, OTHER),
@@ -184,7 +189,7 @@ mod tests {
         let probe = question(ip("fd00::12:3456"), ASKER);
         assert_eq!(probe[..6], [0x33, 0x33, 0xff, 0x12, 0x34, 0x56]);
         assert_eq!((probe.len(), probe[19], probe[54]), (78, 24, SOLICITATION));
-        // A sum over everything, with its own checksum, is zero.
+        // The checksum of a message that includes its own checksum field is zero.
         for frame in [probe, announcement(ip("fd00::1"), OTHER)] {
             let message = &frame[54..];
             let length = [0, 0, 0, message.len() as u8, 0, 0, 0, ICMP_V6];

@@ -1,4 +1,5 @@
-//! `after-setup-command`: a program of the operator that sees the container's network and the host's files.
+//! Runs `after-setup-command`, an operator-defined hook that executes in the container's network namespace
+//! with the host's file system.
 
 use std::ffi::OsString;
 use std::io;
@@ -9,13 +10,15 @@ use std::path::Path;
 use super::connect::within;
 use crate::sys::process::{ignored_signals, spawn, wait, Start, Status, WaitOptions};
 
-/// The only variable with a value here.
+/// The only template variable that the hook's arguments can use.
 const ADDRESS: &str = "container_ip";
-/// What the program gets of our environment.
+/// The environment variables that the hook inherits.
 const PASSED: [&str; 3] = ["TERM", "RUST_LOG", "RUST_BACKTRACE"];
 
-/// The command with `@{container_ip}` replaced in everything but the program; other variables become empty
-/// and are returned by name, for the log.
+/// Substitutes `@{container_ip}` in the arguments of `command`, but not in the program path.
+///
+/// Unknown variables expand to an empty string. Returns the expanded command and the names of the unknown
+/// variables, for logging.
 pub fn arguments(command: &[String], ip: IpAddr) -> (Vec<String>, Vec<String>) {
     let mut unknown = Vec::new();
     let mut words = command.iter();
@@ -43,10 +46,10 @@ fn substitute(text: &str, ip: &str, unknown: &mut Vec<String>) -> String {
     out
 }
 
-/// Runs the command in the network namespace `netns`, with its output going to `stderr`, and waits for its
-/// end.
+/// Runs `command` in the network namespace `netns` with its standard error redirected to `stderr`, and waits
+/// for it to exit.
 ///
-/// Errors name the program; a program that fails is an error too.
+/// An unsuccessful exit is an error. Every error message includes the program path.
 pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) -> io::Result<()> {
     let Some(program) = command.first() else {
         return Ok(());
@@ -115,8 +118,8 @@ mod tests {
         run(&[]).unwrap();
         let relative = run(&["true"]).unwrap_err().to_string();
         assert!(relative.contains("absolute"), "{relative}");
-        // Entering a network namespace, even the own one, needs power over the user namespace that it belongs
-        // to.
+        // Entering a network namespace, even the current one, requires privileges in the user namespace that
+        // owns it.
         let ids = std::fs::read_to_string("/proc/self/uid_map").unwrap();
         if nix::unistd::geteuid().is_root() && ids.split_whitespace().eq(["0", "0", "4294967295"]) {
             run(&["/bin/true"]).unwrap();

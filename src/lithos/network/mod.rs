@@ -1,8 +1,9 @@
-//! A network of its own for a container: a cable (veth(4)) from a bridge of the host to one address inside.
+//! Bridged networking for containers: a veth(4) pair connects a host bridge to an interface with one address
+//! in the container.
 //!
-//! [`Attachment`] is what to do, as a value; [`connect`](Attachment::connect) does it over netlink, without
-//! any program. The bridge is the operator's: nothing here makes bridges, translates addresses or filters
-//! packets.
+//! `BridgeAttachment` describes the connection, and its `connect` method sets it up over netlink, without
+//! external programs. The operator manages the bridge. This module does not create bridges, NAT rules or
+//! packet filters.
 
 mod claim;
 mod connect;
@@ -19,25 +20,25 @@ use crate::sys::netlink::Address;
 pub use claim::Claim;
 pub use hook::{arguments, run as run_hook};
 
-/// What connects one container.
+/// The settings that attach one container to a host bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attachment {
-    /// Existing bridge of the host.
+    /// Name of an existing bridge on the host.
     pub bridge: String,
-    /// Address inside, with the length of the network's prefix.
+    /// The container's IP address and prefix length.
     pub address: Address,
-    /// Router of the default route.
+    /// The default gateway.
     pub gateway: Option<IpAddr>,
 }
 
 impl Attachment {
-    /// Name of the end on the host: the same for the same bridge and address, so that what a crash left is
-    /// found.
+    /// Returns the name of the host end of the veth pair. The name depends only on the bridge and IP address,
+    /// so an interface left by a crash can be found.
     pub fn outer(&self) -> String {
         self.name('_')
     }
 
-    /// Name of the end in the container.
+    /// Returns the name of the container end of the veth pair.
     pub fn inner(&self) -> String {
         self.name('-')
     }
@@ -53,8 +54,10 @@ impl Attachment {
         format!("li{separator}{}{separator}{}", hex(&digest[..3]), hex(tail))
     }
 
-    /// Hardware address of the inner end: always the same for the same address, so that neighbours need not
-    /// notice a restart. Locally administered, unicast (IEEE 802, section 8).
+    /// Returns the MAC address of the container's interface: a locally administered unicast address (IEEE
+    /// 802, section 8).
+    ///
+    /// It depends only on the bridge and IP address, so neighbor caches stay valid across restarts.
     pub fn hardware_address(&self) -> [u8; 6] {
         let d = self.digest();
         [0x02, d[3], d[4], d[5], d[6], d[7]]

@@ -1,4 +1,5 @@
-//! The addresses of bridged networks: each belongs to one container of the machine, whatever its sandbox.
+//! Ensures that each IP address on a bridge is assigned to only one container on the node, across all
+//! sandboxes.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::IpAddr;
@@ -9,17 +10,17 @@ use super::Violation;
 use crate::lithos::config::{ProcessKind, Sandbox};
 use crate::lithos::instance::Instance;
 
-/// An address in the network of a bridge.
+/// An IP address on a specific network bridge.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BridgeAddress {
-    /// The bridge of the machine.
+    /// The name of the bridge interface on the host.
     pub bridge: String,
-    /// The address.
     pub ip: IpAddr,
 }
 
 impl BridgeAddress {
-    /// That of an instance, if it has one.
+    /// Returns the address of `instance`, or `None` if it has no IP address or its sandbox has no bridged
+    /// network.
     pub fn of(sandbox: &Sandbox, instance: &Instance) -> Option<BridgeAddress> {
         Some(BridgeAddress {
             bridge: sandbox.bridged_network.as_ref()?.bridge.clone(),
@@ -28,15 +29,15 @@ impl BridgeAddress {
     }
 }
 
-/// The instances that have each address, by name.
+/// A map from each bridge address to the name and kind of the instance that uses it.
 #[derive(Debug, Default)]
 pub struct Addresses(BTreeMap<BridgeAddress, (String, ProcessKind)>);
 
 impl Addresses {
-    /// Gives all of these addresses to instances of these names, or none. Commands may share one, since they
-    /// need not run at the same time.
+    /// Reserves each requested address for the named instance. Either all addresses are reserved or none.
     ///
-    /// Errors: the first address that belongs to another instance.
+    /// Commands may share an address, since they need not run at the same time. The error reports the first
+    /// address that belongs to another instance.
     pub fn take<'a>(
         &mut self,
         kind: ProcessKind,

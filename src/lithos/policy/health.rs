@@ -1,4 +1,5 @@
-//! Signs of life must be those of one process, and cost the one who looks no time.
+//! Rules for readiness and liveness checks. A check must reflect the state of exactly one process and must
+//! not block the supervisor.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +7,7 @@ use super::{effective_ids, state_access, Violation};
 use crate::lithos::config::{Container, ProcessEntry, Role, Sandbox, Volume};
 use crate::lithos::instance::Effective;
 
-/// What can be said of a container file alone.
+/// Validates the `health` section of a container file, independently of the sandbox.
 pub(super) fn check(container: &Container) -> Option<Violation> {
     let health = container.health.as_ref()?;
     let kinds =
@@ -30,13 +31,15 @@ pub(super) fn check(container: &Container) -> Option<Violation> {
     })
 }
 
-/// Other volumes are shared by all instances, and a disk that hangs would block the process that looks.
+/// Returns whether `file` is in a `!Statedir` or `!Tmpfs` volume.
+///
+/// Other volumes are shared by all instances, and a hung disk would block the process that polls the file.
 fn is_own(container: &Container, file: &Path) -> bool {
     let nearest = nearest(container, file);
     matches!(nearest, Some((_, Volume::Statedir(_) | Volume::Tmpfs(_))))
 }
 
-/// The volume that a file is in.
+/// Returns the innermost volume that contains `file`, with its mount point.
 fn nearest<'a>(container: &'a Container, file: &Path) -> Option<(&'a PathBuf, &'a Volume)> {
     let above = container
         .volumes
@@ -45,7 +48,7 @@ fn nearest<'a>(container: &'a Container, file: &Path) -> Option<(&'a PathBuf, &'
     above.max_by_key(|(point, _)| point.components().count())
 }
 
-/// A file that speaks for the process, where every user of the machine can make it.
+/// Reports a readiness or liveness file that any user on the host can create.
 pub fn anybody_can_say(sandbox: &Sandbox, container: &Container) -> Option<Violation> {
     let process = effective_ids(sandbox, container)?;
     let ready = container.ready.as_ref().and_then(|ready| ready.file.as_ref());
@@ -66,13 +69,16 @@ pub fn anybody_can_say(sandbox: &Sandbox, container: &Container) -> Option<Viola
     })
 }
 
-/// What a look at a port of `tcp-ports` is worth: lithos keeps it open, so that it answers without the program.
+/// Returns whether `port` is in `tcp-ports`. lithos keeps such a port open, so a TCP health check passes even
+/// if the program is broken.
 pub fn proves_nothing(effective: &Effective, port: u16) -> bool {
     effective.listeners.iter().any(|listener| listener.port == port)
 }
 
-/// What may surprise the operator who installs a configuration. No reason to refuse it: such files have always
-/// run, and a program can share its port with another (`SO_REUSEPORT`, socket(7)).
+/// Returns a warning if the TCP readiness check always passes or may block a rolling update.
+///
+/// This is not an error, because earlier releases accept such configurations and a program can share its port
+/// with `SO_REUSEPORT` (see socket(7)).
 pub fn advise(sandbox: &Sandbox, entry: &ProcessEntry, effective: &Effective) -> Option<Violation> {
     let port = effective.ready_port?;
     if proves_nothing(effective, port) {
@@ -89,12 +95,14 @@ pub fn advise(sandbox: &Sandbox, entry: &ProcessEntry, effective: &Effective) ->
     surges.then(|| Violation::new("max-surge", text()))
 }
 
-/// The same of a container file alone.
+/// Returns a warning if the container file uses a port from `tcp-ports` for its readiness check. Template
+/// variables are not substituted.
 pub fn advise_declared(container: &Container) -> Option<Violation> {
     declared(container, "ready.tcp", container.ready.as_ref()?.tcp.as_deref()?)
 }
 
-/// [`check_port`] of a container file alone.
+/// Rejects a container file that uses a port from `tcp-ports` for its liveness check. Template variables are
+/// not substituted.
 pub(super) fn check_declared(container: &Container) -> Option<Violation> {
     declared(
         container,
@@ -108,7 +116,7 @@ fn declared(container: &Container, key: &str, port: &str) -> Option<Violation> {
     is_given.then(|| answers_itself(key, port))
 }
 
-/// A port that is looked at, and answers without the program.
+/// Builds the violation for a TCP health check on a port that lithos itself listens on.
 fn answers_itself(key: &str, port: &str) -> Violation {
     let (other, so) = match key.starts_with("ready") {
         true => ("notify", ", which is the same as having no readiness check"),
@@ -121,7 +129,8 @@ fn answers_itself(key: &str, port: &str) -> Violation {
     Violation::new(key, text)
 }
 
-/// The sockets of `tcp-ports` stay open without the process: connections to them prove nothing.
+/// Rejects a liveness check on a port from `tcp-ports`. That socket stays open without the process, so a
+/// successful connection proves nothing.
 pub(super) fn check_port(effective: &Effective) -> Option<Violation> {
     let port = effective
         .health_port
@@ -129,7 +138,9 @@ pub(super) fn check_port(effective: &Effective) -> Option<Violation> {
     Some(answers_itself("health.tcp", &port.to_string()))
 }
 
-/// Instances that share a port would answer for one another, and a sick one could end the others.
+/// Rejects a TCP liveness check if several instances share the port.
+///
+/// The check could reach the wrong instance, so one unhealthy instance could get the others killed.
 pub(super) fn check_shared(
     sandbox: &Sandbox,
     entry: &ProcessEntry,

@@ -1,19 +1,20 @@
-//! Users, groups and maps.
+//! Rules for user IDs, group IDs and user namespace ID maps.
 
 use super::Violation;
 use crate::lithos::config::{is_within, Container, IdMap, IdRange, Sandbox};
 use crate::sys::namespace;
 
-/// Who the process is.
+/// The user and group ID of a process or file owner, as seen inside the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ids {
-    /// User id inside.
+    /// The user ID inside the container.
     pub uid: u32,
-    /// Group id inside.
+    /// The group ID inside the container.
     pub gid: u32,
 }
 
-/// The maps of the user namespace, of users and of groups; empty = the container is in the host's.
+/// Returns the UID map and GID map of the container's user namespace. Empty maps mean that the container uses
+/// the host's user namespace.
 pub fn maps<'a>(sandbox: &'a Sandbox, container: &'a Container) -> (&'a [IdMap], &'a [IdMap]) {
     match sandbox.uid_map.is_empty() && sandbox.gid_map.is_empty() {
         true => (&container.uid_map, &container.gid_map),
@@ -21,7 +22,8 @@ pub fn maps<'a>(sandbox: &'a Sandbox, container: &'a Container) -> (&'a [IdMap],
     }
 }
 
-/// User and group of the process, from the container file or else the sandbox. `None`: no user at all.
+/// Returns the user and group of the process, from the container file or else the sandbox defaults. Returns
+/// `None` if neither sets a user.
 pub fn effective_ids(sandbox: &Sandbox, container: &Container) -> Option<Ids> {
     Some(Ids {
         uid: container.user_id.or(sandbox.default_user)?,
@@ -29,7 +31,8 @@ pub fn effective_ids(sandbox: &Sandbox, container: &Container) -> Option<Ids> {
     })
 }
 
-/// The id on the host of an id inside; without a map it is the same. `None`: the map does not have it.
+/// Translates an ID inside the container to the host ID. An empty `map` is the identity mapping. Returns
+/// `None` if `id` is not mapped.
 pub fn outside(map: &[IdMap], id: u32) -> Option<u32> {
     match map.is_empty() {
         true => Some(id),
@@ -37,7 +40,7 @@ pub fn outside(map: &[IdMap], id: u32) -> Option<u32> {
     }
 }
 
-/// All rules about ids.
+/// Checks the container's user ID, group ID and ID maps against the sandbox.
 pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> {
     let mut found = Vec::new();
     let in_sandbox = !sandbox.uid_map.is_empty() || !sandbox.gid_map.is_empty();
@@ -99,7 +102,7 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
     found
 }
 
-/// A map in the form of the kernel.
+/// Converts a configured ID map to the type used for setting up a user namespace.
 pub fn kernel_map(map: &[IdMap]) -> namespace::IdMap {
     let line = |m: &IdMap| namespace::IdMapping {
         inside: m.inside,
@@ -135,7 +138,10 @@ fn overlaps(a_start: u32, b_start: u32, a: &IdMap, b: &IdMap) -> bool {
     a_start < b_start + u64::from(b.count) && b_start < a_start + u64::from(a.count)
 }
 
-/// With a map of the container's own, its outer ranges must be allowed; else the id itself.
+/// Checks that `id` is mapped and allowed by the sandbox.
+///
+/// If the container file defines the map, all host ranges of the map must be in `allowed`. Otherwise `id`
+/// itself must be in `allowed`.
 fn check_id(key: &str, rule: &str, id: u32, map: &[IdMap], own: bool, allowed: &[IdRange]) -> Vec<Violation> {
     let mut found = Vec::new();
     if outside(map, id).is_none() {
@@ -163,7 +169,7 @@ fn check_id(key: &str, rule: &str, id: u32, map: &[IdMap], own: bool, allowed: &
     found
 }
 
-/// Whether one of the ranges holds all outer ids.
+/// Returns whether a single range in `allowed` contains all host IDs of `map`.
 fn is_allowed(map: &IdMap, allowed: &[IdRange]) -> bool {
     let Some(last) = map.last_outside() else {
         return false;

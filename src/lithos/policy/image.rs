@@ -1,4 +1,4 @@
-//! Which image, and which file in it.
+//! Rules for the image path and for the path of the container file inside the image.
 
 use std::path::{Component, Path};
 
@@ -6,14 +6,14 @@ use super::Violation;
 use crate::lithos::config::Sandbox;
 use crate::lithos::instance::Instance;
 
-/// The image lies below `image-dir`, exactly as deep as the sandbox says; the container file lies in the
-/// image.
+/// Checks that the image is exactly `image-dir-levels` levels below `image-dir` and that the container file
+/// path stays inside the image.
 pub fn check_image(sandbox: &Sandbox, instance: &Instance) -> Vec<Violation> {
     let mut found = Vec::new();
     let image = Path::new(&instance.image);
     let plain = image.components().all(|c| matches!(c, Component::Normal(_)));
     let levels = sandbox.image_dir_levels;
-    // `a//b` and `a/.` would be other names for the same directory.
+    // Reject `a//b` and `a/.`, which would be aliases of another directory name.
     if !plain || image.components().count() != levels || instance.image.split('/').count() != levels {
         let text = format!(
             "{:?} must have exactly {levels} path component(s) below {} (image-dir-levels)",

@@ -1,37 +1,40 @@
-//! Ceilings of the sandbox, which an image cannot raise.
+//! Resource limits. The sandbox sets maximums that a container file cannot exceed.
 
 use std::path::Path;
 
 use super::Violation;
 use crate::lithos::config::{Container, Sandbox, Volume};
 
-/// A file without `memory-limit` has this one.
+/// The default of `memory-limit`, which means unlimited.
 const NO_LIMIT: u64 = i64::MAX as u64;
 
-/// Open files of a process that asks for no number. Few, since old programs try to close as many.
+/// The default soft limit on open files. It is low because old programs try to close every descriptor up to
+/// the limit.
 pub const FILENO: u64 = 1024;
 
-/// To how many it may raise that, as under systemd (`DefaultLimitNOFILE`, systemd-system.conf(5)).
+/// The default hard limit on open files, the same as in systemd (`DefaultLimitNOFILE` in
+/// systemd-system.conf(5)).
 pub const MOST_FILENO: u64 = 524_288;
 
-/// What a container gets: what it asks for, or the ceiling where it asks for nothing.
+/// The effective resource limits of a container: the values from its container file, or the sandbox maximums
+/// where it sets none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ceilings {
-    /// Bytes; `None` = no limit.
+    /// The memory limit in bytes, or `None` for unlimited.
     pub memory: Option<u64>,
-    /// Percent of one processor.
+    /// The CPU quota, in percent of one CPU.
     pub cpu: Option<u64>,
-    /// Processes.
+    /// The maximum number of processes.
     pub pids: Option<u64>,
-    /// Open files of a process.
+    /// The soft limit on open files per process.
     pub fileno: u64,
-    /// To how many it may raise that by itself.
+    /// The hard limit on open files per process.
     pub most_fileno: u64,
-    /// Bytes of a core dump; `None` = as inherited.
+    /// The maximum core dump size in bytes, or `None` to inherit the limit.
     pub core: Option<u64>,
 }
 
-/// The limits of a container under its sandbox.
+/// Computes the resource limits that apply to `container` in `sandbox`.
 pub fn ceilings(sandbox: &Sandbox, container: &Container) -> Ceilings {
     let lower = |own: Option<u64>, most: Option<u64>| own.into_iter().chain(most).min();
     let memory = (container.memory_limit < NO_LIMIT).then_some(container.memory_limit);
@@ -50,10 +53,11 @@ pub fn ceilings(sandbox: &Sandbox, container: &Container) -> Ceilings {
     }
 }
 
-/// Asking for more than the ceiling is an error, not silently less.
+/// Reports every limit that exceeds the sandbox maximum, so that no limit is lowered silently.
 pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> {
     let memory = (container.memory_limit < NO_LIMIT).then_some(container.memory_limit);
-    // Once this was the default, and could not be told from it.
+    // Earlier releases could not distinguish an explicit 1024 from the default, so that value is always
+    // accepted.
     let fileno = container.fileno_limit.filter(|number| *number != FILENO);
     let asked = [
         ("memory-limit", memory, "max-memory", sandbox.max_memory),
@@ -82,7 +86,8 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
     found
 }
 
-/// A container file cannot name places of the host: it says which of its own it means.
+/// Checks that an `io-limit` key is `/` or the mount point of a disk-backed volume. A container file cannot
+/// refer to host paths.
 fn check_io(container: &Container, point: &Path) -> Option<Violation> {
     let what = match container.volumes.get(point) {
         _ if point == Path::new("/") => return None,

@@ -1,11 +1,12 @@
-//! The output logs: each is of one sandbox, or their rules for old output would be about the same file.
+//! Detects output log files that are shared by several sandboxes, whose rotation settings would then
+//! conflict.
 
 use std::collections::BTreeMap;
 
 use crate::lithos::config::sandbox::{output_log_name, OutputLog};
 use crate::lithos::config::{Processes, Sandbox};
 
-/// The processes that write each output log.
+/// A map from each output log file name to the sandbox that writes to it.
 #[derive(Debug, Default)]
 pub struct OutputLogs(BTreeMap<String, Writer>);
 
@@ -16,8 +17,8 @@ struct Writer {
 }
 
 impl OutputLogs {
-    /// Notes the logs of a sandbox; a line for each that is one of another sandbox as well. Nothing is
-    /// refused for this.
+    /// Records the output logs of a sandbox and returns a warning for each log that another sandbox also
+    /// uses. A shared log is not an error.
     pub fn take(&mut self, name: &str, sandbox: &Sandbox, processes: &Processes) -> Vec<String> {
         let mut shared = Vec::new();
         for process in processes.keys() {

@@ -1,8 +1,7 @@
-//! The rules between the files: what a container file may ask for under a sandbox, and what a processes file
-//! may choose.
+//! Validates container files and processes files against the restrictions of their sandbox.
 //!
-//! One set of rules for `lithos_check`, the tree and the knot, so that what was never checked does not run
-//! either. Pure: nothing here looks at the machine.
+//! `lithos_check`, `lithos_tree` and `lithos_knot` all apply these rules, so an invalid configuration does
+//! not run even if `lithos_check` was skipped. This module performs no I/O.
 
 mod addresses;
 mod health;
@@ -34,17 +33,16 @@ pub use surge::two_on_one_directory;
 pub use variables::check_declarations;
 pub use volumes::{host_path, state_access};
 
-/// A rule that is broken.
+/// A violation of a sandbox or container configuration rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
-    /// The key, or what it is about.
+    /// The configuration key or other item that violates the rule.
     pub object: String,
-    /// What is wrong and what to do.
+    /// A description of the problem and how to fix it.
     pub text: String,
 }
 
 impl Violation {
-    /// A broken rule about a key.
     pub fn new(object: impl Into<String>, text: impl Into<String>) -> Violation {
         Violation {
             object: object.into(),
@@ -59,9 +57,10 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Checks one instance against its sandbox. The result is what variables make of the file.
+/// Validates one instance against its sandbox and returns the container settings with template variables
+/// substituted.
 ///
-/// Errors: every rule that is broken.
+/// On failure, returns all violations.
 pub fn check(
     sandbox: &Sandbox,
     container: &Container,
@@ -101,31 +100,29 @@ pub fn check(
     Err(found)
 }
 
-/// Most instances of an entry that are believed.
+/// The maximum `instances` value of an entry in a processes file.
 pub const MOST_INSTANCES: u32 = 10_000;
 
-/// No service needs so many.
+/// Rejects an entry with more than `MAX_INSTANCES` instances. No real service needs that many.
 pub fn check_count(entry: &ProcessEntry) -> Option<Violation> {
     let text = || format!("{} exceeds the maximum of {MOST_INSTANCES}", entry.instances);
     (entry.instances > MOST_INSTANCES).then(|| Violation::new("instances", text()))
 }
 
-/// Checks what the instances of an entry have to share.
+/// Checks the rules that concern all instances of `entry` together, such as a shared health check port.
 pub fn check_entry(sandbox: &Sandbox, entry: &ProcessEntry, container: &Container) -> Vec<Violation> {
     health::check_shared(sandbox, entry, container)
         .into_iter()
         .collect()
 }
 
-/// All of them in one line.
+/// Formats `violations` as one line, separated by semicolons.
 pub fn joined(found: &[Violation]) -> String {
     let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
     texts.join("; ")
 }
 
-/// Nothing may have been found.
-///
-/// Errors: what was, in one line.
+/// Fails with a one-line message if there are any `violations`.
 pub fn require(found: Vec<Violation>) -> Result<(), String> {
     match found.is_empty() {
         true => Ok(()),
@@ -133,7 +130,7 @@ pub fn require(found: Vec<Violation>) -> Result<(), String> {
     }
 }
 
-/// `KEY: TEXT` as a violation.
+/// Parses a message of the form `KEY: TEXT` into a violation.
 fn split(text: String) -> Violation {
     match text.split_once(": ") {
         Some((object, rest)) => Violation::new(object, rest),

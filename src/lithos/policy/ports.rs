@@ -1,4 +1,4 @@
-//! Sockets and addresses.
+//! Rules for listening sockets and container IP addresses.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,8 @@ use super::{Violation, FILENO};
 use crate::lithos::config::{is_within, Container, ProcessKind, Sandbox};
 use crate::lithos::instance::{Effective, Instance, InstanceName, Listener};
 
-/// Descriptors are free, ports of the host are allowed.
+/// Checks that each listening socket has a usable, unique file descriptor and that the sandbox allows each
+/// host port.
 pub(super) fn check(sandbox: &Sandbox, container: &Container, effective: &Effective) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut taken = BTreeSet::new();
@@ -43,7 +44,8 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container, effective: &Effect
     found
 }
 
-/// A daemon in a bridged sandbox has an address of its network, that of a machine.
+/// Checks that an instance in a bridged sandbox has a usable host address in the bridge's network. Only
+/// daemons are required to have an address.
 pub(super) fn check_address(sandbox: &Sandbox, instance: &Instance, name: &InstanceName) -> Vec<Violation> {
     let Some(bridged) = &sandbox.bridged_network else {
         return Vec::new();

@@ -1,11 +1,12 @@
-//! The process itself: kind, program, signal, readiness.
+//! Rules for the container's main process: its name, kind, executable, stop signal and readiness check.
 
 use super::Violation;
 use crate::lithos::config::{Container, ProcessKind, Role};
 use crate::lithos::instance::{Instance, InstanceName};
 use crate::sys::process::signal_by_name;
 
-/// Bytes of a process's name: with the sandbox, the number and an ending it is the name of a file.
+/// The maximum length of a process name. It becomes part of file names, together with the sandbox name, the
+/// instance number and an extension.
 const LONGEST_NAME: usize = 100;
 
 pub(super) fn check(container: &Container, instance: &Instance) -> Vec<Violation> {
@@ -54,8 +55,8 @@ pub(super) fn check(container: &Container, instance: &Instance) -> Vec<Violation
     found
 }
 
-/// Labels of letters, digits and dashes (RFC 1123, section 2.1), as long as the kernel takes
-/// (`__NEW_UTS_LEN`).
+/// Checks that `name` consists of valid hostname labels (RFC 1123, section 2.1) and fits the kernel's length
+/// limit (`__NEW_UTS_LEN`).
 pub(super) fn check_host_name(name: &str) -> Option<Violation> {
     let of_label = |c: char| c.is_ascii_alphanumeric() || c == '-';
     let is_label = |label: &str| {
@@ -69,7 +70,8 @@ pub(super) fn check_host_name(name: &str) -> Option<Violation> {
         .then(|| Violation::new("host-name", format!("{name:?} {text}")))
 }
 
-/// Files, directories and control groups are named after a process, and command lines are read back.
+/// Checks that the process name can be used in file, directory and cgroup names, and that the instance name
+/// can be parsed back from a command line.
 pub(super) fn check_name(name: &InstanceName) -> Option<Violation> {
     let process = &name.process;
     let read_back = InstanceName::parse(&name.to_string()).as_ref() == Some(name);
@@ -90,10 +92,12 @@ fn check_ready(container: &Container) -> Option<Violation> {
     (kinds != 1).then(|| Violation::new("ready", "needs exactly one of tcp, file and notify"))
 }
 
-/// Names that no environment may set beside socket activation.
+/// The environment variables that socket activation sets. A container file that uses socket activation must
+/// not set them.
 const LISTEN: [&str; 3] = ["LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID"];
 
-/// Socket activation must not meet variables or descriptors set by hand.
+/// Checks that socket activation does not conflict with manually configured environment variables or file
+/// descriptors.
 pub(super) fn check_activation(container: &Container) -> Vec<Violation> {
     let activated = crate::lithos::instance::activated(&container.variables);
     if activated.is_empty() {

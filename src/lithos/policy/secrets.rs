@@ -1,14 +1,15 @@
-//! Secrets: there is a key for them, and files have names that lead nowhere else.
+//! Rules for secrets: the sandbox must have a private key, and secret file names must stay inside the secrets
+//! directory.
 
 use std::path::Path;
 
 use super::Violation;
 use crate::lithos::config::{Container, Sandbox};
 
-/// Where files with secrets are, in every container that has any.
+/// The directory inside a container where secret files are mounted.
 pub const SECRETS_DIR: &str = "/run/secrets";
 
-/// Longest name of a file of usual file systems, bytes.
+/// The maximum file name length on common file systems.
 const LONGEST: usize = 255;
 
 pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> {
@@ -43,7 +44,10 @@ fn check_name(name: &str) -> Option<Violation> {
     (!fits).then(|| Violation::new(format!("secret-files.{}", name.escape_debug()), text))
 }
 
-/// What is mounted above would hide the mount point of the image, what is mounted below has none.
+/// Rejects volumes that overlap `SECRETS_DIR`.
+///
+/// A volume on a parent directory would hide the image's mount point for secrets. A volume below
+/// `SECRETS_DIR` would have no mount point.
 fn check_place(container: &Container) -> Vec<Violation> {
     if container.secret_files.is_empty() {
         return Vec::new();

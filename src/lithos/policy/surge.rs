@@ -1,9 +1,11 @@
-//! What `max-surge` means for data.
+//! Warns when `max-surge` could corrupt data in a persistent volume.
 
 use crate::lithos::config::{Container, ProcessEntry, Volume};
 
-/// Where an upgrade would start a second container beside the only one that writes to a directory. Those that have
-/// several instances have several writers anyway.
+/// Returns a warning if a rolling update would run two containers on the persistent volume of a
+/// single-instance service.
+///
+/// Services with several instances get no warning, because they always have several writers.
 pub fn two_on_one_directory(entry: &ProcessEntry, container: &Container) -> Option<String> {
     let volumes = container.volumes.values();
     let mut places = volumes.filter_map(|volume| match volume {

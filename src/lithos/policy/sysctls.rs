@@ -1,9 +1,9 @@
-//! Settings of the kernel that a sandbox may have: those that every container has for itself.
+//! Rules for `sysctls`. A sandbox may set only kernel parameters that are namespaced per container.
 
 use super::Violation;
 use crate::lithos::config::Sandbox;
 
-/// How names of the IPC namespace begin, see ipc_namespaces(7).
+/// The prefixes of the sysctls that belong to the IPC namespace. See ipc_namespaces(7).
 const IPC: [&str; 4] = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];
 
 pub(super) fn check(sandbox: &Sandbox) -> Vec<Violation> {

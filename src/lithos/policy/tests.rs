@@ -1,4 +1,4 @@
-//! The scenarios of the rules, each as a change of a sound configuration.
+//! Tests of the policy rules. Each case modifies a valid base configuration.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use crate::lithos::config::{parse, Processes, Volume};
 
 const SANDBOX: &str = "image-dir: /images\nallow-users: [0-100]\nallow-groups: [0-100]\nuid-map: [{inside: 0, outside: 10000, count: 100}]\ngid-map: [{inside: 0, outside: 10000, count: 100}]\ndefault-user: 1\n";
 
-/// Checks with additions to the three files; the result are the objects of the violations.
+/// Validates the base configuration with extra YAML appended to the sandbox, container and processes files.
+/// On failure, returns the keys that violate a rule.
 fn check_with(sandbox: &str, container: &str, entry: &str) -> Result<Effective, Vec<String>> {
     let sandbox: Sandbox = parse("s", format!("{SANDBOX}{sandbox}").as_bytes()).unwrap();
     raw(&sandbox, container, entry)
@@ -407,9 +408,9 @@ fn state_directories_are_for_their_processes() {
     };
     assert_eq!(judge("", "/"), (1, 0, 0o755, vec![]));
     assert_eq!(judge("group-id: 7", "{user: 1}"), (1, 7, 0o755, vec![]));
-    // Otherwise the process could write there no more.
+    // The process is not the directory's owner, so it needs explicit write access.
     assert_eq!(judge("", "{user: 2}"), (2, 0, 0o755, vec![10001]));
-    // It can have processes of other users.
+    // A container that runs as root can start processes as any mapped user.
     assert_eq!(judge("user-id: 0", "{}"), (0, 0, 0o755, (10000..10100).collect()));
     assert_eq!(judge("user-id: 0", "{mode: 0o755}"), (0, 0, 0o755, vec![]));
     assert_eq!(judge("", "{mode: 0o777, group: 3}"), (1, 3, 0o777, vec![]));

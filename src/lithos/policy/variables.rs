@@ -1,15 +1,17 @@
-//! Declared variables and their values.
+//! Rules for the declarations and values of template variables.
 
 use super::process::{check_activation, check_host_name};
 use super::Violation;
 use crate::lithos::config::{is_within, Container, Sandbox, VariableType};
 use crate::lithos::instance::{Instance, InstanceName, Variables};
 
-/// Longest description of an instance, bytes. Its knot gets it as a variable of the environment, for which the kernel has
-/// 128 KiB with its name and its end (MAX_ARG_STRLEN, execve(2)).
+/// The maximum size of an instance's JSON description.
+///
+/// `lithos_knot` receives the description in an environment variable. The kernel limits each variable to 128
+/// KiB, including its name and terminator (`MAX_ARG_STRLEN` in execve(2)).
 const LONGEST: usize = 128 * 1024 - 64;
 
-/// Every declared variable has a value of its type.
+/// Checks that every declared variable has a value of the declared type.
 pub(super) fn check_values(sandbox: &Sandbox, container: &Container, instance: &Instance) -> Vec<Violation> {
     let mut found = check_activation(container);
     let size = instance.to_json().len();
@@ -33,7 +35,8 @@ pub(super) fn check_values(sandbox: &Sandbox, container: &Container, instance: &
     found
 }
 
-/// What can be said of a container file alone: conflicts of socket activation, names that are not declared.
+/// Validates a container file without a sandbox or variable values. Detects problems such as socket
+/// activation conflicts and undeclared variables.
 pub fn check_declarations(container: &Container) -> Vec<Violation> {
     let mut found = check_activation(container);
     found.extend(super::health::check(container));
@@ -84,7 +87,7 @@ pub fn check_declarations(container: &Container) -> Vec<Violation> {
     found
 }
 
-/// What is wrong with a value, if anything is.
+/// Returns the reason why `value` is invalid for the type `kind`, or `None` if it is valid.
 fn fault(sandbox: &Sandbox, kind: &VariableType, value: &str) -> Option<String> {
     match kind {
         VariableType::TcpPort(_) => port_fault(sandbox, value),

@@ -1,4 +1,4 @@
-//! Virtual paths: what volumes refer to, and where that is on the host.
+//! Rules for volumes, and the mapping from the virtual paths in a container file to host paths.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -7,19 +7,20 @@ use super::{effective_ids, maps, outside, Ids, Violation};
 use crate::lithos::config::container::Statedir;
 use crate::lithos::config::{Container, Sandbox, Volume};
 
-/// A place on the host: a directory the operator named, and an untrusted path below it.
+/// A path on the host, split into a trusted base directory and an untrusted relative path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPath {
-    /// Trusted.
+    /// The directory from the sandbox file. It is trusted, because the operator configured it.
     pub base: PathBuf,
-    /// To be resolved beneath it by descriptor; may be empty.
+    /// The untrusted path relative to `base`, which may be empty. It must be resolved beneath a file
+    /// descriptor of `base`.
     pub rest: PathBuf,
 }
 
-/// Where a virtual path of the given maps leads: the longest key that is a prefix decides; of equal keys the
-/// first map.
+/// Resolves `virtual_path` to a host path, using the longest matching prefix in `maps`. If several maps
+/// contain that prefix, the first map wins.
 ///
-/// Errors: what is wrong with it.
+/// Fails if the path is relative, contains `..` or matches no prefix.
 pub fn host_path(virtual_path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> Result<HostPath, String> {
     let plain = |c: Component<'_>| matches!(c, Component::Normal(_) | Component::RootDir);
     if !virtual_path.is_absolute() || !virtual_path.components().all(plain) {
@@ -42,7 +43,7 @@ pub fn host_path(virtual_path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> R
     })
 }
 
-/// The sandbox maps what the volumes refer to.
+/// Checks the mount point and owner of each volume, and that the sandbox maps the volume's source path.
 pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> {
     let mut found = Vec::new();
     for (target, volume) in &container.volumes {
@@ -70,7 +71,8 @@ pub(super) fn check(sandbox: &Sandbox, container: &Container) -> Vec<Violation> 
     found
 }
 
-/// Where volumes may not be: what the kernel shows is not the developer's.
+/// Returns whether `target` is reserved for the root or a kernel file system, so that no volume may be
+/// mounted there.
 fn is_reserved(target: &Path) -> bool {
     let kernel = ["/proc", "/sys"].iter().any(|dir| target.starts_with(dir));
     kernel
@@ -79,25 +81,29 @@ fn is_reserved(target: &Path) -> bool {
             .any(|dir| target == Path::new(dir))
 }
 
-/// Who may do what with a state directory.
+/// The owner and permissions of a container's state directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateAccess {
-    /// Its owner, as the container sees it.
+    /// The directory's owner, as seen inside the container.
     pub owner: Ids,
-    /// Permission bits.
+    /// The permission bits.
     pub mode: u32,
-    /// Other users of the host who may write there, too; the bits are for all others then.
+    /// The host UIDs that get write access in addition to the owner. `mode` applies to all other users.
     pub writers: Vec<u32>,
 }
 
-/// Most users that are named one by one: the kernel goes through them at each access.
+/// The maximum number of users in a state directory's access control list. The kernel scans the list on each
+/// access.
 const MOST_WRITERS: u32 = 1000;
 
-/// Owner and permissions of a state directory, whose path on the host is open to all: what is written there
-/// is for the processes of the container alone, unless the container file says otherwise.
+/// Computes the owner and permissions of a state directory.
 ///
-/// Only root has processes of other users beside it, which have always been able to write there: these are the
-/// users of the map. Without one, or with a large one, all users of the machine can be among them.
+/// Any user on the host can reach the directory. Unless the container file sets a mode, write access is
+/// therefore limited to the container's processes.
+///
+/// A container that runs as root can start processes as other users, which need write access for
+/// compatibility with earlier releases. All users in the UID map get write access. If the map is empty or too
+/// large, the directory is world-writable.
 pub fn state_access(
     sandbox: &Sandbox,
     container: &Container,
@@ -127,7 +133,7 @@ pub fn state_access(
     StateAccess { owner, mode, writers }
 }
 
-/// Directories that are made belong to a user who exists inside.
+/// Checks that the owner of a directory that lithos creates for `volume` is mapped in the user namespace.
 fn check_owner(sandbox: &Sandbox, container: &Container, volume: &Volume) -> Option<String> {
     let (user, group) = match volume {
         Volume::Persistent(v) if v.mkdir => (v.user, v.group),

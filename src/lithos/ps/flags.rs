@@ -1,8 +1,8 @@
-//! The command line of `lithos_ps`.
+//! Command-line options and manual page of `lithos_ps`.
 
 use crate::cli::{Flag, Manual, Tool};
 
-/// What an option means.
+/// A command-line option of `lithos_ps`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--json`
@@ -15,7 +15,7 @@ pub enum Opt {
     NoColor,
 }
 
-/// The tool.
+/// The command-line definition and manual page of `lithos_ps`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         Flag::new(Opt::Json, &["--json"], "Print one line of JSON, with memory in bytes and times in clock ticks"),

@@ -1,4 +1,5 @@
-//! The output for programs: one line without a line end, with exactly these keys.
+//! The `--json` output of `lithos_ps`: a single line without a trailing newline. The structs in this module
+//! define the exact set of keys.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +18,13 @@ struct TreeNode {
     pid: u32,
     config: String,
     children: Vec<Child>,
-    /// Configured instances that do not run; left out when they are unknown.
+    /// The names of configured instances that are not running. Omitted if the configuration cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<Vec<String>>,
-    /// Those of them that wait for the end of another container, and which.
+    /// A map from each missing instance that is blocked to the container that must exit first.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     waits: BTreeMap<String, String>,
-    /// Instances that end again and again, and why.
+    /// A map from each instance in a crash loop to the cause of its crashes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     crashes: BTreeMap<String, String>,
 }
@@ -34,18 +35,19 @@ struct Child {
     pid: u32,
     ok: bool,
     processes: Vec<Process>,
-    /// Of all instances of the process.
+    /// The restart count, summed over all instances of the same processes file entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     restarts: Option<u64>,
-    /// `none`, `outdated`, `unwanted` or `edited`.
+    /// The configuration drift: `none`, `outdated`, `unwanted` or `edited`.
     #[serde(skip_serializing_if = "Option::is_none")]
     drift: Option<&'static str>,
-    /// Which files were edited since its start.
+    /// The configuration files that were edited after the container started.
     #[serde(skip_serializing_if = "Option::is_none")]
     edited: Option<Vec<&'static str>>,
 }
 
-/// Memory in bytes, times in clock ticks.
+/// Resource usage of a container process and its descendants. Memory is in bytes and CPU times are in clock
+/// ticks.
 #[derive(Serialize)]
 struct Process {
     pid: u32,
@@ -53,7 +55,7 @@ struct Process {
     threads: u64,
     mem_rss: u64,
     mem_swap: u64,
-    /// Unix seconds.
+    /// The start time as a Unix timestamp in seconds.
     start_time: u64,
     user_time: u64,
     system_time: u64,
@@ -61,7 +63,7 @@ struct Process {
     child_system_time: u64,
 }
 
-/// The line; `boot` is the time of boot in Unix seconds.
+/// Renders the JSON output. `boot_time` is the host's boot time as a Unix timestamp in seconds.
 pub fn render(trees: &[(&Tree, &Known)], boot: u64) -> String {
     let tree = |(tree, known): &(&Tree, &Known)| TreeNode {
         pid: tree.pid,
@@ -76,7 +78,7 @@ pub fn render(trees: &[(&Tree, &Known)], boot: u64) -> String {
     let document = Document {
         trees: trees.iter().map(tree).collect(),
     };
-    // Numbers and texts always have a JSON form.
+    // Serializing numbers and strings cannot fail.
     serde_json::to_string(&document).unwrap_or_default()
 }
 
@@ -137,7 +139,7 @@ mod tests {
             text.contains("{\"name\":\"shop/web.2\",\"pid\":40,\"ok\":false,\"processes\":[]}"),
             "{text}"
         );
-        // What is known on top stands behind.
+        // Restart counts and drift follow the keys that come from `/proc`.
         let sample = Known::sample();
         let text = render(&[(&trees[0], &sample)], 0);
         let php = "\"drift\":\"edited\",\"edited\":[\"container file\",\"sandbox file\"]}";

@@ -1,6 +1,8 @@
-//! What the kernel does not tell about a tree: how often its processes were restarted, from its metrics, and
-//! what of its configuration runs, from its records and files. Only of trees of root or of the own user:
-//! every user can name a program `lithos_tree`. What cannot be read is not shown.
+//! Collects supervisor status that the process list lacks: restart counts from the metrics of `lithos_tree`,
+//! and configuration drift from its container records and configuration files.
+//!
+//! Only supervisors run by root or the current user are inspected, because any user can name a program
+//! `lithos_tree`. Unreadable data is omitted.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,36 +16,40 @@ use crate::lithos::tree::{self, Verdict};
 use crate::metrics::values::Value;
 use crate::metrics::{instance, reader, Description};
 
-/// One tree.
+/// Restart counts, crash loops and configuration drift for the containers of one `lithos_tree`.
 #[derive(Debug, Default)]
 pub struct Known {
-    /// Restarts by `SB/PROC`.
+    /// Restart counts, keyed by `SANDBOX/PROCESS`.
     restarts: BTreeMap<String, u64>,
-    /// Those that end again and again, by `SB/PROC.N`, and why: `exit code 1, 27 restarts`.
+    /// Causes of crash loops, such as `exit code 1, 27 restarts`, keyed by `SANDBOX/PROCESS.N`.
     crashes: BTreeMap<String, String>,
-    /// What a reload would do, by `SB/PROC.N`; `None` = unknown.
+    /// The action that a reload would take, keyed by `SANDBOX/PROCESS.N`. `None` if the configuration cannot
+    /// be read.
     verdicts: Option<BTreeMap<String, Verdict>>,
-    /// Files that were edited since the start, by `SB/PROC.N`.
+    /// The configuration files edited after each container started, keyed by `SANDBOX/PROCESS.N`.
     edited: BTreeMap<String, Vec<&'static str>>,
-    /// The containers whose end missing instances wait for, by `SB/PROC.N` of the latter.
+    /// A map from each blocked instance (`SANDBOX/PROCESS.N`) to the container that must exit before the
+    /// instance can start.
     waits: BTreeMap<String, String>,
 }
 
-/// Between what runs and what is configured.
+/// The difference between a running container and the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drift {
-    /// There is none.
+    /// The container matches the configuration.
     None,
-    /// It runs with another configuration or image than the one that is configured now.
+    /// The container runs with an outdated configuration or image.
     Outdated,
-    /// It runs and is not configured.
+    /// The container is running but is not in the configuration.
     Unwanted,
-    /// It runs as it is configured, but files that are read when it starts were edited in place.
+    /// The container matches the processes file, but files that it read at startup have since been edited in
+    /// place.
     Edited,
 }
 
 impl Known {
-    /// Asks what there is to ask.
+    /// Reads the metrics and configuration of `tree`. Returns an empty status if the supervisor is not
+    /// running or not trusted.
     pub fn of(tree: &Tree) -> Known {
         let process = PathBuf::from(format!("/proc/{}", tree.pid));
         if tree.pid == 0 || !is_trusted(&process) {
@@ -55,7 +61,7 @@ impl Known {
         let (mut verdicts, rest) = preview.map(|p| (p.verdicts, (p.edited, p.waits))).unzip();
         let (edited, waits) = rest.unwrap_or_default();
         for knot in &tree.knots {
-            // It began while we looked, or is being made and has no record yet.
+            // The container started during the scan, or is still being set up and has no record yet.
             let verdict = verdicts.as_mut().and_then(|all| all.get_mut(&knot.full_name()));
             if let Some(verdict) = verdict.filter(|verdict| **verdict == Verdict::Start) {
                 *verdict = Verdict::Keep;
@@ -74,17 +80,17 @@ impl Known {
         }
     }
 
-    /// Restarts of all instances of the process that a container belongs to.
+    /// Returns the restart count, summed over all instances of the container's processes file entry.
     pub fn restarts(&self, knot: &Knot) -> Option<u64> {
         self.restarts.get(&entry(knot)).copied()
     }
 
-    /// Containers that end again and again, by name, and why.
+    /// Returns the cause of each crash loop, keyed by instance name.
     pub fn crashes(&self) -> &BTreeMap<String, String> {
         &self.crashes
     }
 
-    /// `None`: unknown.
+    /// Returns the container's configuration drift, or `None` if the configuration cannot be read.
     pub fn drift(&self, knot: &Knot) -> Option<Drift> {
         Some(match self.verdicts.as_ref()?.get(&knot.full_name()) {
             Some(Verdict::Keep) if self.edited(knot).is_some() => Drift::Edited,
@@ -95,7 +101,7 @@ impl Known {
         })
     }
 
-    /// What people are told about that.
+    /// Returns the label that shows the container's configuration drift, such as `<outdated>`.
     pub fn mark(&self, knot: &Knot) -> Option<String> {
         match self.drift(knot)? {
             Drift::Outdated => Some("<outdated>".into()),
@@ -105,12 +111,13 @@ impl Known {
         }
     }
 
-    /// Files that were edited since the container was started, if there are any.
+    /// Returns the configuration files that were edited after the container started, if any.
     pub fn edited(&self, knot: &Knot) -> Option<&[&'static str]> {
         self.edited.get(&knot.full_name()).map(Vec::as_slice)
     }
 
-    /// Containers of a tree; those that are configured and do not run have PID 0.
+    /// Returns the containers of `tree` plus a placeholder with PID 0 for each configured instance that is
+    /// not running.
     pub fn with_missing(&self, tree: &Tree) -> Vec<Knot> {
         let mut knots = tree.knots.clone();
         let missing = self.missing().unwrap_or_default();
@@ -128,12 +135,14 @@ impl Known {
         knots
     }
 
-    /// For whose end they wait that do not run, by name.
+    /// Returns a map from each blocked instance to the container that must exit before the instance can
+    /// start.
     pub fn waits(&self) -> &BTreeMap<String, String> {
         &self.waits
     }
 
-    /// Names of what is configured and does not run.
+    /// Returns the names of configured instances that are not running, or `None` if the configuration cannot
+    /// be read.
     pub fn missing(&self) -> Option<Vec<&str>> {
         let verdicts = self.verdicts.as_ref()?.iter();
         let start = verdicts.filter(|(_, verdict)| **verdict == Verdict::Start);
@@ -163,8 +172,10 @@ fn entry(knot: &Knot) -> String {
     format!("{}/{}", knot.name.0, knot.name.1)
 }
 
-/// The master file of a tree. The command line may have a path relative to where the tree was started; it
-/// stays there. `None`: that cannot be seen.
+/// Returns the path of the supervisor's master file.
+///
+/// A relative path is resolved against the supervisor's working directory, which does not change after
+/// startup. Returns `None` if that directory cannot be read.
 fn master(process: &Path, tree: &Tree) -> Option<PathBuf> {
     let path = PathBuf::from(&tree.master);
     match path.is_absolute() {
@@ -178,7 +189,8 @@ fn is_trusted(process: &Path) -> bool {
     std::fs::metadata(process).is_ok_and(|about| about.uid() == 0 || about.uid() == me)
 }
 
-/// The metric files that the environment of a tree names: values by their descriptions.
+/// Reads the metrics that a supervisor publishes at its `CANTAL_PATH`. The values are keyed by their JSON
+/// description.
 fn published(process: &Path) -> Option<BTreeMap<String, Value>> {
     let environ = std::fs::read(process.join("environ")).ok()?;
     let path = environ

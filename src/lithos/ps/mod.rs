@@ -1,5 +1,5 @@
-//! `lithos_ps`: shows the trees that run, with the containers below them. Read-only and without
-//! configuration.
+//! `lithos_ps` lists each running `lithos_tree` supervisor with its containers. The tool is read-only and
+//! needs no configuration.
 
 pub(super) mod flags;
 mod json;
@@ -17,7 +17,7 @@ use crate::cli::output::print_in_colour;
 use crate::cli::Parsed;
 use crate::sys::tty;
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_ps` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(work)
 }
@@ -59,7 +59,7 @@ fn work(parsed: Parsed<Opt>) -> Result<i32, String> {
         .map_err(|e| format!("cannot write to stdout: {e}"))
 }
 
-/// The variable is the convention of no-color.org.
+/// Returns whether to colour the output. Honours `NO_COLOR` (see no-color.org).
 fn colored(parsed: &Parsed<Opt>, terminal: bool) -> bool {
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
     parsed.has(Opt::Color) || terminal && !unwanted && !parsed.has(Opt::NoColor)

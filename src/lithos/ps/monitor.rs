@@ -1,4 +1,4 @@
-//! A table of all instances, again every second.
+//! The `--monitor` mode of `lithos_ps`: a table of all instances that is refreshed every second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use crate::cli::units;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Clock ticks spent by the head of each instance, by name and PID.
+/// CPU time in clock ticks of each top-level container process and its descendants, keyed by instance name
+/// and PID.
 type Spent = BTreeMap<(String, u32), u64>;
 
-/// Shows the table until the process is interrupted or the terminal is gone.
+/// Redraws the table until the process is interrupted or the terminal is closed.
 pub fn run(look: impl Fn() -> Result<Snapshot, String>) -> Result<i32, String> {
     let mut before = look()?;
     loop {
@@ -30,7 +31,7 @@ pub fn run(look: impl Fn() -> Result<Snapshot, String>) -> Result<i32, String> {
     }
 }
 
-/// All instances by name, each with what is known about its tree.
+/// Returns all instances sorted by name, each paired with the status of its supervisor.
 fn rows<'a>(trees: &[Tree], known: &'a [Known]) -> Vec<(Knot, &'a Known)> {
     let of_tree = |(tree, known): (&Tree, &'a Known)| {
         let knots = known.with_missing(tree).into_iter();
@@ -53,7 +54,8 @@ fn spent(snapshot: &Snapshot) -> Spent {
     knots.flat_map(one).collect()
 }
 
-/// The table; processor time in percent of one core since `earlier`, `interval` clock ticks ago.
+/// Renders the table. CPU usage is in percent of one core since the `previous` sample, which was taken
+/// `interval` clock ticks ago.
 fn table(earlier: &Spent, interval: u64, rows: &[(Knot, &Known)]) -> String {
     let mut lines = vec![["PID", "NAME", "CPU", "THR", "PRC", "MEM", "RST", ""].map(String::from)];
     for (knot, known) in rows {
@@ -64,7 +66,7 @@ fn table(earlier: &Spent, interval: u64, rows: &[(Knot, &Known)]) -> String {
         };
         let cpu = ticks(knot, earlier) as f64 * 100.0 / interval as f64;
         let (threads, processes) = (total(knot, |h| h.threads), total(knot, |h| h.processes));
-        // All instances of a process share the number.
+        // All instances of a processes file entry share one restart count.
         let restarts = known.restarts(knot).map_or("-".into(), |count| count.to_string());
         lines.push([
             pid.to_string(),
@@ -88,7 +90,8 @@ fn bytes(knot: &Knot) -> u64 {
     total(knot, |h| h.rss + h.swap)
 }
 
-/// Spent by processes that were there before.
+/// Returns the clock ticks of CPU time used since the `previous` sample. Processes that are not in that
+/// sample are ignored.
 fn ticks(knot: &Knot, earlier: &Spent) -> u64 {
     let name = knot.full_name();
     let since = |head: &Head| {
@@ -98,7 +101,7 @@ fn ticks(knot: &Knot, earlier: &Spent) -> u64 {
     knot.heads.iter().filter_map(since).sum()
 }
 
-/// What is wrong with it, as in the other output.
+/// Returns the problem labels of a container, such as `<failing>`, as in the default output.
 fn marks(knot: &Knot, known: &Known) -> String {
     if knot.pid == 0 {
         return " <not running>".into();

@@ -1,4 +1,4 @@
-//! The output for people: a tree with sums.
+//! The default output of `lithos_ps`: a tree of sandboxes, processes and instances with resource totals.
 
 use std::fmt::Write;
 
@@ -6,10 +6,10 @@ use super::super::running::{Head, Knot, Tree, TICKS};
 use super::known::Known;
 use crate::cli::units;
 
-/// A process that runs for less than this may be one that fails again and again, seconds.
+/// An uptime below this value is shown in red, because the process may be in a crash loop.
 const FRESH: u64 = 30;
 
-/// Bold colours of ECMA-48, or none.
+/// Applies bold ECMA-48 terminal colours to text if colour is enabled.
 #[derive(Clone, Copy)]
 struct Paint(bool);
 
@@ -33,7 +33,7 @@ impl Paint {
         self.with(34, text)
     }
 
-    /// `[P/T] MEM` of these heads.
+    /// Formats the totals of `heads` as `[PROCESSES/THREADS] MEMORY`.
     fn sums<'a>(self, heads: impl Iterator<Item = &'a Head>) -> String {
         let (mut processes, mut threads, mut bytes) = (0, 0, 0);
         for head in heads {
@@ -51,16 +51,16 @@ impl Paint {
     }
 }
 
-/// How one tree is shown.
+/// The data needed to render the containers of one supervisor.
 #[derive(Clone, Copy)]
 struct View<'a> {
     paint: Paint,
-    /// Uptime of the machine, clock ticks.
+    /// The host's uptime in clock ticks.
     now: u64,
     known: &'a Known,
 }
 
-/// All trees. `now` is the uptime of the machine in clock ticks.
+/// Renders all supervisors and their containers. `now` is the host's uptime in clock ticks.
 pub fn render(trees: &[(&Tree, &Known)], now: u64, color: bool) -> String {
     let paint = Paint(color);
     let mut text = String::new();
@@ -78,7 +78,7 @@ pub fn render(trees: &[(&Tree, &Known)], now: u64, color: bool) -> String {
     text
 }
 
-/// Writes the branch sign before each item; `show` writes its line and what is below it.
+/// Writes a tree branch symbol before each item. `show` writes the item's own line and its children.
 fn branches<'a>(
     text: &mut String,
     indent: &str,
@@ -108,7 +108,8 @@ fn sandbox(text: &mut String, view: View<'_>, knots: &[Knot], below: &str) {
     });
 }
 
-/// One instance with the index 0 needs no line for its process.
+/// Writes a processes file entry and its instances. A single instance with index 0 is written without a
+/// separate line for the entry.
 fn process(text: &mut String, view: View<'_>, knots: &[Knot], below: &str) {
     if let [knot] = knots {
         if knot.name.2 == "0" {
@@ -123,7 +124,7 @@ fn process(text: &mut String, view: View<'_>, knots: &[Knot], below: &str) {
     });
 }
 
-/// ` restarts:N` of a process; nothing if there were none or their number is unknown.
+/// Returns the suffix ` restarts:N`, or an empty string if the restart count is zero or unknown.
 fn restarts(view: View<'_>, knots: &[Knot]) -> String {
     match knots.first().and_then(|knot| view.known.restarts(knot)) {
         Some(count) if count > 0 => format!(" restarts:{}", view.paint.blue(&count.to_string())),

@@ -1,74 +1,79 @@
-//! From a snapshot to trees, their knots and the processes of each container. Pure.
+//! Groups a `/proc` snapshot into supervisors, their containers and the processes of each container. This
+//! module performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::scan::{Process, Snapshot, KNOT, TREE};
 
-/// Where the master file is if the command line does not say.
+/// The master file that applies if the command line names none.
 const MASTER: &str = crate::lithos::config::master::DEFAULT_PATH;
-/// Name of the program that runs a command once.
+/// The process name of the tool that runs one-off commands.
 const CMD: &str = "lithos_cmd";
 
-/// A tree and its knots.
+/// A running `lithos_tree` process and its containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
-    /// Its PID; 0 for knots whose tree does not run.
+    /// The supervisor's PID, or 0 if this entry groups containers whose supervisor is not running.
     pub pid: u32,
-    /// Its master file, as on its command line.
+    /// The master file path, as given on the command line.
     pub master: String,
-    /// Knots by sandbox, process and index.
+    /// The containers, sorted by sandbox, process name and index.
     pub knots: Vec<Knot>,
 }
 
-/// A container.
+/// A running container, identified by its `lithos_knot` process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Knot {
-    /// PID of the knot.
+    /// The PID of the container's `lithos_knot`.
     pub pid: u32,
-    /// Sandbox, process, index: `SB/PROC.N` split at the first `/` and the last `.`.
+    /// The sandbox, process name and index: `SANDBOX/PROCESS.N` split at the first `/` and the last `.`.
     pub name: (String, String, String),
-    /// Its instance as JSON, from the command line; empty if it is not there.
+    /// The instance's JSON description from the `--config` argument, or an empty string if that argument is
+    /// missing.
     pub instance: String,
-    /// Its direct children; one when all is well.
+    /// The direct children of `lithos_knot`. A healthy container has exactly one.
     pub heads: Vec<Head>,
 }
 
-/// A direct child of a knot, with sums over it and all below it.
+/// A direct child of `lithos_knot`, with resource usage summed over the child and all its descendants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Head {
-    /// Its PID.
+    /// The PID of the subtree's root process.
     pub pid: u32,
-    /// When it started, clock ticks since boot.
+    /// The start time of the subtree's root process, in clock ticks since boot.
     pub start: u64,
-    /// Processes.
+    /// The number of processes in the subtree.
     pub processes: u64,
-    /// Threads.
+    /// The number of threads in the subtree.
     pub threads: u64,
-    /// Resident memory, bytes.
+    /// Resident memory in bytes.
     pub rss: u64,
-    /// Memory on swap, bytes.
+    /// Swapped-out memory in bytes.
     pub swap: u64,
-    /// Clock ticks: user, system, and both of children waited for.
+    /// CPU times in clock ticks: user, system, user time of reaped children, and system time of reaped
+    /// children.
     pub times: [u64; 4],
 }
 
 impl Knot {
-    /// `SB/PROC.N`.
+    /// Returns the instance name in the form `SANDBOX/PROCESS.N`.
     pub fn full_name(&self) -> String {
         let (sandbox, process, index) = &self.name;
         format!("{sandbox}/{process}.{index}")
     }
 }
 
-/// All trees by PID; knots that no running tree has for its children come with the tree of the same master
-/// file, else with one of PID 0. Containers of `lithos_cmd` are left out.
+/// Returns all supervisors with their containers, sorted by PID.
+///
+/// A container whose parent is not a running supervisor is assigned to the supervisor with the same master
+/// file, or else to a placeholder with PID 0. Containers of `lithos_cmd` are omitted.
 pub fn forest(snapshot: &Snapshot) -> Vec<Tree> {
     let all = &snapshot.processes;
     let mut trees: Vec<Tree> = all.iter().filter_map(|(pid, p)| tree(all, *pid, p)).collect();
     let children = children(all);
     for (pid, process) in all.iter().filter(|(_, p)| p.name == KNOT) {
         let parent = all.get(&process.parent).map_or("", |p| p.name.as_str());
-        // A knot below a knot is one that is being started; its parent is shown.
+        // A `lithos_knot` child of another `lithos_knot` is still starting up. Only its parent is listed.
         if parent == CMD || parent == KNOT {
             continue;
         }
@@ -82,25 +87,26 @@ pub fn forest(snapshot: &Snapshot) -> Vec<Tree> {
     trees
 }
 
-/// By sandbox, process and index.
+/// Sorts containers by sandbox, process name and index.
 pub fn sort(knots: &mut [Knot]) {
     knots.sort_by(|a, b| order(a).cmp(&order(b)));
 }
 
-/// Numbers before other indexes, and by their value.
+/// Returns a sort key that compares instance indexes as numbers.
 fn order(knot: &Knot) -> (&str, &str, Option<u64>, u32) {
     let (sandbox, process, index) = &knot.name;
     (sandbox, process, index.parse().ok(), knot.pid)
 }
 
-/// Every knot.
+/// Returns the PIDs of all `lithos_knot` processes.
 pub fn knots(snapshot: &Snapshot) -> impl Iterator<Item = u32> + '_ {
     let all = snapshot.processes.iter();
     all.filter(|(_, process)| process.name == KNOT)
         .map(|(pid, _)| *pid)
 }
 
-/// Sandbox and instance (as JSON) of everything that a knot runs, commands of `lithos_cmd` too.
+/// Returns the sandbox name and JSON instance description of every container, including containers started by
+/// `lithos_cmd`.
 pub fn instances(snapshot: &Snapshot) -> Vec<(String, String)> {
     let knots = snapshot.processes.values().filter(|p| p.name == KNOT);
     let instance = |knot: &Process| {
@@ -111,7 +117,9 @@ pub fn instances(snapshot: &Snapshot) -> Vec<(String, String)> {
     knots.filter_map(instance).collect()
 }
 
-/// A child that has not become a knot yet has the name of the tree too.
+/// Returns `process` as a supervisor if it is a long-running `lithos_tree`.
+///
+/// A forked child that has not yet executed `lithos_knot` has the same process name and is skipped.
 fn tree(all: &BTreeMap<u32, Process>, pid: u32, process: &Process) -> Option<Tree> {
     let forked = all.get(&process.parent).is_some_and(|p| p.name == TREE);
     let is_one_shot = |word: &String| ["--check", "--dry-run", "--reload"].contains(&word.as_str());
@@ -146,7 +154,7 @@ fn children(all: &BTreeMap<u32, Process>) -> BTreeMap<u32, Vec<u32>> {
     children
 }
 
-/// None for a knot without a proper name.
+/// Builds a container from its `lithos_knot` process. Returns `None` if `--name` is missing or malformed.
 fn knot(
     all: &BTreeMap<u32, Process>,
     children: &BTreeMap<u32, Vec<u32>>,
@@ -195,7 +203,8 @@ fn sums(all: &BTreeMap<u32, Process>, children: &BTreeMap<u32, Vec<u32>>, head: 
     sum
 }
 
-/// The value of an option: the next word, or what is attached to it.
+/// Returns the value of a command-line option, given either as the next argument or attached to the option
+/// name.
 fn after<'a>(words: &'a [String], names: &[&str]) -> Option<&'a str> {
     let mut rest = words.iter().skip(1);
     while let Some(word) = rest.next() {
@@ -226,7 +235,7 @@ fn after<'a>(words: &'a [String], names: &[&str]) -> Option<&'a str> {
 pub(crate) mod samples {
     use super::*;
 
-    /// A process; its command line is split at spaces.
+    /// Builds a test process. The command line `line` is split at spaces.
     pub fn process(parent: u32, name: &str, line: &str) -> Process {
         Process {
             parent,
@@ -240,7 +249,8 @@ pub(crate) mod samples {
         }
     }
 
-    /// Two sandboxes below one tree: one instance, two, one that fails, one with two heads.
+    /// Builds a snapshot of one supervisor with two sandboxes. It includes healthy containers, a container
+    /// without a process, and a container with two top-level processes.
     pub fn snapshot() -> Snapshot {
         let knot = |name: &str| {
             process(

@@ -1,5 +1,8 @@
-//! What runs, as the kernel tells it: trees, knots, and the processes in their containers. Read-only, and no
-//! configuration is needed; processes may end while one looks, which is never an error.
+//! Discovers running `lithos_tree` and `lithos_knot` processes and the processes in their containers by
+//! reading `/proc`.
+//!
+//! This module is read-only and needs no configuration. A process that exits during a scan never causes an
+//! error.
 
 mod forest;
 mod scan;
@@ -9,6 +12,6 @@ pub(crate) use forest::samples;
 pub use forest::{forest, instances, knots, sort, Head, Knot, Tree};
 pub use scan::{scan, Snapshot, KNOT, TREE};
 
-/// Ticks of the clock in `/proc/PID/stat` in a second: USER_HZ, 100 on every architecture we build for
-/// (time(7)).
+/// The number of `/proc/PID/stat` clock ticks per second. `USER_HZ` is 100 on all supported architectures
+/// (see time(7)).
 pub const TICKS: u64 = 100;

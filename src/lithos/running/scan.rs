@@ -1,5 +1,7 @@
-//! Reading `/proc` (proc(5)): every process with its parent, name and times; memory and command line only
-//! where lithos is concerned.
+//! Reads the parent, name and CPU times of every process from `/proc` (see proc(5)).
+//!
+//! Memory usage is read only for processes in containers, and command lines only for `lithos_tree` and
+//! `lithos_knot`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,51 +10,53 @@ use std::path::Path;
 use crate::sys::monotonic;
 use crate::sys::proc::{kilobytes, Proc, Stat};
 
-/// Kernel names of the programs.
+/// The kernel process name (`comm`) of the node's supervisor.
 pub const TREE: &str = "lithos_tree";
-/// Name of a knot.
+/// The kernel process name (`comm`) of the per-container supervisor.
 pub const KNOT: &str = "lithos_knot";
 
-/// A process that has not ended.
+/// A live process, as read from `/proc`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Process {
-    /// PID of its parent.
+    /// The parent's PID.
     pub parent: u32,
-    /// Name the kernel has for it, at most 15 bytes.
+    /// The kernel process name (`comm`), at most 15 bytes.
     pub name: String,
-    /// Number of threads.
+    /// The number of threads.
     pub threads: u64,
-    /// When it started: clock ticks since boot.
+    /// The start time in clock ticks since boot.
     pub start: u64,
-    /// Clock ticks spent: in programs, in the kernel, and both by children that it has waited for.
+    /// CPU times in clock ticks: user, system, user time of reaped children, and system time of reaped
+    /// children.
     pub times: [u64; 4],
-    /// Resident memory, bytes; 0 outside of containers.
+    /// Resident memory in bytes. Always 0 for processes outside containers.
     pub rss: u64,
-    /// Memory on swap, bytes; 0 outside of containers.
+    /// Swapped-out memory in bytes. Always 0 for processes outside containers.
     pub swap: u64,
-    /// Words of the command line; empty but for trees and knots.
+    /// The command-line arguments. Empty except for `lithos_tree` and `lithos_knot`.
     pub words: Vec<String>,
 }
 
-/// Everything that runs at one moment.
+/// All processes on the host at one point in time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Processes by PID.
+    /// The live processes, keyed by PID.
     pub processes: BTreeMap<u32, Process>,
-    /// When the machine booted, Unix seconds.
+    /// The host's boot time as a Unix timestamp in seconds.
     pub boot: u64,
-    /// Seconds since then, in clock ticks.
+    /// The host's uptime in clock ticks.
     pub uptime: u64,
 }
 
-/// Reads a `/proc`.
+/// Takes a snapshot of the proc file system mounted at `path`.
 ///
-/// Errors: it cannot be listed, or it hides processes of others.
+/// Fails if the directory cannot be listed or if it hides the processes of other users.
 pub fn scan(path: &Path) -> io::Result<Snapshot> {
     let mut proc = Proc::open(path)?;
     let mut snapshot = Snapshot {
         boot: proc.boot_time().unwrap_or_default(),
-        // Not `/proc/uptime`: lxcfs has the age of the container there, while processes count from the start of the machine.
+        // Avoid `/proc/uptime`: under lxcfs it reports the container's age, whereas process start times count
+        // from the host's boot.
         uptime: monotonic::millis_with_sleep() * super::TICKS / 1000,
         ..Snapshot::default()
     };
@@ -70,7 +74,8 @@ pub fn scan(path: &Path) -> io::Result<Snapshot> {
     Ok(snapshot)
 }
 
-/// Reads what costs more, only where it is shown.
+/// Reads command lines and memory usage. These reads are expensive, so they are limited to the processes that
+/// need them.
 fn details(proc: &mut Proc, processes: &mut BTreeMap<u32, Process>) {
     let inside = below_knots(processes);
     for (pid, process) in processes.iter_mut() {
@@ -81,7 +86,7 @@ fn details(proc: &mut Proc, processes: &mut BTreeMap<u32, Process>) {
         }
         if inside.contains(pid) {
             let status = proc.read(*pid, "status").unwrap_or_default();
-            // Missing for threads of the kernel.
+            // Kernel threads have no memory fields.
             process.rss = kilobytes(status, "VmRSS").unwrap_or_default();
             process.swap = kilobytes(status, "VmSwap").unwrap_or_default();
         }
@@ -94,7 +99,8 @@ fn below_knots(processes: &BTreeMap<u32, Process>) -> BTreeSet<u32> {
     processes.keys().filter(inside).copied().collect()
 }
 
-/// Parents of a process up to the first, nearest first. Ends where PIDs that were used again make a circle.
+/// Returns the ancestors of `pid`, nearest first. Stops at a cycle, which PID reuse during the scan can
+/// cause.
 fn ancestors(processes: &BTreeMap<u32, Process>, pid: u32) -> Vec<u32> {
     let mut found: Vec<u32> = Vec::new();
     let mut at = pid;

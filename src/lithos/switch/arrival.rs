@@ -1,5 +1,7 @@
-//! `--wait`: whether what runs in a sandbox is what its new file says. Everything is measured by the records and
-//! processes of the containers, whatever the tree has promised.
+//! Implements `lithos_switch --wait`, which waits until a sandbox's containers match its new processes file.
+//!
+//! Progress is determined from the container records and running processes, not from the supervisor's reload
+//! report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
@@ -20,36 +22,36 @@ use crate::metrics::{self, reader};
 use crate::sys::monotonic;
 use crate::sys::poll::wait;
 
-/// Exit code: the file is in force, or will be, but not everything is as it says.
+/// The exit code if the file was replaced but the containers did not reach the configured state.
 const NOT_THERE: i32 = 4;
-/// Pause between two looks, unless something ends.
+/// The interval between progress checks. A process exit triggers an earlier check.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What there is to wait for.
+/// Waits until the running containers of a sandbox match a new processes file.
 #[derive(Debug)]
 pub struct Arrival {
-    /// The sandbox.
+    /// The sandbox name.
     pub sandbox: String,
-    /// What its file says: configurations by `SB/PROC.N`.
+    /// The JSON description of each configured daemon instance, keyed by `SANDBOX/PROCESS.N`.
     wanted: BTreeMap<String, String>,
     runtime: PathBuf,
     master: PathBuf,
     patience: Duration,
 }
 
-/// How far it is.
+/// The progress of a sandbox's containers towards the new processes file.
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
-    /// All is as the file says.
+    /// All containers match the processes file.
     Done,
-    /// What is missing.
+    /// The switch is still in progress. Each message describes one unmet condition.
     Missing(Vec<String>),
-    /// Nothing more will happen, why.
+    /// The switch cannot succeed, for the given reason.
     Over(String),
 }
 
 impl Arrival {
-    /// Of these entries; `master` is the path of the master file.
+    /// Creates a waiter for the daemons in `processes`. `master` is the path of the master file.
     pub fn of(
         sandbox: &str,
         processes: &Processes,
@@ -75,8 +77,10 @@ impl Arrival {
         }
     }
 
-    /// Waits until all is there, the time is over or the tree has ended; the exit code. `since`: when the tree
-    /// began to read the file, milliseconds of the monotonic clock.
+    /// Waits until the containers match the processes file, the timeout expires or `lithos_tree` exits.
+    /// Returns the exit code for `lithos_switch`.
+    ///
+    /// `since` is the monotonic time in milliseconds at which `lithos_tree` started reading the file.
     pub fn wait(&self, tree: &OwnedFd, since: u64) -> i32 {
         let end = Instant::now().checked_add(self.patience);
         loop {
@@ -120,7 +124,8 @@ impl Arrival {
         }
     }
 
-    /// The exit code where no tree runs: nothing is started, but perhaps nothing is wanted.
+    /// Returns the exit code when `lithos_tree` is not running. The wait succeeds only if the sandbox has no
+    /// configured daemons and no running containers.
     pub fn without_tree(&self) -> i32 {
         match self.progress(&self.find(), &BTreeMap::new(), 0) {
             Progress::Done if self.wanted.is_empty() => 0,
@@ -137,7 +142,8 @@ impl Arrival {
         find(&Records::new(&self.runtime), &self.master, &knot, None)
     }
 
-    /// Whether the tree goes by this file, and not by that of a later switch.
+    /// Returns whether the supervisor's active configuration is still this processes file, which a later
+    /// switch may have replaced.
     fn is_in_force(&self, known: &BTreeMap<String, Entry>) -> bool {
         let instances = known.values().flat_map(|entry| &entry.instances);
         let own = instances.filter(|instance| self.is_own(&instance.name));
@@ -165,7 +171,7 @@ impl Arrival {
             over @ Progress::Over(_) => return over,
         };
         let made = findings.made.iter().filter(|(name, json)| {
-            // For a moment its name is unknown.
+            // Early in the setup, a container's name is briefly unknown.
             name.is_empty() || self.is_own(name) && self.wanted.get(name) != Some(json)
         });
         missing.extend(made.map(|(name, _)| format!("{name} is still being set up")));
@@ -178,7 +184,8 @@ impl Arrival {
         }
     }
 
-    /// Names of the instances that have completed a run. A worker with short runs may never be seen running.
+    /// Returns the names of the instances that have completed a run. A worker with short runs may never be
+    /// observed running.
     fn completed_workers(&self) -> BTreeSet<String> {
         let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
         let completed = |(description, value): (String, Value)| {
@@ -199,7 +206,7 @@ impl Arrival {
         self.is_own(&found.name) && self.wanted.get(&found.name) != Some(&found.json)
     }
 
-    /// Decides by what runs, and by what the tree knows about its entries.
+    /// Compares the running containers with the desired instances and the supervisor's active configuration.
     fn judge(
         &self,
         found: &[&Found],
@@ -216,7 +223,8 @@ impl Arrival {
                 entry.instance(index.parse().ok()?)
             });
             let is_new = one.started.is_none_or(|started| started >= since);
-            // A new one is made from what the name of its image leads to now.
+            // A container started after the reload already uses the image that the image name currently
+            // resolves to.
             let is_other = !is_new && entry.is_some_and(|entry| !entry.is(&one.json, one.image));
             if self.leaves(one) || is_other {
                 missing.push(format!("{name} has not exited"));

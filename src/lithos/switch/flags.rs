@@ -1,10 +1,10 @@
-//! The command line of `lithos_switch`.
+//! Command-line options and manual page of `lithos_switch`.
 
 use crate::cli::{Arity, Flag, Manual, Offer, Positional, Tool};
 use crate::lithos::config::master::DEFAULT_PATH;
 use crate::lithos::options;
 
-/// What an option means.
+/// A command-line option of `lithos_switch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
     /// `--master`
@@ -17,7 +17,7 @@ pub enum Opt {
     Verbose,
 }
 
-/// The tool.
+/// The command-line definition and manual page of `lithos_switch`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         options::master(Opt::Master),

@@ -1,5 +1,4 @@
-//! `lithos_switch`: replaces the processes file of a sandbox by one that has been checked, and has the tree
-//! reload.
+//! `lithos_switch` validates a new processes file for a sandbox, installs it, and makes `lithos_tree` reload.
 
 mod arrival;
 pub(super) mod flags;
@@ -32,18 +31,18 @@ use crate::sys::monotonic;
 use crate::sys::pidfd;
 use crate::sys::proc::running_name;
 
-/// Largest processes file, bytes; the loader refuses more.
+/// The maximum size of a processes file. The configuration loader rejects larger files.
 const LARGEST: u64 = 1 << 20;
-/// How long the tree may take to read its configuration.
+/// The time allowed for `lithos_tree` to read its configuration after the reload signal.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long others may take to check and replace their files.
+/// The maximum time to wait for another `lithos_switch` to release the sandbox's lock.
 const QUEUE: Duration = Duration::from_secs(60);
-/// How long the containers may take, seconds, unless the caller says otherwise.
+/// The default of `--timeout`, which limits how long `--wait` waits for the containers.
 const ARRIVAL: u64 = 600;
-/// Exit code: the file is in place, the tree does not go by it.
+/// The exit code if the file was replaced but `lithos_tree` did not apply it.
 const NOT_TAKEN: i32 = 3;
 
-/// Entry point of the executable; returns the exit code.
+/// Runs `lithos_switch` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| run(&parsed))
 }
@@ -60,7 +59,7 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     };
     let master_path = PathBuf::from(parsed.last(Opt::Master).unwrap_or(DEFAULT_PATH));
     let new = Path::new(new);
-    // What is checked is what is installed, whatever becomes of the file meanwhile.
+    // Read the file only once, so that the validated bytes are installed even if the file changes meanwhile.
     let (bytes, mode) = content(new)?;
     let master: Master = config::read(&master_path).map_err(|problems| problems.to_string())?;
     let (target, processes) = if removal::is_requested(name, &master, &master_path, &bytes) {
@@ -86,7 +85,8 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
         complain(&format!("lithos_switch: replaced {}\n", target.display()));
     }
     let verbose = parsed.has(Opt::Verbose);
-    // Readings that began in the millisecond of the replacement may be older than it.
+    // Timestamps have millisecond resolution. A reload that starts in the same millisecond as the replacement
+    // may have read the old file, so wait before signalling.
     let replaced = monotonic::millis();
     let before = report::read(&master.runtime_dir);
     thread::sleep(Duration::from_millis(2));
@@ -103,8 +103,10 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
     })
 }
 
-/// Names the entries that stay as they were although their container files were edited: the operator may have
-/// wanted to switch to that. Only a look: where nothing can be seen, nothing is said.
+/// Warns about entries that were not restarted although their container files were edited in place. The
+/// operator may have expected the switch to apply those edits.
+///
+/// This check is best effort and prints nothing if the state cannot be read.
 fn warn_of_edits(sandbox: &str, master: &Path) {
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
     let Ok(preview) = tree::preview_of(&master, &BTreeMap::new()) else {
@@ -125,8 +127,10 @@ fn warn_of_edits(sandbox: &str, master: &Path) {
     }
 }
 
-/// Two switches of one sandbox come one after the other; nothing but the target remains. The result: what the
-/// file says.
+/// Validates `bytes` as a processes file, atomically replaces `target` with them, and returns the parsed
+/// file.
+///
+/// A lock serializes concurrent switches of the same sandbox. Temporary files are always removed.
 fn replace_checked(
     sandbox: &str,
     master: &Path,
@@ -152,13 +156,14 @@ fn replace_checked(
     done
 }
 
-/// Waits for the lock. Errors: its holder may be stopped or hang, so the waiting ends after `patience`.
+/// Acquires the lock file at `path`. Fails after `timeout`, because the lock's holder may be stopped or hung.
 fn queue(path: &Path, patience: Duration) -> io::Result<Lock> {
     let end = Instant::now() + patience;
     let mut is_said = false;
     loop {
         if let Some(lock) = lock(path, true, false)? {
-            // For those who wait. Nothing is decided by it.
+            // Record our PID so that waiting processes can mention it in their messages. Locking does not
+            // depend on it.
             let mut file = lock.file();
             let _ = file
                 .set_len(0)
@@ -208,8 +213,10 @@ fn sandbox(name: &str, master: &Master, master_path: &Path) -> Result<Sandbox, S
     config::read(&file).map_err(|problems| format!("sandbox {name}: {problems}"))
 }
 
-/// Has our sibling check the file, which says by itself what is wrong. A fault in another sandbox does not
-/// stop this switch: its operator may not be there to mend it.
+/// Validates `file` with `lithos_check`, which prints any errors itself.
+///
+/// Errors in other sandboxes do not block the switch, because their operators may not be available to fix
+/// them.
 fn check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
     let program = program::sibling("lithos_check")?;
     let status = Command::new(&program)
@@ -234,8 +241,10 @@ fn not_taken(why: &str) -> i32 {
     NOT_TAKEN
 }
 
-/// Waits until the tree has read the configuration; the result: when it began to. Errors: it does not go by the
-/// file, as far as one knows.
+/// Waits until `lithos_tree` has reloaded, and returns the monotonic time in milliseconds at which it started
+/// reading the configuration.
+///
+/// Fails if `lithos_tree` rejects the sandbox's configuration or does not confirm the reload.
 fn confirmation(
     name: &str,
     master: &Master,
@@ -251,9 +260,9 @@ fn confirmation(
     }
 }
 
-/// Tells the tree, if there is one, and returns it.
+/// Sends the reload signal to `lithos_tree` and returns its pidfd, or `None` if it is not running.
 ///
-/// Errors: there may be one, and it has not been told.
+/// Fails if `lithos_tree` may be running but could not be signalled.
 fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
     let none = |why: &str| {
         let text = "the processes file was replaced and will be used when lithos_tree starts";
@@ -276,8 +285,8 @@ fn reload(master: &Master, verbose: bool) -> Result<Option<OwnedFd>, String> {
     let Some(pid) = text.trim().parse::<i32>().ok().filter(|pid| *pid > 0) else {
         return none(&format!("{} contains no PID", file.display()));
     };
-    // The descriptor is opened before we look who it is, so that the signal cannot reach a successor of that
-    // number.
+    // Open the pidfd before checking the process name, so that the signal cannot reach a process that reuses
+    // the PID.
     let process = match pidfd::open(pid) {
         Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return none(&format!("process {pid} has exited")),
         opened => opened.map_err(|e| {

@@ -1,7 +1,8 @@
-//! Switching to an empty processes file after the sandbox file has been removed.
+//! Handles a switch to an empty processes file after the sandbox file has been removed.
 //!
-//! When one commit removes an application's role and sandbox, the sandbox is gone before verwalter runs the role's last
-//! `lithos_switch`. That switch must still make the tree reload, because the reload stops the containers.
+//! If one commit removes an application's role and sandbox, the sandbox is gone before verwalter runs the
+//! role's last `lithos_switch`. That switch must still make `lithos_tree` reload, because the reload stops
+//! the containers.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use crate::cli::output::complain;
 use crate::lithos::config::{self, sandboxes, Master, Processes, Sandbox};
 use crate::lithos::instance::is_component;
 
-/// Whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.
+/// Returns whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.
 pub fn is_requested(name: &str, master: &Master, master_path: &Path, content: &[u8]) -> bool {
     let dir = master.sandboxes_dir(master_path);
     let file = dir.join(format!("{name}.yaml"));

@@ -1,5 +1,5 @@
-//! `lithos_tree --reload`: reloads the running tree and waits for the result, so that an init system can report a refused
-//! configuration.
+//! Implements `lithos_tree --reload`, which reloads the running supervisor and waits for the result, so that
+//! an init system can report a rejected configuration.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
@@ -13,10 +13,11 @@ use crate::lithos::running::TREE;
 use crate::sys::proc::running_name;
 use crate::sys::{monotonic, pidfd};
 
-/// Shorter than the 90 seconds that systemd allows for `ExecReload` by default.
+/// The time to wait for the reload report. It is shorter than the 90 seconds that systemd allows for
+/// `ExecReload` by default.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Succeeds when the running tree has accepted the whole configuration.
+/// Reloads the running `lithos_tree`. Succeeds only if it accepts the whole configuration.
 pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
     let loaded =
         options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
@@ -46,7 +47,8 @@ pub fn reload(parsed: &Parsed<Opt>) -> Result<(), String> {
 
 fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let path = runtime_dir.join("master.pid");
-    // systemd sets MAINPID, which finds the tree even if the master file now names another `runtime-dir`.
+    // systemd sets `MAINPID`, which identifies the supervisor even if the master file now names another
+    // `runtime-dir`.
     let main_pid = std::env::var("MAINPID").ok().and_then(|pid| pid.parse().ok());
     let open = |pid: i32| {
         // The name is checked after the pidfd is open, so that the signal cannot reach a process that reuses the PID.

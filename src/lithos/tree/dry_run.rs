@@ -1,4 +1,5 @@
-//! `--dry-run`: what a reload would do, from the records and the configuration. Changes nothing.
+//! Implements `lithos_tree --dry-run`, which computes the effect of a reload from the container records and
+//! the configuration without changing anything.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +14,24 @@ use crate::daemon::program;
 use crate::lithos::config::{Level, Master};
 use crate::sys::monotonic;
 
-/// What there is, and what would become of it.
+/// The changes that a configuration reload would make to the running containers.
 #[derive(Debug, Default)]
 pub struct Preview {
-    /// What is wrong with the configuration, a line each.
+    /// One message for each configuration error.
     pub problems: Vec<String>,
-    /// Containers that no tree supervises: PID and name.
+    /// The PID and name of each container that no `lithos_tree` supervises.
     pub strays: Vec<(i32, String)>,
-    /// By `SB/PROC.N`.
+    /// The planned action for each container, keyed by `SANDBOX/PROCESS.N`.
     pub verdicts: BTreeMap<String, Verdict>,
-    /// Files that were edited since their containers were started, of what is kept.
+    /// For each container that would keep running, the configuration files edited since its start.
     pub edited: BTreeMap<String, Vec<&'static str>>,
-    /// For whose end those wait that would start, by `SB/PROC.N`.
+    /// For each instance that cannot start yet, the container that must exit first. Keyed by
+    /// `SANDBOX/PROCESS.N`.
     pub waits: BTreeMap<String, Behind>,
 }
 
-/// Looks at records, processes and configuration.
-///
-/// Errors: it cannot be seen what runs.
+/// Compares the configuration with the container records and running processes. Fails if the running
+/// containers cannot be listed.
 pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String> {
     let mut lifecycle = Lifecycle::new(0);
     let mut problems = Vec::new();
@@ -73,7 +74,7 @@ pub fn look(loaded: &Loaded, alternates: &Alternates) -> Result<Preview, String>
     })
 }
 
-/// The lines to print: problems, then one for each container. Errors: as [`look`].
+/// Returns the output lines of `--dry-run`: first the configuration errors, then one line per container.
 pub fn lines(loaded: &Loaded) -> Result<Vec<String>, String> {
     let preview = look(loaded, &Alternates::new())?;
     let problems = preview

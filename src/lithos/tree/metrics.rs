@@ -1,7 +1,8 @@
-//! Writes the counters of the tree to its metric files, for cantal and other readers: `RUNTIME/metrics.meta`
-//! and `.values`, or where `CANTAL_PATH` says. A value costs a store into shared memory: no system call, and
-//! nothing here ever wakes the tree up. So there is no metric of how long something has run, but of when it
-//! began.
+//! Publishes the supervisor's counters in metrics files for cantal and other readers. The files are
+//! `RUNTIME/metrics.meta` and `RUNTIME/metrics.values`, unless `CANTAL_PATH` overrides the location.
+//!
+//! Updating a value is a store to shared memory and needs no system call. Metrics never wake the supervisor,
+//! so this module publishes start times instead of uptimes.
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,7 +12,7 @@ use crate::metrics::instance::Instance;
 use crate::metrics::meta::MAX_FIELDS;
 use crate::metrics::{Kind, Metric, Writer};
 
-/// A metric of [`Figures`] and how it is read and taken back.
+/// The name and kind of a metric, with accessors for its value in a counters struct `T`.
 struct Column<T> {
     name: &'static str,
     kind: Kind,
@@ -29,12 +30,12 @@ const fn level<T>(name: &'static str, get: fn(&T) -> u64) -> Column<T> {
         name,
         kind: Kind::Signed,
         get,
-        // What is at the moment is not taken over from a former tree.
+        // Gauges describe the current state, so they are not restored from a previous supervisor.
         set: |_, _| {},
     }
 }
 
-/// Group `master`.
+/// The metrics of the `master` group.
 const MASTER: [Column<Figures>; 5] = [
     counter("restarts", |f| f.restarts, |f, v| f.restarts = v),
     level("sandboxes", |f| f.sandboxes),
@@ -43,11 +44,11 @@ const MASTER: [Column<Figures>; 5] = [
     counter("turns", |f| f.turns, |f, v| f.turns = v),
 ];
 
-/// Strays, in group `containers`; and standbys, of which there are none any more, for programs that still
-/// read that.
+/// Additional metrics of the `containers` group: the number of stray containers, and `standbys`, which is
+/// always 0 and exists only for compatibility with existing readers.
 const OTHERS: [Column<Figures>; 2] = [level("unknown", |f| f.unknown), level("standbys", |_| 0)];
 
-/// Groups `containers` and `processes.SB.PROC`.
+/// The metrics of the `containers` group and of each `processes.SANDBOX.PROCESS` group.
 const COUNTS: [Column<Counts>; 7] = [
     counter("started", |c| c.started, |c, v| c.started = v),
     counter("deaths", |c| c.deaths, |c, v| c.deaths = v),
@@ -58,32 +59,32 @@ const COUNTS: [Column<Counts>; 7] = [
     counter("unhealthy", |c| c.unhealthy, |c, v| c.unhealthy = v),
 ];
 
-/// In groups of processes: when the youngest running instance was started, seconds since the epoch, 0 = none
-/// runs.
+/// The name of the per-process metric that holds the latest start time as a Unix timestamp in seconds. The
+/// value is 0 if no instance is running.
 const START_TIME: &str = "start_time_seconds";
-/// Metrics before those of the first process.
+/// The number of global metrics, which precede the per-process metrics in the files.
 const FIRST: usize = MASTER.len() + COUNTS.len() + OTHERS.len();
-/// Metrics of a process.
+/// The number of metrics for each processes file entry.
 const WIDTH: usize = COUNTS.len() + 1;
 
-/// An instance, `SB/PROC` and its number.
+/// An instance's `SANDBOX/PROCESS` key and index.
 pub type Name = (String, u32);
-/// How an instance fares, and when it started or ended last, milliseconds of the monotonic clock.
+/// An instance's status and the time of its last start or exit, in milliseconds of the monotonic clock.
 type Fares = (Instance, u64);
 
-/// The files, or the knowledge that there are none.
+/// Writes the supervisor's counters and instance statuses to its metrics files.
 #[derive(Debug)]
 pub struct Publisher {
     prefix: PathBuf,
     writer: Option<Writer>,
     tried: bool,
-    /// Processes in the files, in their order; for each the last start that was converted.
+    /// The published processes file entries in file order, each with its cached last start time.
     entries: Vec<(String, Start)>,
-    /// The instances in the files, and what is said of them there.
+    /// The published instances, each with the status that was last written.
     instances: Vec<(Name, Option<Fares>)>,
 }
 
-/// A start on the monotonic clock, milliseconds, and on the calendar, seconds.
+/// A start time, both in monotonic milliseconds and as a Unix timestamp in seconds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Start {
     monotonic: u64,
@@ -91,7 +92,7 @@ struct Start {
 }
 
 impl Publisher {
-    /// Nothing is opened before the first [`publish`](Publisher::publish) or [`recall`](Publisher::recall).
+    /// Creates a publisher. The files are opened by the first call to `publish` or `restore_counters`.
     pub fn new(prefix: PathBuf) -> Publisher {
         Publisher {
             prefix,
@@ -102,7 +103,7 @@ impl Publisher {
         }
     }
 
-    /// Adds what a tree counted that died: its files are still there.
+    /// Adds the counter values from the metrics files that a crashed supervisor left behind.
     pub fn recall(&mut self, figures: &mut Figures, instances: Vec<Name>) -> Result<(), String> {
         self.open(figures, instances)?;
         let Some(writer) = &self.writer else { return Ok(()) };
@@ -121,8 +122,10 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes everything; `now`: milliseconds of the monotonic clock. Makes new files when the processes or their instances are
-    /// others. Errors are said once for a set of these, and name the file.
+    /// Writes all metrics. `now` is the current monotonic time in milliseconds.
+    ///
+    /// The files are recreated when the set of entries or instances changes. A failure to create them is
+    /// returned only once for each such set, and the message includes the file path.
     pub fn publish<'a>(
         &mut self,
         figures: &Figures,
@@ -156,7 +159,7 @@ impl Publisher {
         }
         let numbers = FIRST + self.entries.len() * WIDTH;
         for (index, ((_, shown), (.., fares))) in self.instances.iter_mut().zip(instances).enumerate() {
-            // A text takes longer than a comparison, and most say the same as before.
+            // Skip unchanged statuses, which are the majority, because formatting is slower than comparing.
             if *shown != Some(fares) {
                 *shown = Some(fares);
                 writer.set_state(numbers, index, millis(fares.1, now), &fares.0.to_string());
@@ -165,7 +168,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Removes the files.
+    /// Deletes the metrics files.
     pub fn remove(&mut self) {
         if let Some(writer) = self.writer.take() {
             writer.remove();
@@ -199,7 +202,7 @@ impl Publisher {
             .map(|key| (key.clone(), Start::default()))
             .collect();
         self.tried = true;
-        // One at a time has the files mapped.
+        // Drop the old writer first, because only one writer may map the files at a time.
         self.writer = None;
         let mut metrics = metrics(figures.entries.keys());
         let states = instances
@@ -224,26 +227,28 @@ impl Start {
     }
 }
 
-/// A moment of the monotonic clock, on which it is `now`, on the calendar: milliseconds since the epoch.
+/// Converts the monotonic time `moment` to milliseconds since the Unix epoch. `now` is the current monotonic
+/// time.
 fn millis(moment: u64, now: u64) -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let millis = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
     millis.saturating_sub(now.saturating_sub(moment))
 }
 
-/// For [`Publisher::recall`].
+/// Collects the instance names in the form that `restore_counters` expects.
 pub fn names<'a>(instances: impl Iterator<Item = (&'a str, u32, Fares)>) -> Vec<Name> {
     instances
         .map(|(key, index, _)| (key.to_string(), index))
         .collect()
 }
 
-/// So many instances at most, on a machine with very many processes: readers take no more fields.
+/// Returns the number of instance statuses that fit in the metrics files. Readers reject files with more than
+/// `MAX_FIELDS` fields.
 fn most(figures: &Figures) -> usize {
     MAX_FIELDS.saturating_sub(FIRST + figures.entries.len() * WIDTH)
 }
 
-/// All metrics in the order of the values.
+/// Returns the definitions of all numeric metrics, in the order of their values in the file.
 fn metrics<'a>(keys: impl Iterator<Item = &'a String>) -> Vec<Metric> {
     let mut all: Vec<Metric> = MASTER.iter().map(|column| metric("master", column)).collect();
     all.extend(COUNTS.iter().map(|column| metric("containers", column)));
@@ -285,7 +290,7 @@ mod tests {
         figures
     }
 
-    /// Values by `group metric`.
+    /// Reads the published values, each with its JSON description.
     fn read(dir: &Temp) -> Vec<(String, Value)> {
         let text = std::fs::read_to_string(dir.0.join("m.meta")).unwrap();
         let bytes = std::fs::read(dir.0.join("m.values")).unwrap();

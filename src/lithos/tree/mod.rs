@@ -1,7 +1,8 @@
-//! The supervisor of all containers of a machine, `lithos_tree`.
+//! `lithos_tree`, the supervisor of all containers on a node.
 //!
-//! `machine` decides, everything else carries out. Nothing here may panic, and nothing that is read, be it
-//! configuration, a record or a message, may stop a container that should run.
+//! The state machine in `lifecycle` makes all decisions, and the other modules execute them. Code in this
+//! module must not panic. Invalid input, whether a configuration file, a container record or a message, must
+//! never stop a container that should be running.
 
 pub mod configuration;
 pub mod containers;
@@ -29,10 +30,10 @@ use crate::daemon::program;
 use crate::lithos::init;
 use crate::lithos::knot::make::inherited;
 
-/// Kernel name of copies of the tree that do some work: they are no trees.
+/// The process name of forked helper processes, which distinguishes them from a real `lithos_tree`.
 const HELPER: &CStr = c"lithos_helper";
 
-/// The program. Returns the exit code.
+/// Runs `lithos_tree` and returns its exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::start::begin() {
         complain(&format!(
@@ -65,11 +66,12 @@ pub fn main() -> i32 {
     }
 }
 
-/// Until the orderly end. A panic here must not stop the containers: the program starts afresh then.
+/// Runs the main loop until shutdown. After a panic, the supervisor re-executes itself and the containers
+/// keep running.
 fn supervise(supervisor: &mut Supervisor) -> i32 {
     let run = std::panic::AssertUnwindSafe(|| supervisor.run());
     let Ok(asked) = std::panic::catch_unwind(run) else {
-        // Handled: see `sys::crash`.
+        // The signal handler in `sys::crash` catches this abort and restarts the program.
         std::process::abort();
     };
     supervisor.leave();
@@ -80,10 +82,10 @@ fn supervise(supervisor: &mut Supervisor) -> i32 {
     0
 }
 
-/// What a reload of the tree with this master file would do, if these were the processes files of some sandboxes.
-/// Changes nothing.
+/// Computes the effect of a reload with the given master file, without changing anything. `alternates`
+/// overrides the processes files of some sandboxes.
 ///
-/// Errors: the master file, or what runs, cannot be looked at.
+/// Fails if the master file or the list of running containers cannot be read.
 pub fn preview_of(master: &Path, alternates: &Alternates) -> Result<Preview, String> {
     let (read, text) = options::read_master(master)?;
     let loaded = options::Loaded {

@@ -1,4 +1,5 @@
-//! Command line and master file of the tree, and the directories it needs.
+//! The command line of `lithos_tree`, loading of the master file, and creation of the directories that the
+//! master file names.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,26 +11,26 @@ use crate::lithos::config::{self, Level, Master};
 use crate::lithos::log::umask;
 use crate::lithos::options;
 
-/// Options.
+/// A command-line option of `lithos_tree`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opt {
-    /// Master file.
+    /// The path of the master file.
     Config,
-    /// Log to standard error too.
+    /// Also log to standard error.
     LogStderr,
-    /// Level of the log.
+    /// Override the configured log level.
     LogLevel,
-    /// Containers end with the tree.
+    /// Stop all containers if the supervisor dies.
     DieWithTree,
-    /// Only print what a reload would do.
+    /// Print the effect of a reload without applying it.
     DryRun,
-    /// Reload the running tree and report the result.
+    /// Reload the running supervisor and report the result.
     Reload,
-    /// Only check whether a tree can start.
+    /// Check whether the supervisor can start, then exit.
     Check,
 }
 
-/// The command line.
+/// The command-line definition and manual page of `lithos_tree`.
 pub const TOOL: Tool<Opt> = Tool {
     flags: &[
         options::config(Opt::Config),
@@ -106,18 +107,19 @@ pub const TOOL: Tool<Opt> = Tool {
     ..Tool::new("lithos_tree", "supervises the containers on this host")
 };
 
-/// Path and content of the master file.
+/// The path, parsed content and raw text of the master file.
 #[derive(Debug)]
 pub struct Loaded {
-    /// Absolute path.
+    /// The absolute path of the master file.
     pub path: PathBuf,
-    /// The checked file.
+    /// The parsed and validated master file.
     pub master: Master,
-    /// Its text, for the next program.
+    /// The file's raw text, which is passed to the new program on a reload.
     pub text: String,
 }
 
-/// Reads the master file of the command line; after a reload the state has a copy in case it is broken now.
+/// Loads the master file named on the command line. After a reload, falls back to the copy in `state` if the
+/// file has become invalid.
 pub fn load(parsed: &Parsed<Opt>, state: Option<&State>) -> Result<Loaded, String> {
     let given = parsed
         .last(Opt::Config)
@@ -137,12 +139,12 @@ pub fn load(parsed: &Parsed<Opt>, state: Option<&State>) -> Result<Loaded, Strin
     }
 }
 
-/// Where the master file is, absolute: the working directory may be gone one day.
+/// Makes the master file's path absolute, because the working directory may be deleted later.
 pub fn absolute(path: &str) -> io::Result<PathBuf> {
     std::path::absolute(path)
 }
 
-/// Reads the master file. Errors: a text with all problems.
+/// Reads and parses the master file, and also returns its raw text. The error message lists all problems.
 pub fn read_master(path: &Path) -> Result<(Master, String), String> {
     let fail = |why: String| format!("{}: {why}", path.display());
     let bytes = read_limited(path).map_err(|e| match e.kind() {
@@ -153,16 +155,17 @@ pub fn read_master(path: &Path) -> Result<(Master, String), String> {
     Ok((parse_master(path, &text)?, text))
 }
 
-/// The same for a text read before.
+/// Parses the text of a master file. `path` is used only in error messages.
 pub fn parse_master(path: &Path, text: &str) -> Result<Master, String> {
     let name = path.display().to_string();
     config::parse(&name, text.as_bytes()).map_err(|problems| problems.to_string())
 }
 
-/// Makes the directories of the master file that are missing, one level only. The result: a line for each
-/// directory of logs that the disk does not take, since everything goes on without.
+/// Creates the missing directories that the master file names, but not their parents.
 ///
-/// Errors: one line naming the directory. That what holds it is missing, too, is a mistake in the file.
+/// The supervisor can run without logs, so a log directory that cannot be created only yields a warning in
+/// the returned list. Any other failure is an error. A missing parent directory is always an error, because
+/// it indicates a mistake in the master file.
 pub fn make_directories(master: &Master) -> Result<Vec<String>, String> {
     let own = ["knots", "last-good"].map(|name| (master.runtime_dir.join(name), 0o700));
     let visible = master.directories().into_iter().map(|dir| (dir, 0o755));
@@ -184,7 +187,7 @@ pub fn make_directories(master: &Master) -> Result<Vec<String>, String> {
 fn make_directory(dir: &Path, mode: u32) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     match std::fs::DirBuilder::new().mode(mode).create(dir) {
-        // A disk that is read-only says so of what exists, too.
+        // A read-only file system returns an error even if the directory already exists.
         Err(_) if dir.is_dir() => Ok(()),
         made => made,
     }

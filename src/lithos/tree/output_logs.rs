@@ -1,5 +1,6 @@
-//! Logs of containers and of the tree: large and old ones are put aside, and those made again that are gone. A
-//! copy of this process does both, and looks whether they are needed, since a disk may not answer.
+//! Rotates the logs of the containers and the supervisor by size and age, and recreates deleted logs.
+//!
+//! All file system access happens in a forked helper process, because a disk may be unresponsive.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,45 +21,47 @@ use crate::lithos::log::limit::{self, Aside, Large, Limits};
 use crate::lithos::log::renewal;
 use crate::lithos::log::rotation::{self, Due, Rotation, Rule, Rules};
 
-/// Time between two looks at output logs, if any is to be rotated. Otherwise an idle tree never wakes up.
+/// The interval between rotation checks. It applies only if some log has a rotation rule, so an idle
+/// supervisor otherwise never wakes up.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// The logs of all containers.
+/// Schedules rotation and reopening of the container logs and the supervisor's own log.
 #[derive(Debug, Default)]
 pub struct OutputLogs {
-    /// Those that keys of their sandbox rotate.
+    /// The logs whose sandbox configures rotation.
     rotation: Rotation,
-    /// When they are looked at next; `None` = there are none.
+    /// The time of the next rotation check, or `None` if no log has a rotation rule.
     looks_at: Option<Instant>,
-    /// All others.
+    /// The logs without a rotation rule, which are subject to the default size limit.
     limits: Limits,
-    /// When those are worth a look.
+    /// Detects when the logs in `limits` may have grown and need a size check.
     pub growth: Growth,
-    /// Containers may write to logs that were deleted or renamed: they are looked at next.
+    /// Whether the next check must reopen logs, because containers may be writing to deleted or renamed
+    /// files.
     renews: bool,
-    /// The process that looks after logs at the moment.
+    /// The running helper process, if any.
     work: Option<Isolated>,
-    /// It has written all that it has to say.
+    /// Whether the helper's output has been read completely.
     has_said: bool,
 }
 
-/// What that process has to say.
+/// The result that the log maintenance helper sends to the supervisor.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Said {
-    /// For the log, a line for each.
+    /// Error messages for the supervisor's log.
     problems: Vec<String>,
     remarks: Vec<String>,
-    /// What it has seen.
+    /// The rotation state, updated with the helper's observations.
     rotation: Rotation,
     limits: Limits,
-    /// Some logs may grow unnoticed.
+    /// Whether some log directories could not be watched, so that logs may grow unnoticed.
     is_blind: bool,
-    /// The log of the tree is among those that were put aside.
+    /// Whether the supervisor's own log file was rotated or deleted and must be reopened.
     own_is_gone: bool,
 }
 
 impl OutputLogs {
-    /// After a reload: these are the logs, and all that are gone are made again.
+    /// Sets the logs and their rotation rules after a reload, and schedules the recreation of missing logs.
     pub fn set(&mut self, rules: Rules, master: &Master) {
         let (limited, rotated): (BTreeMap<_, _>, BTreeMap<_, _>) =
             (rules.into_values().flatten()).partition(|(_, rule)| *rule == Rule::NONE);
@@ -70,13 +73,13 @@ impl OutputLogs {
         self.renews = true;
     }
 
-    /// When to [`look`](OutputLogs::look).
+    /// Returns the time at which to call `run_due_tasks`.
     pub fn deadline(&self) -> Option<Instant> {
         let growth = self.growth.deadline().filter(|_| self.work.is_none());
         self.looks_at.into_iter().chain(growth).min()
     }
 
-    /// Readable when to [`look`](OutputLogs::look) before that.
+    /// Returns a descriptor that becomes readable when `run_due_tasks` should be called before the deadline.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         match &self.work {
             Some(work) => (!self.has_said).then(|| work.fd()),
@@ -84,7 +87,8 @@ impl OutputLogs {
         }
     }
 
-    /// Begins what is due.
+    /// Starts a helper process if any log maintenance is due. If a helper is already running, reads its
+    /// output instead.
     pub fn look(&mut self, containers: &Containers, master: &Master, journal: &Journal) {
         let now = Instant::now();
         let is_time = self.looks_at.is_some_and(|at| at <= now);
@@ -130,7 +134,7 @@ impl OutputLogs {
         }
     }
 
-    /// A child ended. `false`: it did nothing for the logs.
+    /// Handles the exit of the child process `pid`. Returns `false` if it is not the log maintenance helper.
     pub fn helper_ended(&mut self, pid: i32, master: &Master, journal: &mut Journal) -> bool {
         let Some(mut work) = self.work.take_if(|work| work.pid() == pid) else {
             return false;
@@ -158,7 +162,7 @@ impl OutputLogs {
         true
     }
 
-    /// A look has come to nothing.
+    /// Logs a failure of the helper process and schedules a retry.
     fn lost(&mut self, why: &str, journal: &Journal) {
         journal.error(&format!(
             "cannot rotate logs: {why}; containers keep running, and rotation will be retried"
@@ -168,7 +172,7 @@ impl OutputLogs {
     }
 }
 
-/// In the copy of this process.
+/// Rotates and reopens logs. This function runs in the helper process.
 fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<String>, own: &Path) -> Said {
     let (mut problems, mut aside) = (Vec::new(), Vec::new());
     for log in large {
@@ -190,7 +194,7 @@ fn work(due: &[Due], large: &[Large], renews: bool, renew_all: &dyn Fn() -> Vec<
     }
 }
 
-/// Gives a container its logs anew if they are gone; what could not be done.
+/// Recreates a container's missing log files. Returns an error message if that fails.
 fn renew(name: &str, pid: i32, living: Option<Living>, dir: &Path) -> Option<String> {
     let lost = format!("{name}: output is lost until the container's next restart");
     match living.and_then(|living| living.logs) {
@@ -198,7 +202,7 @@ fn renew(name: &str, pid: i32, living: Option<Living>, dir: &Path) -> Option<Str
             let error = renewal::renew(pid, &logs).err()?;
             Some(format!("{lost} or the next reload: {error}"))
         }
-        // Its knot is of an older version.
+        // Older versions of `lithos_knot` do not report their log files.
         None => {
             let log = renewal::deleted(pid, dir)?;
             Some(format!("{lost}: {} was deleted", log.display()))

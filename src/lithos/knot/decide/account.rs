@@ -1,4 +1,4 @@
-//! The user of the process in the image's `/etc/passwd`, see passwd(5).
+//! Looks up the container's user in the image's `/etc/passwd`. See passwd(5).
 
 use std::path::Path;
 
@@ -11,17 +11,18 @@ use crate::sys::path::Root;
 
 const PASSWD: &str = "/etc/passwd";
 
-/// What the image says about a user.
+/// The result of looking up the container's user in the image's `/etc/passwd`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Account {
-    /// Its home directory.
+    /// The user's home directory.
     pub home: Option<String>,
-    /// The file with a line for it, if it has none: ssh, git and PostgreSQL fail for a user without a name.
+    /// A copy of `/etc/passwd` with an entry added for the user, if the image has none. ssh, git and
+    /// PostgreSQL fail for a user without a name.
     pub passwd: Option<Generated>,
 }
 
 impl Account {
-    /// `etc` is that directory of the image, if it is an ordinary one.
+    /// Looks up the user in `ids`. `etc` is the image's `/etc`, or `None` if that is not a real directory.
     pub fn of(image: &Root, etc: Option<&Root>, container: &Container, ids: Ids) -> Account {
         let Ok((_, text)) = image::read(image, Path::new(PASSWD)) else {
             return Account::default();
@@ -30,13 +31,14 @@ impl Account {
             let home = home_in(line);
             return Account { home, passwd: None };
         }
-        // The copy is for all to read, and must not cover a file that a volume brings.
+        // The copy is world-readable, so the original must be too. The copy must also not hide a file from a
+        // volume.
         let about = etc.and_then(|etc| etc.lstat("passwd").ok());
         let is_open = about.is_some_and(|about| about.kind() == Kind::File && about.permissions() & 0o4 != 0);
         let mut points = container.volumes.keys();
         let is_covered = points.any(|point| Path::new(PASSWD).starts_with(point));
         let passwd = (is_open && !is_covered).then(|| Generated {
-            // Programs keep files of their own in the state directory, too.
+            // The prefix avoids clashes with files that the program stores in the state directory.
             name: ".lithos-passwd",
             target: Some(PASSWD.into()),
             mode: 0o644,

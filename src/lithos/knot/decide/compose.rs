@@ -1,5 +1,6 @@
-//! From the four levels of configuration to the [`Design`] of one container. Pure: what has to be looked up
-//! on the host comes in as [`Facts`](super::sources::Facts).
+//! Builds the `ContainerSpec` from the master, sandbox, processes and container files.
+//!
+//! This module performs no I/O. Information from the host and the image is passed in as `HostAndImageFacts`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -24,8 +25,10 @@ use crate::sys::mount::Flags;
 use crate::sys::netlink::Address;
 use crate::sys::process::signal_by_name;
 
-/// What root may do in a container, as in other engines but for what is useless without devices and raw
-/// sockets, and CAP_SETFCAP, with which files could be given capabilities for later.
+/// The capabilities of root in a container.
+///
+/// The set matches other container engines, except that it omits the capabilities for devices and raw
+/// sockets, and `CAP_SETFCAP`, which could store capabilities in files for later use.
 const ROOT: Capabilities = Capabilities::CHOWN
     .and(Capabilities::DAC_OVERRIDE)
     .and(Capabilities::FOWNER)
@@ -37,7 +40,7 @@ const ROOT: Capabilities = Capabilities::CHOWN
     .and(Capabilities::NET_BIND_SERVICE)
     .and(Capabilities::SYS_CHROOT);
 
-/// Parts of procfs and sysfs that tell about the machine or its memory.
+/// Paths in procfs and sysfs that are masked because they expose information about the host or its memory.
 const MASKED: [&str; 14] = [
     "/proc/acpi",
     "/proc/asound",
@@ -55,18 +58,18 @@ const MASKED: [&str; 14] = [
     "/sys/firmware",
 ];
 
-/// Where the process may publish numbers for cantal. Every container has memory of its own there, which goes
-/// with it, so that all can have the same path.
+/// The environment variable and path through which a process publishes metrics for cantal. All containers can
+/// use the same path, because each has a private `/dev/shm`.
 const CANTAL_PATH: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
-/// Where programs are looked up, as in other engines.
+/// The default `PATH`, which matches other container engines.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The group of terminals, everywhere.
+/// The conventional ID of the `tty` group.
 const TTY: u32 = 5;
 
-/// Decides about what has passed [`policy::check`]. Errors: one line that names the key and what is wrong
-/// with it.
+/// Builds the spec for a configuration that has passed `policy::check`. An error is a single line that names
+/// the key and the problem.
 pub fn compose(s: &Sources<'_>) -> Result<Design, String> {
     let ids = ids(s.sandbox, s.container)?;
     let bridged = s.sandbox.bridged_network.is_some();
@@ -79,7 +82,7 @@ pub fn compose(s: &Sources<'_>) -> Result<Design, String> {
     ops.extend(shared_memory(s, &ids));
     let mut directories = Vec::new();
     let mut points: Vec<_> = s.container.volumes.iter().collect();
-    // Parents come before what lies below them.
+    // Mount parent directories before their subdirectories.
     points.sort_by_key(|(point, _)| point.as_os_str().len());
     for (point, volume) in points {
         ops.push(mount(s, &ids, point, volume, &mut directories)?);
@@ -116,7 +119,7 @@ pub fn compose(s: &Sources<'_>) -> Result<Design, String> {
     })
 }
 
-/// With an address of its own it is a machine of its own.
+/// Returns the hostname and sysctls. A container with its own IP address gets its own hostname by default.
 fn settings(s: &Sources<'_>, network: &Network) -> Settings {
     let own = || matches!(network, Network::Bridged(..)).then(|| default_host_name(s.name));
     Settings {
@@ -157,7 +160,7 @@ fn kernel_mounts(master: &Master, ids: &Ids, own_network: bool) -> Vec<Op> {
             guard: true,
         },
     ];
-    // Before any volume: what an image redirects comes too late.
+    // Mask these paths before mounting any volume, so that an image cannot redirect them first.
     ops.extend(MASKED.map(|path| Op::Mask { target: path.into() }));
     ops
 }
@@ -188,7 +191,8 @@ fn process(s: &Sources<'_>, ids: &Ids, bridged: bool) -> Process {
     }
 }
 
-/// Later entries replace earlier ones.
+/// Returns the environment variables and the names of the variables that receive the PID. Later sources
+/// override earlier ones.
 fn environment(s: &Sources<'_>) -> (Vec<(String, String)>, Vec<String>) {
     let term = s.facts.term.clone().unwrap_or_else(|| "dumb".into());
     let home = s.facts.account.home.clone().unwrap_or_else(|| "/".into());
@@ -209,7 +213,7 @@ fn environment(s: &Sources<'_>) -> (Vec<(String, String)>, Vec<String>) {
 fn sockets(s: &Sources<'_>, bridged: bool) -> Vec<Socket> {
     let socket = |Listener { port, socket }: &Listener| {
         let inside = bridged && !socket.external;
-        // On all addresses: if the container has an IPv6 address, 0.0.0.0 cannot be reached from outside.
+        // A container with an IPv6 address is unreachable on 0.0.0.0, so listen on `::` instead.
         let host = match s.address {
             Some(IpAddr::V6(_)) if inside && socket.host == Ipv4Addr::UNSPECIFIED => {
                 Ipv6Addr::UNSPECIFIED.into()
@@ -232,13 +236,13 @@ fn sockets(s: &Sources<'_>, bridged: bool) -> Vec<Socket> {
     s.values.listeners.iter().map(socket).collect()
 }
 
-/// The image asks, the sandbox has the last word.
+/// Returns the cgroup limits that the container file requests, capped by the sandbox.
 fn limits(sandbox: &Sandbox, container: &Container) -> Limits {
     let ceilings = policy::ceilings(sandbox, container);
     Limits {
         memory: ceilings.memory,
         memory_high: container.memory_high,
-        // As in the original, a limit of memory is one of memory and swap together.
+        // As in the original lithos, the memory limit covers memory and swap combined.
         memory_swap: container.memory_swap.or(ceilings.memory.map(|_| 0)),
         cpu_shares: Some(container.cpu_shares),
         cpu_quota: ceilings
@@ -294,7 +298,7 @@ fn supervision(s: &Sources<'_>) -> Result<Supervision, String> {
     })
 }
 
-/// Where the process listens by itself.
+/// Returns the address at which the process listens on `port`: the container's IP address, or else localhost.
 fn own_port(s: &Sources<'_>, port: u16) -> SocketAddr {
     SocketAddr::new(s.address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
 }

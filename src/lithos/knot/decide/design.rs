@@ -1,7 +1,6 @@
-//! A container as a value: everything that was decided about it, from which it is set up without further
-//! questions.
+//! Defines `ContainerSpec`, the complete description from which a container is set up.
 //!
-//! Nothing here asks the kernel. Printed, it is the plan that `lithos_check --explain` shows.
+//! This module makes no system calls. `lithos_check --explain` prints the spec's `Display` output.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,104 +20,104 @@ use crate::sys::listen;
 use crate::sys::namespace::IdMap;
 use crate::sys::process::name_of_signal;
 
-/// One container.
+/// The complete specification of a lithos container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Design {
-    /// `SB/PROC.N` or `SB/cmd.COMMAND.PID`.
+    /// The container name: `SANDBOX/PROCESS.NUMBER` or `SANDBOX/cmd.COMMAND.PID`.
     pub name: String,
-    /// The root file system.
+    /// The mount plan for the root file system.
     pub root: Plan,
-    /// Files made for this container alone and mounted over files of the image.
+    /// Files that are generated for this container and mounted over files in the image.
     pub files: Vec<Generated>,
-    /// Directories that must be there before the root is prepared.
+    /// Host directories that must exist before the root file system is assembled.
     pub directories: Vec<Directory>,
-    /// What the kernel keeps for it alone.
+    /// The hostname and namespaced sysctls.
     pub settings: Settings,
-    /// Ids inside and outside.
+    /// The user and group IDs, and their mappings to host IDs.
     pub ids: Ids,
-    /// The process.
+    /// The container's main process.
     pub process: Process,
-    /// Listening sockets.
+    /// Listening sockets to pass to the process.
     pub sockets: Vec<Socket>,
-    /// Limits of the control group.
+    /// The cgroup resource limits.
     pub limits: Limits,
-    /// Ceilings of disk access.
+    /// Disk I/O limits.
     pub disks: Vec<DiskCeiling>,
-    /// Its network.
+    /// The network mode.
     pub network: Network,
-    /// What happens when the process ends, or has to.
+    /// Stop, restart and health check settings.
     pub supervision: Supervision,
 }
 
-/// A file of the container, owned by root and read-only for all users.
+/// A file that lithos generates for a container, such as `/etc/hosts`. It is owned by root and read-only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Generated {
-    /// Name in the state directory, where a copy lies for images that link to it.
+    /// File name of a copy in the state directory, for images that symlink to it.
     pub name: &'static str,
-    /// File of the image that it covers; `None` = only the copy is made.
+    /// The path in the image to mount the file on. If `None`, only the copy in the state directory is
+    /// written.
     pub target: Option<PathBuf>,
     /// Permission bits.
     pub mode: u32,
-    /// Content.
     pub content: Vec<u8>,
 }
 
-/// A directory beneath another that is made when it is missing. Ids are those of the host.
+/// A host directory that is created for a volume if it is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Directory {
-    /// Trusted directory of the host; links in `path` cannot lead out of it.
+    /// Trusted base directory on the host. Symlinks in `path` cannot escape it.
     pub beneath: PathBuf,
-    /// Path in it.
+    /// Path relative to `beneath`.
     pub path: PathBuf,
     /// Permission bits.
     pub mode: u32,
-    /// Owner.
+    /// Owner, as a host user ID.
     pub uid: u32,
-    /// Group.
+    /// Group, as a host group ID.
     pub gid: u32,
-    /// One that exists gets owner and mode, too.
+    /// Whether to apply the owner and mode even if the directory already exists.
     pub always: bool,
-    /// Other users who may write there.
+    /// Host IDs of additional users who get write access.
     pub writers: Vec<u32>,
 }
 
-/// A ceiling of disk access, for the device that holds a place of the host.
+/// An I/O rate limit for the block device that holds a host path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskCeiling {
-    /// Trusted path of the host.
+    /// Trusted base path on the host.
     pub beneath: PathBuf,
-    /// Path in that directory, whose links cannot lead out of it; `None` = `beneath` itself, which may be a
-    /// block device.
+    /// Path relative to `beneath`, which symlinks cannot escape. `None` means `beneath` itself, which may be
+    /// a block device.
     pub path: Option<PathBuf>,
-    /// Most in a second.
+    /// Maximum bytes and operations per second.
     pub rates: IoRates,
 }
 
-/// Ids of the process.
+/// The user and group of a container's process, and the ID mappings of its user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ids {
-    /// User inside.
+    /// User ID inside the container.
     pub uid: u32,
-    /// Group inside.
+    /// Group ID inside the container.
     pub gid: u32,
-    /// User ids of the user namespace; empty = there is none.
+    /// User ID mappings. Empty if the container has no user namespace.
     pub uid_map: IdMap,
-    /// Group ids of the user namespace.
+    /// Group ID mappings of the user namespace.
     pub gid_map: IdMap,
 }
 
 impl Ids {
-    /// True when the container has a user namespace of its own.
+    /// Returns `true` if the container has its own user namespace.
     pub fn is_mapped(&self) -> bool {
         !self.uid_map.0.is_empty() || !self.gid_map.0.is_empty()
     }
 
-    /// The host's user id for one inside.
+    /// Maps a container user ID to its host user ID.
     pub fn outside_uid(&self, uid: u32) -> Option<u32> {
         outside(self.is_mapped(), &self.uid_map, uid)
     }
 
-    /// The host's group id for one inside.
+    /// Maps a container group ID to its host group ID.
     pub fn outside_gid(&self, gid: u32) -> Option<u32> {
         outside(self.is_mapped(), &self.gid_map, gid)
     }
@@ -131,39 +130,39 @@ fn outside(mapped: bool, map: &IdMap, id: u32) -> Option<u32> {
     }
 }
 
-/// The process as it is executed.
+/// The program, environment and privileges of a container's main process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Process {
-    /// Path of the program, also its zeroth argument.
+    /// Path of the program, which is also passed as `argv[0]`.
     pub program: String,
-    /// The other arguments.
+    /// Command-line arguments, excluding `argv[0]`.
     pub arguments: Vec<String>,
-    /// Environment, in the order it is passed on.
+    /// Environment variables, in the order in which they are passed.
     pub environment: Vec<(String, String)>,
-    /// Variables that get the process id as the container sees it.
+    /// Names of the environment variables that are set to the process's PID inside the container.
     pub pid_variables: Vec<String>,
     /// Working directory.
     pub workdir: PathBuf,
-    /// RLIMIT_NOFILE, soft.
+    /// Soft limit for `RLIMIT_NOFILE`.
     pub open_files: u64,
-    /// The same, hard: more than that one, it is a wish.
+    /// Hard limit for `RLIMIT_NOFILE`. The part above the soft limit is best effort.
     pub most_open_files: u64,
-    /// RLIMIT_CORE, soft and hard, bytes; 0 = no core dump at all, `None` = as inherited.
+    /// Soft and hard `RLIMIT_CORE` in bytes. 0 disables core dumps, and `None` keeps the inherited limit.
     pub core: Option<u64>,
-    /// What it can do as root, or be given.
+    /// The capabilities that the process has as root, or as ambient capabilities.
     pub capabilities: Capabilities,
-    /// It has the capabilities although it is not root.
+    /// Whether a non-root process receives `capabilities` as ambient capabilities.
     pub ambient: bool,
-    /// The filter of system calls is installed.
+    /// Whether to install the seccomp filter.
     pub seccomp: bool,
-    /// It keeps standard output and error of the process that started it.
+    /// Whether the process inherits the caller's stdout and stderr.
     pub interactive: bool,
-    /// File inside for standard output and error.
+    /// File inside the container that receives stdout and stderr.
     pub output: Option<PathBuf>,
 }
 
 impl Process {
-    /// Sets variables, but for those that lithos itself sets.
+    /// Sets environment variables, except for the reserved ones that lithos sets itself.
     pub fn set(&mut self, variables: Vec<(String, String)>) {
         for (name, value) in variables {
             if name == "LITHOS_NAME" || name == "LITHOS_CONFIG" || self.pid_variables.contains(&name) {
@@ -175,57 +174,59 @@ impl Process {
     }
 }
 
-/// A listening socket of the process.
+/// A listening socket to open for a container's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Socket {
-    /// Descriptor of the process.
+    /// File descriptor number in the process.
     pub fd: i32,
-    /// Where it listens.
+    /// The address to listen on.
     pub address: SocketAddr,
-    /// How.
+    /// Socket options.
     pub options: listen::Options,
-    /// In the container's own network, rather than the host's.
+    /// Whether the socket is in the container's network namespace rather than the host's.
     pub inside: bool,
 }
 
-/// The network of a container.
+/// The network mode of a lithos container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Network {
-    /// The host's.
+    /// The container shares the host's network namespace.
     Host,
-    /// Its own, with a loopback only.
+    /// A separate network namespace with only a loopback interface.
     Loopback,
-    /// Its own, connected; and a program with arguments that is run once it is (empty = none).
+    /// A separate network namespace attached to a bridge. The second field is the `after-setup-command`, or
+    /// empty if there is none.
     Bridged(Attachment, Vec<String>),
 }
 
-/// How the process is watched.
+/// The stop, restart and health check settings of a container's process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Supervision {
-    /// Signal that asks it to stop.
+    /// The signal that requests a graceful stop.
     pub stop_signal: i32,
-    /// Time it has for that.
+    /// Grace period between the stop signal and SIGKILL.
     pub kill_timeout: Duration,
-    /// A failed process is started again in the same container.
+    /// Whether a failed process is restarted in the same container.
     pub in_place: bool,
-    /// Least time between two such starts.
+    /// Minimum interval between two in-place starts.
     pub restart_timeout: Duration,
-    /// Exit codes that are no failures.
+    /// Exit codes that do not count as failures.
     pub normal: BTreeSet<u8>,
-    /// How it shows that it is ready.
+    /// The readiness check.
     pub ready: Option<Ready>,
-    /// How it shows from then on that it is alive.
+    /// The liveness check, which runs once the process is ready.
     pub health: Option<Health>,
 }
 
 impl Supervision {
-    /// How often the process has to say that it is alive, if it has to.
+    /// Returns the maximum interval between `WATCHDOG=1` messages, if the liveness check is a watchdog.
     pub fn watchdog(&self) -> Option<Duration> {
         let health = self.health.as_ref()?;
         (health.vital == Vital::Watchdog).then_some(health.interval)
     }
 
-    /// What a tree has to know of it while the container runs.
+    /// Returns the initial runtime state of the container, which `lithos_tree` needs while the container
+    /// runs.
     pub fn living(&self) -> Living {
         Living {
             kill_timeout: u64::try_from(self.kill_timeout.as_millis()).unwrap_or(u64::MAX),
@@ -237,25 +238,25 @@ impl Supervision {
     }
 }
 
-/// How a process shows that it is ready.
+/// The readiness check of a container's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ready {
-    /// What to look for.
+    /// The condition that marks the process as ready.
     pub condition: Condition,
-    /// User and group of the process, inside.
+    /// User and group ID of the process inside the container.
     pub ids: (u32, u32),
-    /// Time until it counts as failed.
+    /// Time after which a process that is not ready counts as failed.
     pub timeout: Duration,
 }
 
-/// What a ready process has done.
+/// The condition under which a process counts as ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// It accepts connections on this port of the loopback address or of its own.
+    /// The process accepts TCP connections on this address, which is either loopback or the container's own.
     Tcp(SocketAddr),
-    /// It has made this file.
+    /// The process has created this file.
     File(PathBuf),
-    /// It has said `READY=1`, see sd_notify(3).
+    /// The process has sent `READY=1`. See sd_notify(3).
     Notify,
 }
 
@@ -359,7 +360,8 @@ impl fmt::Display for Ids {
     }
 }
 
-/// Values of variables are shown as they are: secrets are not among them, they are opened at the start.
+/// Prints environment variables unredacted. The spec contains no secrets, because they are decrypted only at
+/// startup.
 impl fmt::Display for Process {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "run {:?}", self.program)?;

@@ -1,4 +1,4 @@
-//! The texts of `/etc/hosts` and `/etc/resolv.conf` of a container. Pure.
+//! Generates the contents of a container's `/etc/hosts` and `/etc/resolv.conf`. This module performs no I/O.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,32 +6,33 @@ use crate::lithos::config::{Container, Sandbox};
 use crate::lithos::knot::decide::design::{Generated, Network};
 use crate::lithos::knot::decide::sources::Facts;
 
-/// What both are made from.
+/// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Texts {
-    /// The sandbox's `hosts-file`, if it is wanted.
+    /// Contents of the sandbox's `hosts-file`, if the container copies it.
     pub hosts: Option<Vec<u8>>,
-    /// The sandbox's `resolv-conf` and its permission bits, if it is wanted.
+    /// Contents and mode of the sandbox's `resolv-conf`, if the container copies it.
     pub resolv_conf: Option<(Vec<u8>, u32)>,
-    /// `IP HOSTNAME` of the machine, if it is wanted.
+    /// The host's `IP HOSTNAME` line, if `public-hostname` is enabled.
     pub public: Option<String>,
 }
 
-/// Whether the host's own name is wanted in `hosts`.
+/// Returns `true` if the container's `/etc/hosts` should include the host's name.
 pub fn wants_public(container: &Container) -> bool {
     let file = &container.hosts_file;
     file.public_hostname.unwrap_or(!file.copy_from_host)
 }
 
-/// Of the addresses of a name the first of IPv4, as ever, or where there is none the first of IPv6; those of
-/// a link mean nothing without its interface, for which a hosts file has no place.
+/// Returns the first IPv4 address, or else the first IPv6 address. IPv6 link-local addresses are skipped,
+/// because a hosts file cannot name their interface.
 pub fn public_address(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let of_link = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    // Not before those that were equal: the order of the resolver stays.
+    // `min_by_key` returns the first of equal elements, which preserves the resolver's order.
     addresses.filter(|ip| !of_link(ip)).min_by_key(IpAddr::is_ipv6)
 }
 
-/// Whether a `resolv.conf` leads to systemd-resolved alone, which only answers in the network of the host.
+/// Returns `true` if the `resolv.conf` in `text` lists only the systemd-resolved stub, which is reachable
+/// only from the host's network namespace.
 pub fn asks_systemd(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text);
     let mut servers = text.lines().filter_map(|line| {
@@ -45,8 +46,9 @@ pub fn asks_systemd(text: &[u8]) -> bool {
     }) && any
 }
 
-/// `IP NAME` of a container with a host name of its own, that it may find itself. Without an address of its
-/// own that is 127.0.1.1, as Debian has it: 127.0.0.1 is `localhost`.
+/// Returns the `IP NAME` hosts entry that lets a container resolve its own hostname, if it has one.
+///
+/// A container without its own address uses 127.0.1.1, as Debian does, because 127.0.0.1 is `localhost`.
 pub fn own_line(name: Option<&String>, network: &Network) -> Option<String> {
     let ip = match network {
         Network::Bridged(attachment, _) => attachment.address.ip,
@@ -55,8 +57,10 @@ pub fn own_line(name: Option<&String>, network: &Network) -> Option<String> {
     name.map(|name| format!("{ip} {name}"))
 }
 
-/// Both files, as far as they are wanted; `own` is a line for the container itself. Errors: one is to be
-/// mounted, and cannot be.
+/// Generates `resolv.conf` and `hosts` as the container file requests. `self_entry` is the hosts entry for
+/// the container itself.
+///
+/// Fails if a file has `mount: true` but cannot be mounted.
 pub fn files(
     sandbox: &Sandbox,
     container: &Container,
@@ -114,7 +118,7 @@ fn hosts(sandbox: &Sandbox, container: &Container, facts: &Facts, own: Option<St
     lines.extend(facts.texts.public.clone());
     let more = &sandbox.additional_hosts;
     lines.extend(more.iter().map(|(name, ip)| format!("{ip} {name}")));
-    // Alone it is no reason to cover the file of the image.
+    // The container's own entry alone does not justify replacing the image's file.
     if !content.is_empty() || !lines.is_empty() {
         lines.extend(own);
     }

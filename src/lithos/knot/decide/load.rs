@@ -1,4 +1,5 @@
-//! Reads everything that decides about one container, from the host and, beneath its root, from the image.
+//! Loads the configuration of one container from the host and from its image. Image paths are resolved
+//! beneath the image's root.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -25,29 +26,29 @@ use crate::sys::names;
 use crate::sys::passing::Passage;
 use crate::sys::path::Root;
 
-/// Memory set aside for a file at once, at most, bytes.
+/// Maximum size of the initial buffer for reading a file.
 const LARGE: usize = 1 << 20;
 
-/// The files that belong to a container.
+/// The parsed configuration files and the open image of one container.
 #[derive(Debug)]
 pub struct Loaded {
-    /// Its name taken apart.
+    /// The container name.
     pub name: InstanceName,
-    /// The machine.
+    /// The host-wide settings.
     pub master: Master,
-    /// The application.
+    /// The sandbox file.
     pub sandbox: Sandbox,
-    /// The image's own file.
+    /// The container file from the image.
     pub container: Container,
-    /// The instance.
+    /// The instance configuration from the processes file.
     pub instance: Instance,
-    /// The image.
     pub image: Image,
-    /// What was read.
+    /// Fingerprints of the loaded files and image.
     pub origin: Origin,
 }
 
-/// Reads the files of the container `name`. Errors: lines that name the file and what is wrong in it.
+/// Loads the configuration of the container `name`, whose instance configuration is `json`. Each error line
+/// names a file and a problem.
 pub fn load(master_path: &Path, name: &str, json: &str) -> Result<Loaded, String> {
     let name = InstanceName::parse(name)
         .ok_or_else(|| format!("--name: invalid container name {name:?}; expected SANDBOX/PROCESS.NUMBER"))?;
@@ -57,7 +58,7 @@ pub fn load(master_path: &Path, name: &str, json: &str) -> Result<Loaded, String
         .sandboxes_dir(master_path)
         .join(format!("{}.yaml", name.sandbox));
     let (sandbox, of_sandbox): (Sandbox, _) = config::read_marked(&file).map_err(|e| e.to_string())?;
-    // Before the image is opened: its name must not lead elsewhere.
+    // Validate the image name before opening it, so that it cannot point outside `image-dir`.
     policy::require(policy::check_image(&sandbox, &instance))?;
     let image = image::open(&master, &sandbox, &instance.image, Look::Everything)?;
     let (container, of_container) = image::read_container_marked(&image.root, &instance.config)?;
@@ -78,7 +79,8 @@ pub fn load(master_path: &Path, name: &str, json: &str) -> Result<Loaded, String
 }
 
 impl Loaded {
-    /// Decides everything; `arguments` follow those of the container file.
+    /// Validates the configuration and builds the container spec. `arguments` are appended to those in the
+    /// container file.
     pub fn design(&self, arguments: &[String], term: Option<String>) -> Result<Design, String> {
         let name = self.name.to_string();
         let mut values = policy::check(&self.sandbox, &self.container, &self.instance, &self.name)
@@ -97,14 +99,15 @@ impl Loaded {
             facts: &facts,
         })?;
         if self.instance.kind == ProcessKind::Command {
-            // The caller watches a command itself. In a container file for both, `health` is about the
-            // daemon.
+            // Commands have no liveness check, because their caller monitors them. In a container file for
+            // both kinds, `health` applies only to the daemon.
             design.supervision.health = None;
         }
         Ok(design)
     }
 
-    /// A tree started it, and no user waits for it, as opposed to commands and to containers started by hand.
+    /// Returns `true` for a daemon started by `lithos_tree`, and `false` for commands and manually started
+    /// containers, for which a user is waiting.
     pub fn is_of_tree(&self, channel: Option<&Passage>) -> bool {
         channel.is_some() && self.instance.kind == ProcessKind::Daemon
     }
@@ -143,7 +146,8 @@ impl Loaded {
         if self.container.resolv_conf.copy_from_host {
             let mut file = read(&self.sandbox.resolv_conf)?;
             if self.sandbox.bridged_network.is_some() && hosts::asks_systemd(&file.0) {
-                // Without it the container has what the sandbox names.
+                // Use the upstream servers of systemd-resolved. If that file is unreadable, keep the
+                // sandbox's `resolv-conf`.
                 file.0 = read_text(Path::new(BEHIND_SYSTEMD)).map_or(file.0, |(text, _)| text);
             }
             texts.resolv_conf = Some(file);
@@ -154,17 +158,18 @@ impl Loaded {
         Ok(texts)
     }
 
-    /// `STDIO_LOG_DIR/SB.log`, or a file for each process entry.
+    /// Returns the path of the container's output log in `stdio-log-dir`. The log is per sandbox or per
+    /// process entry.
     pub fn output_log(&self) -> PathBuf {
         let name = output_log_name(self.sandbox.output_log, &self.name.sandbox, &self.name.process);
         self.master.stdio_log_dir.join(name)
     }
 }
 
-/// The servers that systemd-resolved asks itself, see systemd-resolved.service(8).
+/// The file that lists the upstream DNS servers of systemd-resolved. See systemd-resolved.service(8).
 const BEHIND_SYSTEMD: &str = "/run/systemd/resolve/resolv.conf";
 
-/// A file of the host and its mode.
+/// Returns the contents and permission bits of a host file.
 fn read_text(path: &Path) -> io::Result<(Vec<u8>, u32)> {
     let mut file = File::open(path)?;
     let metadata = file.metadata()?;
@@ -172,14 +177,14 @@ fn read_text(path: &Path) -> io::Result<(Vec<u8>, u32)> {
     let mut content = vec![0; size + 1];
     let read = file.read(&mut content)?;
     content.truncate(read);
-    // A file of the size it says has ended.
+    // If the read returned exactly the size in the metadata, the file is at EOF and needs no second read.
     if read != size || size == 0 {
         file.take(u64::MAX).read_to_end(&mut content)?;
     }
     Ok((content, metadata.mode() & 0o777))
 }
 
-/// The address of the host's name, and the name.
+/// Resolves the host's name and returns an `IP HOSTNAME` line for `/etc/hosts`.
 pub fn public_name() -> Result<String, String> {
     let name = nix::unistd::gethostname().map_err(|e| {
         format!(

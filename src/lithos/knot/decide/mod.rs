@@ -1,4 +1,4 @@
-//! What a container is to be, from the files that describe it. Nothing is made here.
+//! Computes a container's spec from its configuration files, without creating anything.
 
 pub mod account;
 pub mod compose;

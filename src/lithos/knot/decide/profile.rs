@@ -1,18 +1,20 @@
-//! The system calls of ordinary services: an allow-list shaped like the profiles of the well-known container
-//! engines.
+//! The default seccomp profile: an allowlist of the system calls that ordinary services need, modeled on the
+//! profiles of common container engines.
 //!
-//! Not in it: what loads code into the kernel, changes the clock or the machine, mounts, makes or joins
-//! namespaces, reads the kernel's keys (keyctl has no namespace), traces the kernel (bpf, perf), takes pages
-//! apart in user space (userfaultfd), or submits calls that no filter sees (io_uring). A sandbox can switch
-//! the filter off (`seccomp: off`).
+//! The list excludes calls that load kernel code, change the clock or the host, mount file systems, or create
+//! or join namespaces. It also excludes `keyctl` (keyrings are not namespaced), kernel tracing (`bpf`,
+//! `perf_event_open`), `userfaultfd`, and io_uring (its operations bypass seccomp). A sandbox can disable the
+//! filter with `seccomp: off`.
 
 use std::io;
 
 use crate::sys::seccomp::{allow_only, Condition, Exception, TYPING};
 
-/// New namespaces of every kind (clone(2)); with them a service would be root of a namespace of its own and
-/// reach parts of the kernel that are not meant for it. CLONE_NEWTIME shares its bit with the exit signal and
-/// needs clone3 or unshare, which are refused.
+/// The clone(2) flags that create namespaces. They would let a service become root in its own namespace and
+/// reach privileged kernel code.
+///
+/// `CLONE_NEWTIME` is not listed, because it shares its bit with the exit signal. It requires `clone3` or
+/// `unshare`, and both are blocked.
 const NEW_NAMESPACES: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWCGROUP
     | libc::CLONE_NEWUTS
@@ -20,8 +22,10 @@ const NEW_NAMESPACES: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWUSER
     | libc::CLONE_NEWPID
     | libc::CLONE_NEWNET) as u32;
-/// On every architecture. adjtimex and clock_adjtime tell every process how well the clock is set; to change
-/// it takes a capability that no container has.
+/// Allowed system calls that exist on every architecture.
+///
+/// `adjtimex` and `clock_adjtime` are allowed for reading the clock's status. Changing the clock needs a
+/// capability that no container has.
 #[rustfmt::skip]
 const COMMON: &[i64] = &[
     libc::SYS_accept, libc::SYS_accept4, libc::SYS_adjtimex, libc::SYS_bind, libc::SYS_brk, libc::SYS_capget, libc::SYS_capset,
@@ -82,20 +86,20 @@ const COMMON: &[i64] = &[
     libc::SYS_get_mempolicy, libc::SYS_mbind, libc::SYS_set_mempolicy,
 ];
 
-/// Of Linux 6.5 to 6.13, with the same numbers on every architecture: cachestat, fchmodat2, map_shadow_stack,
-/// futex_wake, futex_wait, futex_requeue, statmount, listmount; mseal, setxattrat, getxattrat, listxattrat,
-/// removexattrat.
+/// Allowed system calls from Linux 6.5 to 6.13, which have the same numbers on every architecture: cachestat,
+/// fchmodat2, map_shadow_stack, futex_wake, futex_wait, futex_requeue, statmount, listmount, mseal,
+/// setxattrat, getxattrat, listxattrat and removexattrat.
 const NEWER: &[i64] = &[451, 452, 453, 454, 455, 456, 457, 458, 462, 463, 464, 465, 466];
-/// Between those, lsm_get_self_attr and its kin: as if the kernel had none.
+/// `lsm_get_self_attr` and related system calls. They fail with `ENOSYS`, as if the kernel lacked them.
 const LSM: [i64; 3] = [459, 460, 461];
 
-/// io_pgetevents(2), Linux 4.18.
+/// System call number of io_pgetevents(2), added in Linux 4.18.
 #[cfg(target_arch = "x86_64")]
 const IO_PGETEVENTS: i64 = 333;
 #[cfg(not(target_arch = "x86_64"))]
 const IO_PGETEVENTS: i64 = 292;
 
-/// Older forms.
+/// Allowed legacy system calls, which differ between architectures.
 #[cfg(target_arch = "x86_64")]
 #[rustfmt::skip]
 const OLDER: &[i64] = &[
@@ -111,10 +115,11 @@ const OLDER: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const OLDER: &[i64] = &[libc::SYS_newfstatat, libc::SYS_renameat];
 
-/// What is refused although the call is listed, or with an answer that programs understand.
+/// Rules that block certain arguments of allowed system calls, or return a specific error that programs can
+/// handle.
 const EXCEPTIONS: &[Exception] = &[
     Exception::when(libc::SYS_clone, Condition::bits(0, NEW_NAMESPACES)),
-    // Its arguments are out of a filter's sight; the C library then uses clone.
+    // seccomp cannot inspect the arguments of `clone3`. On `ENOSYS`, the C library falls back to `clone`.
     Exception::always(libc::SYS_clone3, libc::ENOSYS),
     Exception::always(LSM[0], libc::ENOSYS),
     Exception::always(LSM[1], libc::ENOSYS),
@@ -129,17 +134,19 @@ const EXCEPTIONS: &[Exception] = &[
     Exception::when(libc::SYS_ioctl, TYPING[1]),
 ];
 
-/// Families of sockets between and above unix, inet, inet6, netlink, and packet, which needs a capability
-/// that no container has. They are of rare protocols, whose modules any process could load by asking for one
-/// (ax25, rds, tipc, rxrpc), or lead out of the container (vsock) or into the kernel (alg).
+/// Returns a rule that blocks one of the three ranges of socket families outside unix, inet, inet6, netlink
+/// and packet. Packet sockets need a capability that no container has.
+///
+/// The blocked families either autoload modules for rare protocols (ax25, rds, tipc, rxrpc), reach outside
+/// the container (vsock), or expose kernel interfaces (alg).
 const fn rare_sockets(call: i64, part: usize) -> Exception {
     const FAMILIES: [(u32, u32); 3] = [(3, 9), (11, 15), (18, u32::MAX)];
     Exception::when(call, Condition::within(0, FAMILIES[part].0, FAMILIES[part].1))
 }
 
-/// Installs the filter; it stays for all descendants. `no_new_privs` must be set.
+/// Installs the seccomp filter for this process and all its descendants. `no_new_privs` must already be set.
 ///
-/// Errors: see [`allow_only`].
+/// See `allow_only` for the possible errors.
 pub fn install() -> io::Result<()> {
     allow_only(&[COMMON, NEWER, OLDER], EXCEPTIONS)
 }

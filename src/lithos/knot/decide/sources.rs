@@ -1,4 +1,4 @@
-//! Everything that decides about a container.
+//! The inputs from which a container spec is built.
 
 use std::net::IpAddr;
 
@@ -8,46 +8,46 @@ use crate::lithos::knot::decide::account::Account;
 use crate::lithos::knot::decide::hosts;
 use crate::lithos::knot::decide::timezone::Zone;
 
-/// What was looked up on the host.
+/// Information about the host and the image that is needed to build a container spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// The image has an ordinary file `/etc/hosts` in an ordinary directory.
+    /// Whether the image's `/etc/hosts` is a regular file, with no symlink in its path.
     pub has_hosts: bool,
-    /// The same for `/etc/resolv.conf`.
+    /// Whether the image's `/etc/resolv.conf` is a regular file, with no symlink in its path.
     pub has_resolv_conf: bool,
-    /// The texts from which both are made.
+    /// The host data for generating `/etc/hosts` and `/etc/resolv.conf`.
     pub texts: hosts::Texts,
-    /// The time zone that the container file names.
+    /// The time zone that the container file selects.
     pub zone: Option<Zone>,
-    /// The image has an ordinary file `/etc/localtime`, too; looked up when there is a zone.
+    /// Whether the image's `/etc/localtime` is a regular file. Checked only if `zone` is set.
     pub has_localtime: bool,
     /// `TERM` of the process that starts the container.
     pub term: Option<String>,
-    /// What the image says about the user of the process.
+    /// The container user's entry in the image's `/etc/passwd`.
     pub account: Account,
-    /// The device directory has a place for shared memory, as `lithos_mkdev` makes it.
+    /// Whether the device directory has a `shm` subdirectory, which `lithos_mkdev` creates.
     pub has_shm: bool,
 }
 
-/// Everything that decides about a container.
+/// The configuration and host information from which a container spec is built.
 #[derive(Debug, Clone, Copy)]
 pub struct Sources<'a> {
-    /// `SB/PROC.N`.
+    /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: &'a str,
-    /// The machine.
+    /// The host-wide settings.
     pub master: &'a Master,
-    /// The application.
+    /// The sandbox file.
     pub sandbox: &'a Sandbox,
-    /// The image's own file.
+    /// The container file from the image.
     pub container: &'a Container,
-    /// Its path in the image.
+    /// Path of the container file in the image.
     pub config: &'a str,
-    /// Name of the image below `image-dir`.
+    /// Image name, relative to `image-dir`.
     pub image: &'a str,
-    /// Address in a bridged sandbox.
+    /// The container's IP address if the sandbox uses `bridged-network`.
     pub address: Option<IpAddr>,
-    /// What the container file says with its variables replaced.
+    /// The container file's settings after template variable substitution.
     pub values: &'a Effective,
-    /// What was looked up.
+    /// Information gathered from the host and the image.
     pub facts: &'a Facts,
 }

@@ -1,5 +1,5 @@
-//! The time zone of a container: a zone file of the host (tzfile(5)), or a variable where it cannot be
-//! mounted.
+//! Configures a container's time zone by mounting a zone file from the host, or by setting `TZ` if the file
+//! cannot be mounted. See tzfile(5).
 
 use std::fs;
 use std::io::{self, Read};
@@ -8,34 +8,34 @@ use std::path::{Path, PathBuf};
 use crate::lithos::knot::decide::design::Generated;
 use crate::sys::path::Root;
 
-/// Where zones are, on the host and in images.
+/// The time zone database, both on the host and in images.
 const ZONES: &str = "/usr/share/zoneinfo";
-/// The zone that holds.
+/// The file that selects the system's time zone.
 const LOCAL: &str = "/etc/localtime";
-/// What container files call the host's zone.
+/// The value of `timezone` in a container file that selects the host's time zone.
 const HOST: &str = "host";
-/// Largest zone file that is taken, bytes; usual ones have at most 4 kB.
+/// Maximum size of a zone file. Typical files are at most 4 kB.
 const LARGEST: u64 = 64 << 10;
 
-/// A zone as it was found.
+/// A time zone loaded from the host for a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Zone {
-    /// Its file.
+    /// Contents of the zone file.
     pub content: Vec<u8>,
-    /// Its name, if the image has a zone of this name, too.
+    /// The zone's name, if the image's time zone database contains it too.
     pub known: Option<String>,
 }
 
-/// How programs learn of the zone.
+/// The mechanism that passes a time zone to a container's programs.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Told {
-    /// By this file.
+    /// A zone file mounted on `/etc/localtime`.
     File(Generated),
-    /// By this value of `TZ`.
+    /// A value for the `TZ` environment variable.
     Variable(String),
 }
 
-/// The file of the host that is read for `timezone`.
+/// Returns the path of the host file for the `timezone` setting.
 pub fn source(timezone: &str) -> PathBuf {
     match timezone {
         HOST => LOCAL.into(),
@@ -44,8 +44,8 @@ pub fn source(timezone: &str) -> PathBuf {
 }
 
 impl Zone {
-    /// Looks up what a container file, which is not trusted, calls `timezone`. Errors: one line that names
-    /// the file.
+    /// Loads the zone named by the container file's `timezone` setting, which is untrusted. An error is a
+    /// single line that names the zone file.
     pub fn find(timezone: &str, image: &Root) -> Result<Zone, String> {
         let content = read(timezone).map_err(|e| format!("timezone: {}: {e}", source(timezone).display()))?;
         let name = match timezone {
@@ -59,8 +59,11 @@ impl Zone {
         })
     }
 
-    /// By a file wherever possible: all programs look there, and nothing else has to be in the image. Else by
-    /// name, or, for an image that has no zones, by the rule that the zone file ends with.
+    /// Chooses how to pass the zone to the container.
+    ///
+    /// Mounting `/etc/localtime` is preferred, because all programs read it and it needs no zone database in
+    /// the image. Otherwise `TZ` is set to the zone's name or, if the image lacks that zone, to the POSIX
+    /// rule at the end of the zone file.
     pub fn told(&self, has_localtime: bool) -> Result<Told, String> {
         if has_localtime {
             return Ok(Told::File(Generated {
@@ -80,7 +83,8 @@ impl Zone {
     }
 }
 
-/// Beneath the directory of zones; `/etc/localtime` is the operator's, and may lead anywhere.
+/// Reads the zone file. A zone name is resolved beneath `ZONEINFO_DIR`. The host's `/etc/localtime` is
+/// trusted and may link anywhere.
 fn read(timezone: &str) -> io::Result<Vec<u8>> {
     let (dir, path) = match timezone {
         HOST => ("/", LOCAL),
@@ -99,14 +103,17 @@ fn read(timezone: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-/// `Europe/Berlin` of a link to the zone, see localtime(5).
+/// Extracts a zone name such as `Europe/Berlin` from the target of the `/etc/localtime` symlink. See
+/// localtime(5).
 fn name_in(link: &Path) -> Option<String> {
     let (_, name) = link.to_str()?.split_once("/zoneinfo/")?;
     Some(name.to_string())
 }
 
-/// `CET-1CEST,M3.5.0,M10.5.0/3`: the last line, between two line ends, since version 2 (RFC 8536, section
-/// 3.3). It holds for now and the future.
+/// Returns the POSIX TZ rule in the zone file's footer, such as `CET-1CEST,M3.5.0,M10.5.0/3`. The rule
+/// describes current and future times.
+///
+/// Since format version 2, the footer is the last line, enclosed in newlines (RFC 8536, section 3.3).
 fn rule(content: &[u8]) -> Option<&str> {
     let content = content.strip_suffix(b"\n")?;
     let start = content.iter().rposition(|b| *b == b'\n')? + 1;

@@ -1,4 +1,4 @@
-//! What a container sees of the disks of the host, and its shared memory.
+//! Plans a container's volumes, shared memory and disk I/O limits.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -12,26 +12,28 @@ use crate::lithos::knot::decide::sources::Sources;
 use crate::lithos::policy;
 use crate::sys::mount::Flags;
 
-/// Where POSIX shared memory is, see shm_overview(7).
+/// The mount point for POSIX shared memory. See shm_overview(7).
 const SHM: &str = "/dev/shm";
-/// Directories that have the sticky bit on every machine. Programs check it: Ruby takes no other `/tmp`.
+/// Directories that conventionally have the sticky bit. Some programs depend on it: Ruby rejects a `/tmp`
+/// without it.
 const STICKY: [&str; 3] = ["/tmp", "/var/tmp", SHM];
 
-/// What shm_open(3) and sem_open(3) need. It is memory of the container, which may fill half of what it has,
-/// as on a machine (tmpfs(5)). A volume can take its place.
+/// Returns the default `/dev/shm` mount for shm_open(3) and sem_open(3), unless a volume replaces it.
+///
+/// Its size is half of the container's memory limit, like the default on a host. See tmpfs(5).
 pub fn shared_memory(s: &Sources<'_>, ids: &Ids) -> Option<Op> {
     let wanted = s.facts.has_shm && !s.container.volumes.contains_key(Path::new(SHM));
     let memory = policy::ceilings(s.sandbox, s.container).memory;
     wanted.then(|| Op::Tmpfs {
         target: SHM.into(),
-        // 0 would be no limit.
+        // A size of 0 would mean unlimited.
         size: memory.map(|bytes| (bytes / 2).max(4096)),
         mode: 0o1777,
         owner: tmpfs_owner(ids),
     })
 }
 
-/// Whether the container has shared memory of its own.
+/// Returns `true` if the container's `/dev/shm` is a private tmpfs.
 pub fn has_own_memory(s: &Sources<'_>) -> bool {
     match s.container.volumes.get(Path::new(SHM)) {
         Some(volume) => matches!(volume, Volume::Tmpfs(_)),
@@ -39,8 +41,8 @@ pub fn has_own_memory(s: &Sources<'_>) -> bool {
     }
 }
 
-/// Where a volume of the container comes from. Directories that have to be made first are added to
-/// `directories`.
+/// Returns the operation that mounts `volume` on `point`. Host directories that must be created first are
+/// appended to `directories`.
 pub fn mount(
     s: &Sources<'_>,
     ids: &Ids,
@@ -62,7 +64,8 @@ pub fn mount(
         Volume::Persistent(v) => (persistent(s, ids, v, directories), writable),
         Volume::Statedir(v) => (state_directory(s, ids, v, directories), writable),
         Volume::Tmpfs(v) => {
-            // Beside root there may be other users, who have always been able to remove one another's files.
+            // A root container may run processes as several users. For compatibility, they can still delete
+            // each other's files.
             let is_sticky = ids.uid != 0 && STICKY.iter().any(|dir| point == Path::new(dir));
             let usual = tmpfs_owner(ids);
             return Ok(Op::Tmpfs {
@@ -121,7 +124,7 @@ fn state_directory(
     Ok(place)
 }
 
-/// Ids of the machine for those of an owner.
+/// Maps a volume owner's container IDs to host IDs.
 fn outside(ids: &Ids, uid: u32, gid: u32) -> Result<(u32, u32), String> {
     let found = ids.outside_uid(uid).zip(ids.outside_gid(gid));
     found.ok_or_else(|| {
@@ -132,7 +135,7 @@ fn outside(ids: &Ids, uid: u32, gid: u32) -> Result<(u32, u32), String> {
     })
 }
 
-/// Root of the container, or its process's user if root is not mapped.
+/// Returns the default owner of a tmpfs: the container's root, or the process's user if root is not mapped.
 fn tmpfs_owner(ids: &Ids) -> Owner {
     let root = |outside: Option<u32>, own: u32| if outside.is_some() { 0 } else { own };
     Owner {
@@ -141,7 +144,7 @@ fn tmpfs_owner(ids: &Ids) -> Owner {
     }
 }
 
-/// A path without its root, that goes only down.
+/// Makes `path` relative. Fails if it contains `..`.
 fn plain(path: &Path) -> Result<PathBuf, String> {
     let mut out = PathBuf::new();
     for part in path.components() {
@@ -154,7 +157,7 @@ fn plain(path: &Path) -> Result<PathBuf, String> {
     Ok(out)
 }
 
-/// A path in a directory of the host.
+/// A volume's location on the host, as a base directory and a path beneath it.
 struct Place {
     beneath: PathBuf,
     path: PathBuf,
@@ -181,7 +184,7 @@ impl Place {
     }
 }
 
-/// Where a virtual path leads.
+/// Resolves a volume path from the container file to a host location, using the sandbox's path `maps`.
 fn beneath(path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> Result<Place, String> {
     let found = policy::host_path(path, maps)?;
     Ok(Place {
@@ -190,7 +193,8 @@ fn beneath(path: &Path, maps: &[&BTreeMap<PathBuf, PathBuf>]) -> Result<Place, S
     })
 }
 
-/// Those of the sandbox by places of the host, those of the image by its mount points.
+/// Returns the disk I/O limits. The sandbox specifies them by host path, and the container file by mount
+/// point.
 pub fn disks(s: &Sources<'_>) -> Result<Vec<DiskCeiling>, String> {
     let of_sandbox = s.sandbox.max_io.iter().map(|(path, rates)| {
         Ok(DiskCeiling {

@@ -1,5 +1,5 @@
-//! The container's part of a bridged network, made by the process outside: before the container goes on, and
-//! right after.
+//! Connects a container to its bridged network. The host process does this before the container's init
+//! resumes, and announces the IP address afterwards.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -11,9 +11,10 @@ use crate::lithos::knot::decide::design::Network;
 use crate::lithos::knot::watch::report::Report;
 use crate::lithos::network::{self, Claim};
 
-/// Connects the container of this init, if it is to be, and runs the operator's command.
+/// Attaches the network namespace of the process `init` to the bridge and runs `after-setup-command`. Does
+/// nothing for other network modes.
 ///
-/// Errors: what failed, for the log.
+/// An error is a message for the log.
 pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<Claim>, String> {
     let Network::Bridged(attachment, hook) = network else {
         return Ok(None);
@@ -40,8 +41,8 @@ pub fn connect(network: &Network, init: i32, report: &Report) -> Result<Option<C
     Ok(Some(claim))
 }
 
-/// Tells the neighbours of a container that runs already, and the log if one of them has its address. Ends
-/// early when `end` is readable.
+/// Announces a running container's IP address to its neighbors, and logs an error if another host uses the
+/// address. Returns early when `cancel` becomes readable.
 pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, report: &Report) {
     let Some(claim) = claim else { return };
     let ip = claim.ip();
@@ -55,7 +56,7 @@ pub fn claim(claim: Option<Claim>, end: Option<BorrowedFd<'_>>, name: &str, repo
             );
             report.say(Level::Error, &text);
         }
-        // The container has ended.
+        // The container has already exited.
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NetworkDown) => {}
         Err(e) => report.say(
             Level::Warn,

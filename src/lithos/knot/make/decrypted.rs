@@ -1,5 +1,7 @@
-//! The secrets of a container, opened with the key of its sandbox. They end up in the environment of the
-//! process, or in files that only its user can read, and nowhere else.
+//! Decrypts a container's secrets with its sandbox's private key.
+//!
+//! The plaintext goes only into the process's environment or into files that only the container's user can
+//! read.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,21 +13,21 @@ use crate::lithos::image;
 use crate::lithos::knot::decide::load::Loaded;
 use crate::secrets::{self, file, PrivateKey};
 
-/// A name and what it stands for.
+/// The name and plaintext of a secret.
 pub type Plain = (String, Zeroizing<String>);
 
-/// Plain values.
+/// The decrypted secrets of a container.
 #[derive(Default)]
 pub struct Opened {
-    /// Of variables.
+    /// Secrets to pass as environment variables.
     pub environ: Vec<(String, String)>,
-    /// Of files.
+    /// Secrets to provide as files.
     pub files: Vec<Plain>,
 }
 
-/// Opens everything; no key is read when the container file has no secrets.
+/// Decrypts all secrets of the container. The private key is read only if there are secrets.
 ///
-/// Errors: one line; it never holds a part of a secret.
+/// An error is a single line that never contains any part of a secret.
 pub fn open(loaded: &Loaded) -> Result<Opened, String> {
     let sealed = sealed(loaded)?;
     let files = &loaded.container.secret_files;
@@ -64,7 +66,8 @@ fn open_each(
     sealed.iter().map(open).collect()
 }
 
-/// Of the container file, or of the file it names: in the image, relative names beside the container file.
+/// Returns the encrypted environment variables from `secret-environ` or `secret-environ-file`. That file is
+/// in the image, and a relative path is resolved against the container file's directory.
 fn sealed(loaded: &Loaded) -> Result<BTreeMap<String, Vec<String>>, String> {
     let container = &loaded.container;
     let Some(path) = &container.secret_environ_file else {

@@ -1,11 +1,11 @@
-//! From places of the host to the disks that hold them: the ceilings that the control group gets.
+//! Resolves path-based disk I/O limits to per-device cgroup limits.
 
 use crate::lithos::knot::decide::design::DiskCeiling;
 use crate::sys::block::{disk, disk_beneath};
 use crate::sys::cgroup::IoMax;
 
-/// One ceiling for each disk, the lowest of all that are about it; and a line for each place that is on none,
-/// for the log.
+/// Returns one limit per block device, using the lowest of all rates that apply to it. Also returns a warning
+/// for each path whose device cannot be determined.
 pub fn resolve(ceilings: &[DiskCeiling]) -> (Vec<IoMax>, Vec<String>) {
     let (mut found, mut unknown): (Vec<IoMax>, _) = (Vec::new(), Vec::new());
     for ceiling in ceilings {

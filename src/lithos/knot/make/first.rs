@@ -1,5 +1,4 @@
-//! Creates the first process of a container: in its namespaces and its control group, and as a child of the
-//! process that watches it.
+//! Forks a container's init process into its namespaces and cgroup, as a child of the supervising process.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -7,14 +6,16 @@ use std::os::fd::BorrowedFd;
 use crate::sys::cgroup::Scope;
 use crate::sys::process::{self, Fork, Namespaces, Options};
 
-/// Blocked from the first instant of the container: a request to stop is heard once its first process
-/// listens.
+/// Stop signals that are blocked from the moment of the fork. They stay pending until the init process is
+/// ready to handle them.
 const REQUESTS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
 
-/// Makes it: below a tree as the tree's child, otherwise as ours.
+/// Forks the init process. With `has_tree` it becomes a child of this process's parent, and otherwise of this
+/// process.
 ///
-/// The tree's is in the control group from the first instruction: to move a process there makes every fork of
-/// the machine wait. Only where clone3(2) cannot do that this process, which is about to end, leads the way.
+/// With `has_tree`, it is created directly in its cgroup, because moving a process between cgroups stalls
+/// every fork on the host. If clone3(2) cannot do that, this process, which exits soon, joins the cgroup
+/// first.
 pub fn fork(namespaces: Namespaces, has_tree: bool, scope: Option<&Scope>) -> io::Result<Fork> {
     let scope = scope.filter(|_| has_tree);
     let options = Options {
@@ -35,13 +36,13 @@ pub fn fork(namespaces: Namespaces, has_tree: bool, scope: Option<&Scope>) -> io
     }
 }
 
-/// The kernel, or a filter of its calls, does not know this way of making a process.
+/// Returns `true` if the kernel or a seccomp filter does not support `clone3` with a target cgroup.
 fn is_unknown(e: &io::Error) -> bool {
     matches!(e.raw_os_error(), Some(libc::ENOSYS | libc::EINVAL | libc::E2BIG))
 }
 
-/// Waits in the new process for the word of the one outside: the maps are written, the network is there.
-/// `false`: it has failed.
+/// Blocks the new init process until the host process has written the ID mappings and set up the network.
+/// Returns `false` if the host process failed.
 pub fn wait_for_release(pipe: BorrowedFd<'_>) -> bool {
     nix::unistd::read(pipe, &mut [0; 1]) == Ok(1)
 }

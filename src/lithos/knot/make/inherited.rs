@@ -1,13 +1,15 @@
-//! What a process would inherit from the program that started lithos: a login shell, an init system, cron. A
-//! container is the same under all of them. All that fork(2) and execve(2) pass on, and where it is set:
+//! Resets the process attributes that a container would inherit from whatever started lithos, such as a login
+//! shell, an init system or cron.
 //!
-//! | inherited | what a container has |
+//! The table lists everything that fork(2) and execve(2) preserve, and where it is set.
+//!
+//! | Attribute | Value in a container |
 //! |---|---|
-//! | umask, limits of getrlimit(2), slack of timers, personality | the usual: [`replace`]. Open files and core dumps as configured, see `rlimits` |
-//! | nice value, scheduling class, priority of disk access, processors, being the first victim of the OOM killer | what the unit of the tree says, if an init system has started it, else the usual: [`replace_schedule`]. A command keeps what is put in front of `lithos_cmd` (`nice`, `ionice`, `taskset`) |
-//! | protection from the OOM killer | none: [`give_up_protection`] |
-//! | ignored and blocked signals | none: `service::prepare` |
-//! | ids, capabilities, descriptors, session, terminal, directories, keys, environment | its own: `service::prepare`, `Inner::set_up` |
+//! | umask, resource limits, timer slack, personality | System defaults, from `reset_attributes`. See `rlimits` for open files and core dumps. |
+//! | nice value, scheduling class, I/O priority, CPU affinity, positive OOM score adjustment | Inherited from `lithos_tree` if an init system started it, otherwise the defaults from `reset_scheduling`. A command keeps the effects of `nice`, `ionice` or `taskset` on `lithos_cmd`. |
+//! | OOM killer protection | None. See `drop_oom_protection`. |
+//! | ignored and blocked signals | None. See `service`. |
+//! | IDs, capabilities, descriptors, session, terminal, directories, keyrings, environment | The container's own. See `service` and `init_setup`. |
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -20,9 +22,9 @@ use crate::sys::proc::running_name;
 
 /// See proc_pid_oom_score_adj(5).
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
-/// Nanoseconds by which the kernel may delay the end of a sleep (PR_SET_TIMERSLACK(2const)).
+/// The default timer slack, by which the kernel may delay a wakeup. See PR_SET_TIMERSLACK(2const).
 const TIMER_SLACK: u64 = 50_000;
-/// Everything but open files and core dumps.
+/// The resource limits to reset: all except those for open files and core dumps.
 const LIMITS: &[Resource] = &[
     libc::RLIMIT_AS,
     libc::RLIMIT_CPU,
@@ -40,12 +42,14 @@ const LIMITS: &[Resource] = &[
     libc::RLIMIT_STACK,
 ];
 
-/// OpenRC's own parent of what it supervises, as the kernel has its name: 15 bytes.
+/// Process name of OpenRC's `supervise-daemon`, truncated by the kernel to 15 bytes.
 const OF_OPENRC: &str = "supervise-daemo";
 
-/// For the beginning of whatever starts containers, which pass it on: new files can be read by others
-/// (records of ours as well as what a service writes; of logs see [`crate::lithos::log::umask`]), and no limit
-/// is below that of the first process of the machine.
+/// Resets the umask, resource limits, personality and timer slack. Every program that starts containers calls
+/// this first.
+///
+/// Afterwards, new files are world-readable, and no limit is lower than that of the host's PID 1. Log files
+/// are an exception, see `crate::lithos::log::umask`.
 pub fn replace() {
     umask::keep(set_umask(umask::USUAL));
     limits_as_usual(LIMITS);
@@ -53,8 +57,10 @@ pub fn replace() {
     let _ = nix::sys::prctl::set_timerslack(TIMER_SLACK);
 }
 
-/// For the beginning of a tree: how it is scheduled is how its containers are, also over reloads. In the unit
-/// of an init system that is written for them. In the shell of an operator it is an accident.
+/// Resets the scheduling settings and OOM score of `lithos_tree`, unless an init system started it.
+///
+/// Containers inherit these settings, even across reloads. Settings from an init system's unit are
+/// intentional, but settings from an operator's shell are accidental.
 pub fn replace_schedule() {
     if !is_of_init() {
         schedule_as_usual();
@@ -64,20 +70,21 @@ pub fn replace_schedule() {
 
 fn is_of_init() -> bool {
     let parent = nix::unistd::getppid().as_raw();
-    // It has none if it is the first process itself.
+    // The parent PID is 0 if this process is PID 1.
     parent <= 1 || running_name(parent).as_deref() == Some(OF_OPENRC)
 }
 
-/// What a desktop starts is killed before others for want of memory, which is not for a container.
+/// Resets a positive `oom_score_adj` to 0. Desktop sessions raise the score of their programs, which
+/// containers should not inherit.
 pub fn replace_score() {
     if score().is_ok_and(|score| !score.starts_with(b"-") && score != b"0") {
-        // To lower it takes a right that a container around us may not have.
+        // Lowering the score needs a capability that may be missing if lithos itself runs in a container.
         let _ = fs::write(OOM_SCORE, "0");
     }
 }
 
-/// An operator may keep the tree from being killed for want of memory. For a container that would mean:
-/// everything else first.
+/// Resets a negative `oom_score_adj` to 0. An operator may protect `lithos_tree` from the OOM killer, but a
+/// container must not inherit that protection.
 pub fn give_up_protection() -> io::Result<()> {
     let given_up = match score() {
         Ok(score) if score.starts_with(b"-") => fs::write(OOM_SCORE, "0"),

@@ -1,8 +1,8 @@
-//! The first process of a container: puts the root together, and gives up its rights before it starts the
-//! service.
+//! Sets up a container from the inside. Its init process assembles the root file system and drops privileges
+//! before it starts the service.
 //!
-//! It is a copy of the process that prepared everything on the host and executes nothing, so that nothing of
-//! the host's files is needed inside. What it returns is the exit code of the knot.
+//! The init process is a clone of the host process and never calls exec, so it needs no host files inside the
+//! container. Its exit code is the exit code of `lithos_knot`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -22,22 +22,22 @@ use crate::sys::poll::{self, Signals};
 use crate::sys::process::{self, Namespaces};
 use crate::sys::{keyring, listen};
 
-/// What the first process needs beyond its root.
+/// The settings that a container's init process applies before it starts the service.
 #[derive(Debug)]
 pub struct Inner {
-    /// What the kernel is told about the container.
+    /// The hostname and sysctls.
     pub settings: Settings,
-    /// Sockets to be opened in the container's own network.
+    /// Sockets to open in the container's network namespace.
     pub inside: Vec<Socket>,
-    /// Its network.
+    /// The container's network mode.
     pub network: Network,
-    /// What it is from then on.
+    /// The supervisor that runs the service after setup.
     pub init: Init,
 }
 
 impl Inner {
-    /// The whole life of the container, from the moment the maps are written; ends with the exit code of the
-    /// knot.
+    /// Sets up and supervises the container, then exits with the exit code of `lithos_knot`. The ID mappings
+    /// must already be written.
     pub fn run(mut self, root: Prepared<'_>) -> ! {
         let lived = self
             .set_up(root)
@@ -46,15 +46,16 @@ impl Inner {
             self.init.failed(&e.to_string());
             exit::SETUP
         });
-        // Another process waits for the end: the kernel closes everything at once.
+        // Exit without running destructors. Another process is waiting, and the kernel closes all descriptors
+        // at once.
         process::exit_now(code.into())
     }
 
     fn set_up(&mut self, root: Prepared<'_>) -> io::Result<Signals> {
-        // Possession is enough to read a key, and a sandbox can do without the filter. Not every kernel has
-        // keyrings.
+        // Leave the session keyring. Possessing a key is enough to read it, and a sandbox may disable the
+        // seccomp filter. Errors are ignored, because some kernels have no keyrings.
         let _ = keyring::forget_session();
-        // Now that this process is in its group: that becomes the root of what the container sees.
+        // This process is already in its cgroup, which becomes the root of the new cgroup namespace.
         unshare(Namespaces::CGROUP)?;
         if self.network == Network::Loopback {
             crate::sys::loopback::up()?;
@@ -79,14 +80,14 @@ impl Inner {
         }
         self.close_others()?;
         self.give_up()?;
-        // After the change of ids, with which the kernel may make our memory visible (fs.suid_dumpable,
-        // proc(5)).
+        // This must follow the ID change, which can make the process dumpable. See `fs.suid_dumpable` in
+        // proc(5).
         hide()?;
         if std::env::var_os(message::DIE_WITH_TREE).is_some() {
-            // After the change of ids, which the kernel takes as a reason to forget it
-            // (PR_SET_PDEATHSIG(2const)).
+            // This must follow the ID change, which clears the parent-death signal. See
+            // PR_SET_PDEATHSIG(2const).
             nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
-            // An earlier death of the parent sends no signal.
+            // No signal is sent if the parent has already exited.
             let tree = self.init.channel.as_ref().map(AsFd::as_fd);
             if tree.is_some_and(poll::has_hung_up) {
                 return Err(io::Error::other(
@@ -98,7 +99,8 @@ impl Inner {
         Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
     }
 
-    /// Detached mounts, files of the host: everything that is not known here goes.
+    /// Closes all descriptors that the init process no longer needs, including detached mounts and host
+    /// files.
     fn close_others(&self) -> io::Result<()> {
         let mut keep = self.init.report.fds();
         keep.extend(self.init.sockets.iter().map(|(fd, _)| fd.as_fd()));
@@ -109,8 +111,8 @@ impl Inner {
         close_all_but(3, &keep)
     }
 
-    /// What remains: to signal the process, to become its user again for a restart, and what the process may
-    /// have.
+    /// Drops privileges. Init keeps only the service's capabilities, plus the capabilities needed to signal
+    /// the service and to switch to its user on restart.
     fn give_up(&mut self) -> io::Result<()> {
         let named = |what: &str, e: io::Error| io::Error::new(e.kind(), format!("{what}: {e}"));
         capability::limit_bounding(self.init.process.capabilities).map_err(|e| {

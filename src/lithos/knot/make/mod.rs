@@ -1,4 +1,4 @@
-//! What a container is made of, on the host and then inside.
+//! Creates a container's resources, first on the host and then inside its namespaces.
 
 pub mod bridged;
 pub mod decrypted;

@@ -1,4 +1,4 @@
-//! The control group of a container: its limits, and what the container sees of it.
+//! Creates a container's cgroup with its resource limits, and mounts it inside the container.
 
 use std::ffi::OsStr;
 use std::io;
@@ -20,14 +20,16 @@ use crate::sys::cgroup::{Cgroups, Limits, Options, Scope, Version};
 use crate::sys::mount::{self, Flags};
 use crate::sys::path::Root;
 
-/// How a container sees its group.
+/// Mount flags for the cgroup directories inside the container.
 const FLAGS: Flags = Flags::READ_ONLY
     .and(Flags::NOSUID)
     .and(Flags::NODEV)
     .and(Flags::NOEXEC);
 
-/// Makes the group with its limits; below a tree this process, which is about to end, leads the way into it.
-/// `None`: there are no groups.
+/// Creates the container's cgroup and applies its limits. Returns `None` if cgroups are disabled.
+///
+/// With `has_tree`, this short-lived process joins the cgroup v1 hierarchies, so that the container inherits
+/// them.
 pub fn make(
     loaded: &Loaded,
     design: &Design,
@@ -36,7 +38,7 @@ pub fn make(
 ) -> Result<Option<Scope>, String> {
     let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
     let by_tree = has_tree && loaded.instance.kind == ProcessKind::Daemon;
-    // A knot of the tree is where the tree is.
+    // A `lithos_knot` started by `lithos_tree` is already in that process's cgroup.
     let found = match by_tree {
         true => detect(&loaded.master, None),
         false => groups(&loaded.master),
@@ -63,10 +65,10 @@ pub fn make(
     Ok(Some(scope))
 }
 
-/// The groups of this machine's tree, be it running or not, for a process that it has not started; `None`: they are
-/// not used. Changes nothing.
+/// Locates the cgroups of this host's `lithos_tree`, whether or not it is running, for a process that it did
+/// not start. Returns `None` if cgroups are disabled.
 ///
-/// Errors: as [`Cgroups::detect`].
+/// This function modifies nothing. See `Cgroups::detect` for the possible errors.
 pub fn groups(master: &Master) -> io::Result<Option<Cgroups>> {
     let tree = running_tree(&master.runtime_dir);
     detect(master, tree)
@@ -82,14 +84,15 @@ fn detect(master: &Master, tree: Option<i32>) -> io::Result<Option<Cgroups>> {
     name.map(|name| Cgroups::detect(&options(name))).transpose()
 }
 
-/// The tree of `master.pid`, if it lives.
+/// Returns the PID from `master.pid` if that `lithos_tree` is running.
 fn running_tree(runtime: &Path) -> Option<i32> {
     pid_file::running(&runtime.join("master.pid"), TREE)
 }
 
-/// The container's own group where programs look for their limits, read-only: the operations that mount it, and
-/// descriptors that have to stay open until then. With version 1 each hierarchy that limits something has a directory,
-/// as on a machine.
+/// Prepares read-only mounts of the container's cgroup, from which programs read their limits. Returns
+/// descriptors that must stay open until the mounts are attached, and the mount operations.
+///
+/// With cgroup v1, each hierarchy that enforces a limit gets its own directory, as on a host.
 pub fn show(scope: &Scope) -> io::Result<(Vec<OwnedFd>, Vec<Op>)> {
     let at = |tree: &OwnedFd, target: &Path| Op::Volume {
         source: Source::Detached(tree.as_raw_fd()),
@@ -109,7 +112,7 @@ pub fn show(scope: &Scope) -> io::Result<(Vec<OwnedFd>, Vec<Op>)> {
     let mut trees = Vec::new();
     for (_, name, dir) in shown {
         places.mkdir(name, 0o755)?;
-        // `cpu` leads to `cpu,cpuacct`.
+        // Create symlinks such as `cpu` to `cpu,cpuacct`.
         for part in name.split(',').filter(|part| *part != name) {
             places.symlink(Path::new(name), part)?;
         }

@@ -1,5 +1,5 @@
-//! Limits of the process that have a key, see getrlimit(2): open files, and the size of core dumps. The
-//! others: [`super::inherited`].
+//! Applies the configurable resource limits, which cover open files and core dump size. See getrlimit(2). The
+//! `inherited` module resets all other limits.
 
 use std::io;
 
@@ -7,13 +7,13 @@ use nix::sys::resource::{getrlimit, setrlimit, Resource};
 
 use crate::lithos::knot::decide::design::Process;
 
-/// A limit, its key, and the numbers that the kernel gets, soft and hard.
+/// A resource, its configuration key, and its soft and hard limits.
 type Limit = (Resource, &'static str, u64, u64);
 
 fn limits(process: &Process) -> impl Iterator<Item = Limit> {
-    // With 0 the kernel writes no file, but still runs a program that `core_pattern` names. With 1 it does
-    // neither: that is how it marks those programs themselves (fs/coredump.c). A process that wants to be
-    // dumped can still choose 0.
+    // Use 1 instead of 0. With 0, the kernel writes no core file but still runs a `core_pattern` handler.
+    // With 1 it does neither, because it uses that value to mark the handlers themselves (fs/coredump.c). A
+    // process that wants the handler can still lower its limit to 0.
     let core = process.core.map(|bytes| bytes.max(1));
     let core = core.map(|bytes| (Resource::RLIMIT_CORE, "core-limit", bytes, bytes));
     let (soft, hard) = (
@@ -32,7 +32,9 @@ fn each(process: &Process, set: impl Fn(Resource, u64, u64) -> nix::Result<()>) 
     })
 }
 
-/// On the host, whose root alone can raise hard limits. What goes beyond the soft one is not worth an error.
+/// Raises the hard limits as needed. This runs on the host, because only the host's root may raise them.
+///
+/// It fails only if the requested soft limit cannot be reached.
 pub fn permit(process: &Process) -> io::Result<()> {
     each(process, |resource, wanted, most| {
         let (soft, hard) = getrlimit(resource)?;
@@ -43,7 +45,7 @@ pub fn permit(process: &Process) -> io::Result<()> {
     })
 }
 
-/// In the process.
+/// Applies the limits in the container's process.
 pub fn set(process: &Process) -> io::Result<()> {
     each(process, |resource, soft, most| {
         let (_, hard) = getrlimit(resource)?;

@@ -1,5 +1,7 @@
-//! Secrets as files: a file system in memory of the container's own, filled on the host before the container
-//! exists and read-only from then on. Plain values are in no plan, so that nothing prints them.
+//! Provides secrets as files on a private tmpfs, which is filled on the host before the container starts and
+//! then made read-only.
+//!
+//! The plaintext is never part of a mount plan, so printing a plan cannot leak it.
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
@@ -12,11 +14,13 @@ use crate::lithos::policy::SECRETS_DIR;
 use crate::sys::mount::{self, Flags};
 use crate::sys::path::Root;
 
-/// What memory comes in, bytes.
+/// The allocation unit of tmpfs.
 const PAGE: usize = 4096;
 
-/// Makes the file system, attached nowhere, and the operation that attaches it, which needs the descriptor to
-/// stay open. Directory and files belong to the process's user, with the modes 500 and 400.
+/// Creates a detached tmpfs that contains `secrets`. Returns its descriptor and the operation that mounts it.
+/// The descriptor must stay open until then.
+///
+/// The directory has mode 500 and the files have mode 400. All belong to the container's user.
 pub fn make(secrets: &[Plain], ids: &Ids) -> io::Result<(OwnedFd, Op)> {
     let (Some(uid), Some(gid)) = (ids.outside_uid(ids.uid), ids.outside_gid(ids.gid)) else {
         return Err(io::Error::other(
@@ -43,7 +47,8 @@ pub fn make(secrets: &[Plain], ids: &Ids) -> io::Result<(OwnedFd, Op)> {
     Ok((tree, op))
 }
 
-/// Bytes for whole pages, and one page where there is nothing: 0 would be no limit.
+/// Returns the tmpfs size in bytes: whole pages for each secret, plus one page because a size of 0 means
+/// unlimited.
 fn room(secrets: &[Plain]) -> usize {
     let pages = secrets.iter().map(|(_, value)| value.len().div_ceil(PAGE));
     (pages.sum::<usize>() + 1) * PAGE

@@ -1,7 +1,7 @@
-//! From the init of the container to the service: a child that gives up what is left and executes the
-//! program.
+//! Starts a container's service process: a child of the init process that drops its remaining privileges and
+//! executes the program.
 //!
-//! Everything here runs inside the container; nothing of the host can be reached any more.
+//! All code in this module runs inside the container and has no access to the host.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -21,27 +21,27 @@ use crate::sys::handover::keep;
 use crate::sys::path::Root;
 use crate::sys::process::{self, Child, Fork, Namespaces, Program};
 
-/// Longest message of a child that failed, bytes.
+/// Maximum length of the error message that a failed child sends.
 const LONGEST: u64 = 4096;
-/// Time a process that was held has to execute its program.
+/// Maximum time for a restarted process to reach `execve`.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Descriptors that the process gets.
+/// The file descriptors to pass to a container's service process.
 #[derive(Debug)]
 pub struct Descriptors<'a> {
-    /// What becomes standard output and standard error; `None` = the process keeps that of the knot.
+    /// The descriptors for stdout and stderr. `None` keeps the stream inherited from `lithos_knot`.
     pub output: [Option<BorrowedFd<'a>>; 2],
-    /// Sockets and the numbers they get; 0 is standard input.
+    /// Sockets and their descriptor numbers in the process. Number 0 is stdin.
     pub sockets: &'a [(OwnedFd, i32)],
-    /// The process stays in the session of its caller, so that it has the caller's terminal.
+    /// Whether the process stays in the caller's session, so that it keeps the controlling terminal.
     pub terminal: bool,
 }
 
-/// Starts the process; returns once it is executed.
+/// Starts the service and returns once its program has been executed.
 ///
-/// Errors: the step that failed, and why.
+/// An error names the step that failed and the cause.
 pub fn start(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>) -> io::Result<Child> {
-    // The child has our memory: what it executes is put here, to be freed by us.
+    // The child shares our memory, so it stores its `execve` arguments here for the parent to free.
     let mut program = None;
     let (child, failed) = process::vfork(|| become_service(process, ids, descriptors, None, &mut program))?;
     match failed {
@@ -63,16 +63,15 @@ fn failed_child(child: &Child, why: String) -> io::Error {
     io::Error::other(why)
 }
 
-/// The same beside other processes of its user, which may stop this one before it has executed its program:
-/// then it is killed.
-///
-/// Errors: as for [`start`]; it took more than ten seconds.
+/// Like [`start`], but safe while other processes of the same user are running. Those could suspend the child
+/// before `execve`, so the child is killed after `EXEC_TIMEOUT`.
 pub fn start_beside(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>) -> io::Result<Child> {
     let (ours, theirs) = UnixStream::pair()?;
     match process::fork(Namespaces::empty())? {
         Fork::Child => {
             drop(ours);
-            // Above all numbers that the process gets, so that none of them covers it.
+            // Move the error socket above all descriptor numbers that the process gets, so that none of them
+            // overwrites it.
             let above = descriptors.sockets.iter().map(|(_, fd)| fd + 1).fold(3, i32::max);
             if let Ok(answer) = copy_above(theirs.as_fd(), above) {
                 drop(theirs);
@@ -89,7 +88,7 @@ pub fn start_beside(process: &Process, ids: &Ids, descriptors: &Descriptors<'_>)
     }
 }
 
-/// Waits until the other end is closed by execve(2), or says why not.
+/// Waits until execve(2) closes the child's end of `channel`, or returns the error that the child sent.
 fn executed(child: Child, channel: UnixStream, patience: Duration) -> io::Result<Child> {
     channel.set_read_timeout(Some(patience))?;
     let mut message = Vec::new();
@@ -116,7 +115,8 @@ fn step(what: impl Into<String>) -> impl FnOnce(io::Error) -> Failed {
     |e| (what.into(), e)
 }
 
-/// Returns only when something failed. `answer` stays open until the program is executed.
+/// Prepares the child process and executes the program. Returns only on failure. `error_fd` stays open until
+/// `execve`.
 fn become_service(
     process: &Process,
     ids: &Ids,
@@ -147,7 +147,7 @@ fn enter_workdir(process: &Process) -> Result<(), Failed> {
         .map_err(|e| step(format!("cannot change to workdir {}", workdir.display()))(e.into()))
 }
 
-/// The file that takes the place of the output log.
+/// Opens `stdout-stderr-file`, if it is configured as a replacement for the output log.
 fn own_output(process: &Process) -> Result<Option<OwnedFd>, Failed> {
     let path = process.output.as_ref().filter(|_| !process.interactive);
     path.map(|path| open_output(path).map_err(step(format!("cannot open {}", path.display()))))
@@ -168,8 +168,8 @@ fn prepare(
     answer: Option<BorrowedFd<'_>>,
 ) -> Result<(), Failed> {
     if !given.terminal {
-        // kill(2) of one's own process group knows no namespaces: it would reach the tree and all its
-        // containers.
+        // Start a new session. kill(2) on the own process group ignores namespaces, and would otherwise reach
+        // `lithos_tree` and all its containers.
         nix::unistd::setsid().map_err(|e| {
             step(
                 "cannot create a session for the container's process (setsid; check for a seccomp filter or \
@@ -187,7 +187,8 @@ fn prepare(
              and gid-map)"
     )))?;
     capability::reduce(process.capabilities, process.ambient).map_err(step("cannot drop capabilities"))?;
-    // The kernel may have made our memory, which is the init's, visible with the change of ids.
+    // The ID change may have made this process dumpable, which would expose the memory that it shares with
+    // init.
     hide().map_err(step(
         "cannot hide the memory of the process from other processes (check that prctl(2) is allowed)",
     ))?;
@@ -208,13 +209,13 @@ fn prepare(
     let arranged = arranged.map_err(step(
         "cannot set up file descriptors (check fileno-limit and the `fd` numbers in tcp-ports)",
     ));
-    // Its number may belong to a socket now.
+    // Do not close the file, because its descriptor number may have been reassigned to a socket.
     std::mem::forget(file);
     arranged
 }
 
-/// As the user of the process and beneath the container's root; a link that leads nowhere, or a device, is
-/// refused.
+/// Opens the output file as the container's user, beneath the container's root. Dangling symlinks and devices
+/// are rejected.
 fn open_output(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlag::O_WRONLY | OFlag::O_APPEND | OFlag::O_CREAT | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
     let fd = Root::open("/")?.open_with(path, flags, 0o644)?;

@@ -1,7 +1,8 @@
-//! State directories: `STATE/SB/PROC.N`, fresh at every start, removed after the end.
+//! Manages state directories (`STATE_DIR/SANDBOX/PROCESS.NUMBER`), which are recreated at every start and
+//! removed after the container exits.
 //!
-//! A container may have had one mounted and filled it with links: nothing here follows any, and nothing is
-//! reused. It may even have passed it on to another, which still has it open.
+//! A container may have filled its state directory with symlinks, or passed it to another container that
+//! still has it open. This module therefore never follows symlinks and never reuses a directory.
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
@@ -17,10 +18,10 @@ use crate::sys::at;
 use crate::sys::fs::{access, take_away_at};
 use crate::sys::path::Root;
 
-/// Makes the state directory of `name` (`SB/PROC.N`) below `base` anew, writable for root only.
+/// Creates an empty state directory for the container `name` below `base`, writable only by root.
 ///
-/// The directory of the sandbox may go at any moment, until something is in it: the process that removes the
-/// last state directory of a sandbox (the tree, after an end) removes it too. Then both are made again.
+/// `lithos_tree` removes a sandbox's directory together with its last state directory, which can happen
+/// concurrently. In that case, creation is retried.
 pub fn make(base: &Path, name: &str) -> io::Result<Root> {
     const TRIES: u32 = 1000;
     let (sandbox, instance) = split(name)?;
@@ -38,8 +39,8 @@ pub fn make(base: &Path, name: &str) -> io::Result<Root> {
     Ok(Root::from_fd(fd, base.join(name)))
 }
 
-/// The directory of the sandbox, with a new, empty one for the instance in it. Errors: `NotFound` if it was
-/// removed meanwhile.
+/// Creates an empty directory for `instance` and returns the enclosing sandbox directory. Fails with
+/// `NotFound` if that directory was removed concurrently.
 fn make_below(top: &Root, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd> {
     match top.mkdir(sandbox, 0o755) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
@@ -51,8 +52,8 @@ fn make_below(top: &Root, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd
     Ok(dir)
 }
 
-/// Removes it, with whatever is in it; the directory of the sandbox too when it is empty. What is missing is
-/// fine.
+/// Removes the state directory of `name` recursively, and the sandbox's directory if it is then empty. A
+/// missing directory is not an error.
 pub fn remove(base: &Path, name: &str) -> io::Result<()> {
     let (sandbox, instance) = split(name)?;
     let gone = |e: io::Error| match e.kind() {
@@ -67,14 +68,14 @@ pub fn remove(base: &Path, name: &str) -> io::Result<()> {
         Err(e) => return gone(e),
         Ok(dir) => take_away_at(dir.as_fd(), instance.as_ref(), None)?,
     }
-    // Not empty while other instances live.
+    // This fails while other instances still have state directories.
     let _ = top.rmdir(sandbox);
     Ok(())
 }
 
-/// Makes the directories of the machine that are missing, one level each, as the tree and `lithos_cmd` do.
+/// Creates the host's missing runtime and log directories, but not their parents.
 ///
-/// Errors: one line that names the directory; something else in its place is one.
+/// An error is a single line that names the directory. A non-directory at the same path is an error.
 pub fn make_bases(master: &Master) -> Result<(), String> {
     for dir in master.directories() {
         match std::fs::create_dir(&dir) {
@@ -82,7 +83,7 @@ pub fn make_bases(master: &Master) -> Result<(), String> {
             made => made.map_err(|e| format!("cannot create directory {}: {e}", dir.display()))?,
         }
     }
-    // A program that cannot open its log reports it; containers run all the same.
+    // Containers can run without logs. A program that cannot open its log reports that itself.
     for dir in master.log_directories() {
         let _ = umask::with(|| std::fs::create_dir(dir));
     }
@@ -109,7 +110,7 @@ fn nofollow(top: &Root, sandbox: &str) -> io::Result<OwnedFd> {
     )
 }
 
-/// Makes a directory that a volume shows, and gives it its owner and mode.
+/// Creates the host directory of a volume and sets its owner and mode.
 pub fn make_directory(directory: &Directory) -> io::Result<()> {
     let root = Root::open(&directory.beneath)?;
     let path = directory.path.as_path();
@@ -120,11 +121,12 @@ pub fn make_directory(directory: &Directory) -> io::Result<()> {
     let place = root.place(path)?;
     match at::mkdir(place.dir(), place.name, 0o700) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists && directory.always => {}
-        // Another process has just made it, or it is a link that leads nowhere.
+        // Another process has just created the directory, or the path is a dangling symlink.
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => return root.open_dir(path).map(drop),
         made => made?,
     }
-    // Not by its path again: a container that can write to what is above may have put something else there.
+    // Use a descriptor from here on. A container with write access to the parent directory may have replaced
+    // the entry.
     let fd = at::open_dir(place.dir(), place.name)?;
     if !directory.always && !at::list(fd.as_fd())?.is_empty() {
         return Err(io::Error::other(
@@ -138,18 +140,20 @@ pub fn make_directory(directory: &Directory) -> io::Result<()> {
     let writers = &directory.writers;
     match writers.is_empty() || access::permit(fd.as_fd(), directory.mode, writers).is_ok() {
         true => Ok(()),
-        // A file system without such lists: the container has to work there, too.
+        // The file system does not support ACLs. Grant write access through the mode, so that the container
+        // still works.
         false => at::chmod(fd.as_fd(), here, directory.mode | 0o022),
     }
 }
 
-/// Writes a generated file into a fresh state directory and opens it for mounting. It is root's: a container
-/// that has the directory mounted can take the name away, not change what is mounted, and the next start
-/// begins anew.
+/// Writes a generated file into a new state directory and returns its descriptor for mounting.
+///
+/// Root owns the file. A container that has the directory mounted can unlink the file, but cannot change the
+/// mounted contents. The next start recreates it.
 pub fn write_file(state: &Root, file: &Generated) -> io::Result<OwnedFd> {
     let mut made = state.create_new(file.name, file.mode)?;
     made.write_all(&file.content)?;
-    // Our umask is 022, see `inherited`.
+    // The umask is 022 (see `inherited`), so group and other write permissions must be set explicitly.
     if file.mode & 0o022 != 0 {
         let mode = nix::sys::stat::Mode::from_bits_truncate(file.mode & 0o777);
         nix::sys::stat::fchmod(&made, mode)?;
@@ -238,14 +242,15 @@ mod tests {
         assert_eq!(mode("a/b"), 0o1770, "one that exists stays as it is");
         make("/a/b", 0o700, true).unwrap();
         assert_eq!(mode("a/b"), 0o700);
-        // The link leads to a place inside, which is not there.
+        // The symlink resolves beneath the base directory, where its target does not exist.
         let result = make("/out/x", 0o700, false);
         let inside = t.0.join(outside.0.strip_prefix("/").unwrap()).join("x");
         assert!(result.is_err() || inside.exists(), "{result:?}");
         assert!(!outside.0.join("x").exists());
     }
 
-    /// A process that can write to the directory above puts a link where the new one was.
+    /// Simulates a process with write access to the parent directory that replaces the new directory with a
+    /// symlink.
     #[test]
     fn directories_that_are_swapped_while_they_are_made_are_not_given_away() {
         let t = Temp::new();

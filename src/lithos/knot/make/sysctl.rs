@@ -1,5 +1,4 @@
-//! What the kernel keeps for the container alone, in namespaces of its own: its host name, and what `sysctls`
-//! set.
+//! Applies a container's namespaced kernel settings: its hostname and its `sysctls`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,15 +9,15 @@ use std::path::Path;
 use crate::sys::monotonic;
 use crate::sys::process::{self, WaitOptions};
 
-/// Longest label of a host name, bytes (RFC 1123, section 2.1).
+/// Maximum length of a hostname label (RFC 1123, section 2.1).
 const LONGEST_LABEL: usize = 63;
 
-/// Set before the root of the container is there.
+/// A container's hostname and sysctls, which are applied before its root file system is entered.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Its host name; `None` = that of the host.
+    /// The container's hostname. `None` keeps the host's name.
     pub host_name: Option<String>,
-    /// Values by names with dots.
+    /// Sysctl values by dotted name.
     pub sysctls: BTreeMap<String, String>,
 }
 
@@ -35,10 +34,10 @@ impl fmt::Display for Settings {
 }
 
 impl Settings {
-    /// By a process in the container's namespaces that still has all capabilities over them, and the procfs
-    /// of the host.
+    /// Applies the settings. The caller must be in the container's namespaces, with all capabilities and with
+    /// the host's procfs still mounted.
     ///
-    /// Errors name the setting.
+    /// An error names the setting that failed.
     pub fn apply(&self) -> io::Result<()> {
         if let Some(name) = &self.host_name {
             nix::unistd::sethostname(name).map_err(|e| {
@@ -48,7 +47,7 @@ impl Settings {
         if self.sysctls.is_empty() {
             return Ok(());
         }
-        // In a child, which may have to become another user for it.
+        // Write the sysctls in a child process, because that may require switching users.
         let (child, done) =
             process::vfork(|| self.sysctls.iter().try_for_each(|(name, value)| set(name, value)))?;
         process::wait(Some(child.pid), WaitOptions::default())?;
@@ -61,16 +60,15 @@ impl Settings {
     }
 }
 
-/// Numbers for the first process of a service, at most; `pid_max` is never below.
+/// Size of the range from which the service's PID is chosen. `pid_max` is assumed to be larger.
 const NUMBERS: u64 = 30_000;
 
-/// Has the next process of this PID namespace get another number than in the container before. A service that
-/// was killed leaves its pid file in a volume: were it number 2 each time, its successor would take itself
-/// for the one that runs.
+/// Varies the PID of the next process in this PID namespace from one container start to the next.
 ///
-/// Where that cannot be (a read-only procfs) it is number 2.
+/// A killed service may leave its PID file on a volume. If the service always had PID 2, its successor would
+/// mistake itself for a running instance. With a read-only procfs, the PID remains 2.
 pub fn vary_numbers() {
-    // It need not be hard to guess.
+    // The PID does not need to be unpredictable.
     let number = monotonic::micros() % NUMBERS + 2;
     let _ = std::fs::write("/proc/sys/kernel/ns_last_pid", number.to_string());
 }
@@ -84,8 +82,9 @@ fn set(name: &str, value: &str) -> io::Result<()> {
             .write_all(value.as_bytes())
     };
     let written = match write() {
-        // Limits of IPC belong to root of the container, or to root of the host in older kernels
-        // (ipc_permissions() in ipc/ipc_sysctl.c): that is who this process is until here.
+        // IPC sysctls are owned by the container's root or, in older kernels, by the host's root
+        // (`ipc_permissions()` in ipc/ipc_sysctl.c). The first attempt ran as the host's root, so retry as
+        // the container's root.
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => match process::set_ids(0, 0, None) {
             Ok(()) => write(),
             Err(_) => Err(e),
@@ -95,13 +94,12 @@ fn set(name: &str, value: &str) -> io::Result<()> {
     written.map_err(|e| io::Error::new(e.kind(), format!("sysctls: cannot set {name} to {value:?}: {e}")))
 }
 
-/// The host name of a container that has an address of its own, and none in its file: `web-0` for
-/// `app/web.0`.
+/// Returns the default hostname of a container with its own IP address, such as `web-0` for `app/web.0`.
 pub fn default_host_name(container: &str) -> String {
     let (_, own) = container.split_once('/').unwrap_or_default();
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let name: String = own.chars().map(plain).collect();
-    // The end tells instances apart.
+    // Truncate from the front, because the suffix distinguishes instances.
     let cut = name.get(name.len().saturating_sub(LONGEST_LABEL)..);
     cut.unwrap_or_default().trim_start_matches('-').to_string()
 }

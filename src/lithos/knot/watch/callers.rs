@@ -1,4 +1,4 @@
-//! Where the output of a command goes that runs by `lithos_cmd`.
+//! Decides where the output of a `lithos_cmd` command goes.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,12 +12,14 @@ use crate::lithos::knot::decide::design::Process;
 use crate::lithos::knot::watch::relay::MODE;
 use crate::sys::tty;
 
-/// Where pipes without a name are (`PIPEFS_MAGIC`, statfs(2)).
+/// File system type of anonymous pipes. See statfs(2).
 const PIPES: FsType = FsType(0x5049_5045);
 
-/// For standard output and error: whether the process has that of the caller. It has both if it is
-/// interactive, and otherwise what the caller has led into a file or a pipe: he waits for it there. The rest
-/// is for the log, and who sits at a terminal is told so.
+/// Returns whether the process inherits the caller's stdout and stderr, respectively.
+///
+/// An interactive process inherits both. Any other process inherits only the streams that the caller
+/// redirected to a file or pipe. The remaining output goes to `log`, and a user at a terminal gets a notice
+/// about that.
 pub fn output(process: &Process, log: &Path) -> [bool; 2] {
     let (out, err) = (io::stdout(), io::stderr());
     if process.interactive || process.output.is_none() {
@@ -40,8 +42,8 @@ fn is_led(fd: BorrowedFd<'_>) -> bool {
     matches!(kind, Ok(SFlag::S_IFREG | SFlag::S_IFIFO))
 }
 
-/// A pipe belongs to root, and programs open `/dev/stdout`: see [`super::relay`]. One with a name stays as it
-/// is.
+/// Makes an anonymous pipe accessible to all users. Root owns the pipe, so programs could not otherwise open
+/// `/dev/stdout`. Named pipes are left unchanged.
 fn open_to_all(fd: BorrowedFd<'_>) {
     if fstatfs(fd).is_ok_and(|about| about.filesystem_type() == PIPES) {
         let _ = fchmod(fd, MODE);

@@ -1,5 +1,5 @@
-//! The first process of a container while its service runs: starts it, watches it, passes on its output, and
-//! reaps what it leaves.
+//! The event loop of a container's init process. It starts and monitors the service, relays its output, and
+//! reaps orphaned processes.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -23,51 +23,51 @@ use crate::sys::poll::{self, Sign, Signals};
 use crate::sys::process::{self, Child, Status, WaitOptions};
 use crate::sys::{memory, proc, tty};
 
-/// Most processes that are reaped between two looks at other things.
+/// Maximum number of processes to reap per event loop iteration.
 const AT_ONCE: usize = 64;
 
-/// Everything that it has.
+/// The init process (PID 1) of a container, which supervises the service.
 #[derive(Debug)]
 pub struct Init {
-    /// `SB/PROC.N`.
+    /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: String,
-    /// Ids of the process.
+    /// The user and group that the service runs as.
     pub ids: Ids,
-    /// The process.
+    /// The program to run.
     pub process: Process,
-    /// How it is watched.
+    /// Stop, restart and health check settings.
     pub supervision: Supervision,
-    /// Supervised, as opposed to a command.
+    /// Whether the service is a daemon rather than a one-off command.
     pub daemon: bool,
-    /// Log and output.
+    /// The sandbox log and the output log.
     pub report: Report,
-    /// Between the process and its log.
+    /// The pipes that carry the service's output to the output log.
     pub relay: Option<Relay>,
-    /// Standard output and error of the command's caller, where the process gets them.
+    /// Whether the service inherits the caller's stdout and stderr, respectively.
     pub kept: [bool; 2],
-    /// Sockets of the host, with their numbers in the process.
+    /// Listening sockets and their descriptor numbers in the service.
     pub sockets: Vec<(OwnedFd, i32)>,
-    /// The exit record.
+    /// The container's exit record.
     pub record: Record,
-    /// The start channel.
+    /// The start channel to `lithos_tree` or `lithos_cmd`, while it is open.
     pub channel: Option<Passage>,
-    /// Where logs arrive that were opened anew.
+    /// Receives reopened log files from `lithos_tree`.
     pub intake: Option<Intake>,
-    /// Kills for want of memory.
+    /// Tracks OOM kills in the container's cgroup.
     pub shortage: Option<Shortage>,
-    /// There are others beside the main process, as seen when one ended last.
+    /// Whether other child processes remained after the most recent reaping.
     pub has_others: bool,
 }
 
-/// When memory is given back after a start, or after output: others may be starting, too, or this one may not
-/// last.
+/// Delay before unused memory is released after a start or after output. Other containers may be starting at
+/// the same time, or this one may exit soon anyway.
 const TIDY: Duration = Duration::from_secs(1);
 
-/// A way to start the process.
+/// A function that starts the service process.
 type How = fn(&Process, &Ids, &Descriptors<'_>) -> io::Result<Child>;
 
 impl Init {
-    /// Says that the container could not be made, and why.
+    /// Logs that container setup failed, and reports `reason` on the start channel.
     pub fn failed(&self, why: &str) {
         self.report.say(Level::Error, &format!("{}: {why}", self.name));
         self.tell(&Message::Failed(why.to_string()));
@@ -75,14 +75,16 @@ impl Init {
 
     fn tell(&self, message: &Message) {
         if let Some(channel) = &self.channel {
-            // A tree that is gone, or does not listen, changes nothing.
+            // The container keeps running even if `lithos_tree` has exited or is not reading.
             let _ = message::send(channel, message, None);
         }
     }
 
-    /// For most containers that is the last message: the record tells their end. Without the channel a tree
-    /// has nothing open for a container that runs, however many there are. The caller of a command waits for
-    /// its outcome.
+    /// Records and reports the result of the readiness check.
+    ///
+    /// A daemon without in-place restarts then closes the start channel, so that `lithos_tree` holds no
+    /// descriptor per running container. Its exit status goes to the exit record. A command keeps the
+    /// channel, because its caller waits for the exit status.
     fn ready(&mut self, is: bool) {
         self.record.ready(is);
         self.tell(&Message::Ready(is));
@@ -96,8 +98,10 @@ impl Init {
         self.make(signs, service::start)
     }
 
-    /// Beside what the last process has left, which may stop this one before it has executed its program: the
-    /// init must not wait for that in the kernel, where no request would reach it.
+    /// Restarts the service in the same container.
+    ///
+    /// Leftover processes could suspend the child before `execve`. This method therefore avoids `vfork`,
+    /// which would block init and keep it from handling stop requests.
     fn start_again(&self, signs: &Signs) -> io::Result<Child> {
         self.announce();
         self.relay.as_ref().map_or(Ok(()), Relay::renew)?;
@@ -121,13 +125,13 @@ impl Init {
         how(&process, &self.ids, &descriptors)
     }
 
-    /// It runs at a terminal, whose Ctrl-C is for the process.
+    /// Returns `true` if the container runs in a terminal, whose Ctrl-C must reach the service.
     fn has_terminal(&self) -> bool {
         let of_tree = self.daemon && self.channel.is_some();
         !of_tree && tty::any_standard()
     }
 
-    /// Starts the service and stays until it has ended for good; the exit code of the knot.
+    /// Starts the service and supervises it until its final exit. Returns the exit code of `lithos_knot`.
     pub fn supervise(&mut self, signals: &Signals) -> io::Result<u8> {
         if let Some(shortage) = &self.shortage {
             self.record.set_earlier_oom_kills(shortage.earlier_kills());
@@ -180,7 +184,7 @@ impl Init {
             }
             let now = Instant::now();
             if tidies.take_if(|at| *at <= now).is_some() {
-                // What the process has left in our memory on its way to its program.
+                // Release the memory that the child used in our address space before `execve`.
                 let _ = memory::give_back();
                 memory::trim_stack();
             }
@@ -192,7 +196,7 @@ impl Init {
                         self.record.ends_within(at.saturating_duration_since(now));
                     }
                 } else if news == News::Ready(true) && proc::is_ending(child.pid) {
-                    // It has crashed since: its end is heard next.
+                    // The process has crashed since it became ready. Its exit is handled next.
                 } else if self.is_unhealthy(news) {
                     actions.extend(main.unhealthy(now));
                 }
@@ -204,14 +208,14 @@ impl Init {
         }
     }
 
-    /// The process runs.
+    /// Starts the health checks for a service that has just started.
     fn begin(&mut self, signs: &mut Signs) {
         if signs.begin(Instant::now()) {
             self.ready(true);
         }
     }
 
-    /// Passes on what the process shows; `true`: it is to be ended.
+    /// Logs and reports a health check event. Returns `true` if the service is unhealthy and must be stopped.
     fn is_unhealthy(&mut self, news: News) -> bool {
         let name = &self.name;
         match news {
@@ -238,7 +242,7 @@ impl Init {
         false
     }
 
-    /// Rare, and with a buffer that is not for the frame of the loop.
+    /// Switches to reopened log files. Not inlined, to keep its buffer out of the event loop's stack frame.
     #[cold]
     #[inline(never)]
     fn take_logs(&mut self) {
@@ -258,8 +262,10 @@ impl Init {
         relay.is_some_and(|relay| relay.pump(&mut self.report))
     }
 
-    /// What ended; the machine hears of the main process. `more`: there may be others. Processes can end
-    /// faster than they are reaped, and a request to stop must be heard all the same.
+    /// Reaps exited processes and passes the main process's exit to the state machine `main`.
+    ///
+    /// Processes can exit faster than they are reaped, so the batch is limited to keep stop requests
+    /// responsive. `has_unreaped` is set if more may be waiting.
     fn reap(&mut self, main: &mut MainProcess, child: &Child, more: &mut bool) -> io::Result<Vec<Action>> {
         let any = WaitOptions {
             nohang: true,
@@ -295,7 +301,7 @@ impl Init {
         self.shortage.as_mut().is_some_and(Shortage::end)
     }
 
-    /// `Some`: the exit code.
+    /// Performs `actions` in order. Returns the exit code if `lithos_knot` must exit.
     fn act(
         &mut self,
         actions: Vec<Action>,
@@ -306,7 +312,7 @@ impl Init {
         for action in actions {
             match action {
                 Action::Signal(signal) => {
-                    // It may just have ended: then its end is heard next.
+                    // This fails only if the process has just exited, which the next SIGCHLD reports.
                     let _ = child.signal(signal);
                     signs.ends();
                 }
@@ -335,7 +341,7 @@ impl Init {
         Ok(None)
     }
 
-    /// A daemon that goes into the background looks as if it ended without a reason.
+    /// Logs a hint if the service daemonized, because that otherwise looks like an exit without a cause.
     fn tell_of_others(&self, outcome: &message::Outcome) {
         let is_daemon = self.daemon && !self.supervision.in_place && !outcome.stop;
         if is_daemon && self.has_others && outcome.code == Some(0) {

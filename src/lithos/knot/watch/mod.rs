@@ -1,4 +1,4 @@
-//! The process of a container while it runs: its end, its output, its health.
+//! Supervises a container's running process: its exit, its output and its health checks.
 
 pub mod callers;
 pub mod health;

@@ -1,5 +1,5 @@
-//! The exit record of a container, `RUNTIME/knots/SB/PROC.N.exit`: what its init says of it to trees that
-//! come later.
+//! Writes a container's exit record, `RUNTIME_DIR/knots/SANDBOX/PROCESS.NUMBER.exit`. It makes the
+//! container's state available to `lithos_tree`, even after that process restarts.
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -9,16 +9,17 @@ use std::time::Duration;
 use crate::lithos::knot::message::{Living, Outcome};
 use crate::sys::monotonic;
 
-/// The record. On a disk that is full it says nothing, as with older versions.
+/// Writes a container's exit record. Write errors are ignored, so on a full disk the record stays empty, as
+/// it does with older releases.
 #[derive(Debug)]
 pub struct Record {
-    /// `None`: there is no tree.
+    /// The record file, or `None` if `lithos_knot` was started manually.
     file: Option<File>,
     living: Living,
 }
 
 impl Record {
-    /// In a new file: the container is being made.
+    /// Writes the initial `state` of a container to a new record file.
     pub fn begin(file: Option<File>, living: Living) -> Record {
         if let Some(file) = &file {
             let _ = file.write_all_at(living.to_line().as_bytes(), 0);
@@ -26,12 +27,12 @@ impl Record {
         Record { file, living }
     }
 
-    /// To keep.
+    /// Returns the file's descriptor, which must stay open.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.file.as_ref().map(AsFd::as_fd)
     }
 
-    /// Stores the baseline that lets the tree detect an OOM kill of the init itself.
+    /// Stores the baseline that lets `lithos_tree` detect an OOM kill of the init process itself.
     pub fn set_earlier_oom_kills(&mut self, kills: u64) {
         if kills > 0 {
             self.living.earlier_oom_kills = Some(kills);
@@ -39,20 +40,21 @@ impl Record {
         }
     }
 
-    /// The process is ready, or was not in its time.
+    /// Records whether the readiness check passed or timed out.
     pub fn ready(&mut self, is: bool) {
         self.living.ready = Some(is);
         self.write(&self.living.to_line());
     }
 
-    /// The process, which was asked to end, has so much time left.
+    /// Records that the stopping process has `remaining` time left to exit.
     pub fn ends_within(&mut self, left: Duration) {
         let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
         self.living.stops_until = Some(monotonic::millis().saturating_add(left));
         self.write(&self.living.to_line());
     }
 
-    /// The process has ended, and may be started again.
+    /// Records the exit of the process. If it will be restarted in place, the container's running state
+    /// follows on a second line.
     pub fn ended(&mut self, outcome: &Outcome) {
         let mut text = outcome.to_line();
         if outcome.restarts {
@@ -62,8 +64,8 @@ impl Record {
         self.write(&text);
     }
 
-    /// In place of what was said before. At no moment is there nothing, which a tree would take for the word
-    /// of an older version.
+    /// Replaces the record's contents. The file is overwritten before it is truncated, because `lithos_tree`
+    /// treats an empty record as coming from an older release.
     fn write(&self, text: &str) {
         if let Some(file) = &self.file {
             let _ = file.write_all_at(text.as_bytes(), 0);

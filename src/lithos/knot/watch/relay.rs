@@ -1,8 +1,10 @@
-//! Output on its way: the process writes into pipes, and the container's init writes what comes to the log.
+//! Relays a service's output from pipes to the output log.
 //!
-//! The process does not get the log itself: it belongs to root, so that other users could not open
-//! `/dev/stderr`, as many programs do, and the first `> /dev/stderr` of a shell would empty it. The pipes are
-//! always read, so a process never waits for a log: what cannot be written (a full disk) is counted and lost.
+//! The service does not get the log file itself. Root owns that file, so other users could not open
+//! `/dev/stderr`, and a shell's `> /dev/stderr` would truncate it.
+//!
+//! The init process always drains the pipes, so the service never blocks on logging. Output that cannot be
+//! written, for example on a full disk, is counted and dropped.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -15,27 +17,27 @@ use crate::lithos::knot::watch::report::Report;
 use crate::lithos::log::lines::Lines;
 use crate::sys::process::pipe;
 
-/// Bytes that are read at once.
+/// Size of a single read from a pipe.
 const CHUNK: usize = 16_384;
-/// So many are in a pipe at most (pipe(7)).
+/// Number of chunks that a full pipe holds. See pipe(7).
 const CHUNKS: usize = 4;
-/// All users of the container may open what the process has as its output: a server is started by one user
-/// and works as another.
+/// Permissions of the output pipes. Every user in the container may open them, because servers often switch
+/// users after starting.
 pub const MODE: Mode = Mode::from_bits_truncate(0o666);
 
-/// Standard output and error of the process.
+/// The pipes that carry a service's stdout and stderr to the output log.
 #[derive(Debug)]
 pub struct Relay {
     output: Stream,
-    /// Where both are told apart.
+    /// A separate pipe for stderr, if the log format distinguishes the streams.
     error: Option<Stream>,
 }
 
 #[derive(Debug)]
 struct Stream {
-    /// Without waiting.
+    /// The non-blocking read end.
     read: File,
-    /// For the process, and for the next one in the same container.
+    /// The write end, which is reused when the service restarts in the same container.
     write: OwnedFd,
     lines: Lines,
 }
@@ -43,7 +45,7 @@ struct Stream {
 impl Stream {
     fn new(name: &'static str) -> io::Result<Stream> {
         let (read, write) = pipe()?;
-        // For programs that open /dev/stdout.
+        // Allow programs to open `/dev/stdout`.
         fchmod(&write, MODE)?;
         fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         Ok(Stream {
@@ -53,15 +55,15 @@ impl Stream {
         })
     }
 
-    /// Moves what is there, at most as much as a pipe holds: the process may write faster than this. `false`:
-    /// nothing was.
+    /// Copies pending output to the log and returns `true` if there was any. Reads at most one pipe's
+    /// capacity, because the service may write faster than the relay reads.
     ///
-    /// In a frame of its own, whose pages can be given back ([`crate::sys::memory::trim_stack`]).
+    /// Not inlined, so that `trim_stack` can release the buffer's stack pages.
     #[inline(never)]
     fn pump(&mut self, report: &mut Report) -> bool {
         let mut chunk = [0; CHUNK];
         for round in 0..CHUNKS {
-            // Not there yet, or cannot be read: either way there is nothing.
+            // Treat `EAGAIN` and read errors as no data.
             let count = self.read.read(&mut chunk).unwrap_or(0);
             if let Some(bytes) = chunk.get(..count).filter(|bytes| !bytes.is_empty()) {
                 report.relay(&mut self.lines, bytes);
@@ -75,7 +77,8 @@ impl Stream {
 }
 
 impl Relay {
-    /// Makes the pipes: one for each stream, or one for both, which keeps their order.
+    /// Creates one pipe per stream if `separate_streams` is set. Otherwise both streams share a pipe, which
+    /// preserves their order.
     pub fn new(apart: bool) -> io::Result<Relay> {
         Ok(Relay {
             output: Stream::new("stdout")?,
@@ -83,14 +86,14 @@ impl Relay {
         })
     }
 
-    /// What the process writes to: standard output, standard error.
+    /// Returns the write ends for the service's stdout and stderr.
     pub fn outputs(&self) -> [BorrowedFd<'_>; 2] {
         let error = self.error.as_ref().unwrap_or(&self.output);
         [self.output.write.as_fd(), error.write.as_fd()]
     }
 
-    /// A former process may have made them non-blocking for all who write to them; the next one gets them as
-    /// they were made.
+    /// Resets the write ends to blocking mode for a restarted service. The previous process may have set
+    /// `O_NONBLOCK`, which all writers share.
     pub fn renew(&self) -> io::Result<()> {
         for output in self.outputs() {
             fcntl(output, FcntlArg::F_SETFL(OFlag::empty()))?;
@@ -98,7 +101,7 @@ impl Relay {
         Ok(())
     }
 
-    /// Readable when there is something to [`pump`](Relay::pump).
+    /// Returns the read ends, which become readable when there is output to drain.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let streams = [&self.output].into_iter().chain(&self.error);
         streams.map(|stream| stream.read.as_fd())
@@ -108,7 +111,7 @@ impl Relay {
         [&mut self.output].into_iter().chain(&mut self.error)
     }
 
-    /// Writes what has come; `false`: nothing has.
+    /// Copies pending output to the log. Returns `true` if there was any.
     pub fn pump(&mut self, report: &mut Report) -> bool {
         let mut moved = false;
         for stream in self.streams() {
@@ -117,8 +120,8 @@ impl Relay {
         moved
     }
 
-    /// Writes what the process left when it ended, the last line as it is. Others in the container may still
-    /// write: no more than the pipes hold.
+    /// Writes the output that remains after the service exits, including an unterminated last line. Reads at
+    /// most the pipes' capacity, because other processes may still be writing.
     pub fn end(&mut self, report: &mut Report) {
         for stream in self.streams() {
             stream.pump(report);

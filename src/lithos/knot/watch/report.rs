@@ -1,7 +1,8 @@
-//! What a knot writes: the log of the sandbox, and the markers around the output of processes.
+//! Writes the logs of `lithos_knot`: its own messages to the sandbox log, and the service's output with start
+//! and exit markers to the output log.
 //!
-//! Files are opened before the switch of roots and kept; nothing here can stop a container, nor keep one from
-//! starting.
+//! The files are opened before the root is switched and stay open. Logging failures never stop a container or
+//! prevent it from starting.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -17,20 +18,20 @@ use crate::lithos::knot::message::{signal_name, Outcome};
 use crate::lithos::log::lines::{Form, Lines};
 use crate::lithos::log::renewal::{self, Which};
 
-/// Both files of one container.
+/// Writes to the sandbox log and the output log of one container.
 #[derive(Debug)]
 pub struct Report {
     form: Form,
     journal: Journal,
-    /// `None`: it could not be opened.
+    /// The output log, or `None` if it could not be opened.
     output: Option<File>,
-    /// Lines of output that could not be written since the last one that could.
+    /// Number of output lines dropped since the last successful write.
     lost: u64,
 }
 
 impl Report {
-    /// Opens the file of the output for appending and makes a missing one. Without it the output is lost, and
-    /// the log says so.
+    /// Opens the log file `output` for appending, creating it if necessary. If that fails, logs an error and
+    /// discards the output.
     pub fn open(form: Form, journal: Journal, output: &Path) -> Report {
         let opened = renewal::append(output);
         if let Err(e) = &opened {
@@ -47,22 +48,22 @@ impl Report {
         }
     }
 
-    /// The file of the output.
+    /// Returns the descriptor of the output log.
     pub fn output(&self) -> Option<BorrowedFd<'_>> {
         self.output.as_ref().map(AsFd::as_fd)
     }
 
-    /// Descriptors to keep.
+    /// Returns the descriptors that must stay open.
     pub fn fds(&self) -> Vec<BorrowedFd<'_>> {
         self.journal.fds().chain(self.output()).collect()
     }
 
-    /// A line of the log.
+    /// Writes a message to the sandbox log.
     pub fn say(&self, level: Level, text: &str) {
         self.journal.say(level, text);
     }
 
-    /// The log is another file from here on.
+    /// Replaces one of the two log files with a reopened `file`.
     pub fn replace(&mut self, which: Which, file: File) {
         match which {
             Which::Output => self.output = Some(file),
@@ -70,12 +71,13 @@ impl Report {
         }
     }
 
-    /// See [`Journal::leave_root`].
+    /// Stops connection attempts to syslog before the root is switched, because the socket path would then
+    /// resolve inside the container.
     pub fn leave_root(&mut self) {
         self.journal.leave_root();
     }
 
-    /// Before the process is started.
+    /// Logs that the process is about to start.
     pub fn starting(&self, program: &str, arguments: &[String]) {
         let name = &self.form.name;
         let mut text = format!("Starting {name:?}: {program:?}");
@@ -86,7 +88,7 @@ impl Report {
         self.say(Level::Info, &format!("Starting {name:?}"));
     }
 
-    /// After it ended.
+    /// Logs the exit of the process.
     pub fn ended(&self, outcome: &Outcome) {
         let (name, uptime) = (&self.form.name, outcome.uptime as u64);
         let oom = if outcome.oom { ", out of memory" } else { "" };
@@ -97,7 +99,7 @@ impl Report {
         self.say(level, &text);
     }
 
-    /// It did not stop in its time, though it was sent this signal.
+    /// Logs that the process did not exit within `after` of receiving `signal`.
     pub fn overdue(&self, signal: i32, after: Duration, uptime: Duration) {
         let (name, uptime) = (&self.form.name, uptime.as_secs());
         let signal = signal_name(signal);
@@ -117,12 +119,12 @@ impl Report {
         output.write_all(bytes)
     }
 
-    /// The lines of the process have another form than it writes them in.
+    /// Returns `true` if output lines are reformatted rather than written unchanged.
     pub fn has_form(&self) -> bool {
         self.form.format != OutputFormat::Plain
     }
 
-    /// Writes the lines that are complete with these bytes; without a form, the bytes.
+    /// Formats and writes the lines that `bytes` completes. With the plain format, writes `bytes` unchanged.
     pub fn relay(&mut self, lines: &mut Lines, bytes: &[u8]) {
         if !self.has_form() {
             return self.write(bytes);
@@ -131,7 +133,7 @@ impl Report {
         self.write(&text);
     }
 
-    /// Writes a last line that has no end.
+    /// Writes a final line that has no trailing newline.
     pub fn relay_end(&mut self, lines: &mut Lines) {
         let text = lines.end(&self.form, &self.form.timestamp());
         self.write(&text);
@@ -146,7 +148,7 @@ impl Report {
                 "{} lines of output were lost: the log could not be written",
                 self.lost
             );
-            // The end of what was written by halves.
+            // The leading newline terminates a partially written line.
             let note = [b"\n".as_slice(), &self.form.marker(&self.form.timestamp(), &note)].concat();
             if self.append(&note).is_ok() {
                 self.say(

@@ -1,5 +1,5 @@
-//! Kills for want of memory while the main process goes on: a server whose workers are killed one after the
-//! other must not look healthy.
+//! Detects OOM kills that the main process survives. A server whose workers keep getting killed must not
+//! appear healthy.
 
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
@@ -7,28 +7,29 @@ use std::time::{Duration, Instant};
 use crate::sys::cgroup::OomCounter;
 use crate::sys::poll::Sign;
 
-/// From the sign that memory is short to the look at what the kernel has done. If that was the main process
-/// its end is heard before.
+/// Delay between an OOM notification and reading the kill counter. If the main process was killed, its exit
+/// is handled first.
 const MOMENT: Duration = Duration::from_millis(100);
-/// Time between two looks: a group at its limit is short of memory all the time.
+/// Minimum interval between checks, because a cgroup at its memory limit generates notifications
+/// continuously.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Counts and tells.
+/// Counts and reports the OOM kills in a container's cgroup.
 #[derive(Debug)]
 pub struct Shortage {
     counter: OomCounter,
-    /// Kills up to the last end of the main process.
+    /// The kill count when the current main process started.
     before: u64,
-    /// Kills that were reported already.
+    /// The kill count up to which kills have been reported.
     told: u64,
-    /// When to look; `None` = once there is a sign.
+    /// Time of the next check, or `None` while waiting for a notification.
     due: Option<Instant>,
-    /// It has looked after the sign.
+    /// Whether notifications are being ignored until the next periodic check.
     rests: bool,
 }
 
 impl Shortage {
-    /// From now on.
+    /// Creates a monitor that ignores all earlier kills.
     pub fn new(counter: OomCounter) -> Shortage {
         let now = counter.read();
         Shortage {
@@ -40,37 +41,38 @@ impl Shortage {
         }
     }
 
-    /// Number of OOM kills in the cgroup before the current main process started.
+    /// Returns the number of OOM kills in the cgroup before the current main process started.
     pub fn earlier_kills(&self) -> u64 {
         self.before
     }
 
-    /// Descriptors to keep.
+    /// Returns the descriptors that must stay open.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.counter.fds()
     }
 
-    /// What to wait for.
+    /// Returns the OOM notification to poll for, or `None` if a check is already scheduled.
     pub fn sign(&self) -> Option<Sign<'_>> {
         self.due.is_none().then(|| self.counter.sign())
     }
 
-    /// When to [`look`](Shortage::look), if there is no sign.
+    /// Returns the time of the next scheduled check.
     pub fn deadline(&self) -> Option<Instant> {
         self.due
     }
 
-    /// The sign is there.
+    /// Schedules a check in response to an OOM notification.
     pub fn begins(&mut self, now: Instant) {
         self.due.get_or_insert(now + MOMENT);
     }
 
-    /// A report of the kills that were not reported yet, if it is time to look.
+    /// Returns a log message about unreported kills, if a check is due and finds any.
     pub fn look(&mut self, now: Instant) -> Option<String> {
         self.due.take_if(|due| *due <= now)?;
         let kills = self.counter.read();
         let new = kills.saturating_sub(std::mem::replace(&mut self.told, kills));
-        // Also after a sign that meant nothing: the next one may be there already.
+        // Throttle even after a notification without kills, because the next notification may already be
+        // pending.
         self.rests = new > 0 || !self.rests;
         self.due = self.rests.then(|| now + PAUSE);
         let processes = match new {
@@ -83,7 +85,8 @@ impl Shortage {
         ))
     }
 
-    /// The main process has ended, which tells of all kills since the last time: were there any?
+    /// Returns `true` if there were any OOM kills during the run of the main process that just exited. Those
+    /// kills then count as reported.
     pub fn end(&mut self) -> bool {
         self.told = self.counter.read();
         std::mem::replace(&mut self.before, self.told) < self.told

@@ -1,4 +1,4 @@
-//! A knot without a tree: it stays until its container has ended.
+//! Waits for the container when `lithos_knot` was started manually, without `lithos_tree`.
 
 use std::os::fd::BorrowedFd;
 
@@ -6,8 +6,10 @@ use crate::lithos::knot::message::exit;
 use crate::sys::poll::{self, Signals};
 use crate::sys::process::{self, Child, WaitOptions};
 
-/// Passes signals on until the container ends; its exit code is ours. `first` comes before that; it is to end
-/// when the descriptor is readable: there is a signal.
+/// Forwards signals to `child` until it exits, and returns its exit code.
+///
+/// `before_wait` runs first. It must return as soon as its descriptor becomes readable, which indicates a
+/// pending signal.
 pub fn wait_for(child: &Child, first: impl FnOnce(BorrowedFd<'_>)) -> u8 {
     let Ok(signals) = Signals::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD]) else {
         return exit::SETUP;

@@ -1,15 +1,17 @@
-//! The life of the main process as a state machine: events in, actions out, no I/O and no clock of its own.
+//! A state machine for the lifecycle of a container's main process. It turns events into actions, without I/O
+//! and without reading the clock.
 //!
-//! | state \ event | asked to stop | unhealthy | process ended | deadline |
+//! | State | Stop request | Liveness failure | Process exit | Deadline |
 //! |---|---|---|---|---|
-//! | running | stop signal, timer | stop signal, timer | leave, or wait if it is to be restarted in place | – |
-//! | stopping | (again: nothing) | – | leave with 0 | kill: leave with 3 |
-//! | sick | stopping, in the time that is left | – | as running, always a failure | kill |
-//! | waiting | leave with 0 | – | – | start |
+//! | `Running` | send stop signal, start timer | send stop signal, start timer | exit, or wait for an in-place restart | – |
+//! | `Stopping` | ignored | – | exit with code 0 | kill, exit with code 3 |
+//! | `Unhealthy` | enter `Stopping` with the remaining time | – | like `Running`, but always a failure | kill |
+//! | `AwaitingRestart` | exit with code 0 | – | – | restart |
 //!
-//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. A wrapper such as
-//! `sh -c` or `npm start` exits without waiting for the server. The remaining processes then get the stop signal and the rest of
-//! `kill-timeout`, and the exit of the main process takes effect when the last of them has exited.
+//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. A
+//! wrapper such as `sh -c` or `npm start` exits without waiting for the server. The remaining processes then
+//! get the stop signal and the rest of `kill-timeout`. The exit of the main process takes effect when the
+//! last of them has exited.
 
 use std::time::{Duration, Instant};
 
@@ -18,58 +20,62 @@ use crate::lithos::knot::message::Outcome;
 use crate::lithos::knot::watch::health::sd_notify::LONGEST_TIME;
 use crate::sys::process::Status;
 
-/// What to do next, in this order.
+/// An action that the lifecycle state machine requests from the init process. Actions are performed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Send the signal to the process.
+    /// Send the signal to the main process.
     Signal(i32),
     /// Send the signal to all processes that remain in the container.
     SignalRemaining(i32),
-    /// Write down this end of the process; the knot goes on when `restarts` is set.
+    /// Record the exit of the main process. `lithos_knot` keeps running if `restarts` is set.
     Record(Outcome),
-    /// The process ignored the request to stop: say so, then leave; the kernel kills everything inside.
+    /// Report that the process ignored the stop signal. Init exits next, and the kernel then kills every
+    /// process in the container.
     Overdue {
-        /// How long it had.
+        /// The grace period that expired.
         after: Duration,
-        /// How long it ran.
+        /// The total run time of the process.
         uptime: Duration,
     },
-    /// Start the process again.
+    /// Restart the process in the same container.
     Start,
-    /// Exit with this code.
+    /// Exit `lithos_knot` with this code.
     Leave(u8),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Running,
-    /// Asked to stop; to be killed then.
+    /// A stop was requested. The process is killed at this deadline.
     Stopping(Instant),
-    /// Asked to stop since it is not healthy; to be killed then, `None` = it was.
+    /// The process is being stopped after a liveness failure. Holds the kill deadline, or `None` once SIGKILL
+    /// has been sent.
     Sick(Option<Instant>),
-    /// Ctrl-C ended the main process. The remaining processes received it too, and may clean up until this deadline.
+    /// Ctrl-C terminated the main process. The remaining processes received it too, and may clean up until
+    /// this deadline.
     Interrupted(Instant),
-    /// Between two processes of the same container; until then.
+    /// The process has exited and is restarted in place at this time.
     Waiting(Instant),
 }
 
-/// The machine; begins with a process that runs.
+/// The lifecycle state machine of a container's main process. It starts in the `Running` state.
 #[derive(Debug, Clone)]
 pub struct MainProcess {
     rules: Supervision,
     daemon: bool,
     state: State,
     started: Instant,
-    /// When it was asked to end.
+    /// The time at which the stop signal was sent.
     asked: Instant,
-    /// No restart is wanted.
+    /// Whether the process must not be restarted after it exits.
     last: bool,
     /// Exit status and OOM flag of the main process while the remaining processes are stopping.
     deferred_exit: Option<(Status, bool)>,
 }
 
 impl MainProcess {
-    /// For a process started `now`; `daemon` as opposed to a command.
+    /// Creates the state machine for a process that started at `now`. `daemon` is `false` for a one-off
+    /// command.
     pub fn new(rules: Supervision, daemon: bool, now: Instant) -> MainProcess {
         MainProcess {
             rules,
@@ -82,7 +88,7 @@ impl MainProcess {
         }
     }
 
-    /// When [`MainProcess::deadline_passed`] is to be called, if nothing else happens.
+    /// Returns the time at which `deadline_passed` must be called, unless another event occurs first.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
             State::Running => None,
@@ -91,13 +97,15 @@ impl MainProcess {
         }
     }
 
-    /// True while there is a process.
+    /// Returns `true` while the main process exists.
     pub fn is_running(&self) -> bool {
         !matches!(self.state, State::Waiting(_)) && self.deferred_exit.is_none()
     }
 
-    /// The process needs so much time to end from now on, should it have less; all in all no more than the
-    /// longest `kill-timeout` there is. The result: when it is killed. `None`: it was not asked to end.
+    /// Extends the stop deadline to at least `extension` from `now`, up to `MAX_REQUESTED_TIMEOUT` after the
+    /// stop signal.
+    ///
+    /// Returns the new deadline, or `None` if the process is not stopping.
     pub fn extend(&mut self, more: Duration, now: Instant) -> Option<Instant> {
         match &mut self.state {
             State::Stopping(at) | State::Sick(Some(at)) => {
@@ -108,7 +116,7 @@ impl MainProcess {
         }
     }
 
-    /// The container is to stop.
+    /// Handles a request to stop the container.
     pub fn stop(&mut self, now: Instant) -> Vec<Action> {
         self.last = true;
         match self.state {
@@ -126,7 +134,7 @@ impl MainProcess {
         }
     }
 
-    /// The process shows no sign of life.
+    /// Handles a failed liveness check.
     pub fn unhealthy(&mut self, now: Instant) -> Vec<Action> {
         if self.state != State::Running {
             return Vec::new();
@@ -136,7 +144,7 @@ impl MainProcess {
         vec![Action::Signal(self.rules.stop_signal)]
     }
 
-    /// The process is not to be started again.
+    /// Prevents any further restart of the process.
     pub fn last_run(&mut self) -> Vec<Action> {
         self.last = true;
         match self.state {
@@ -145,13 +153,13 @@ impl MainProcess {
         }
     }
 
-    /// The process was started again.
+    /// Records that the process was restarted.
     pub fn started(&mut self, now: Instant) {
         self.state = State::Running;
         self.started = now;
     }
 
-    /// Like [`ended`](MainProcess::ended), but other processes are still running in the container.
+    /// Like `on_exit`, but for when other processes are still running in the container.
     pub fn ended_before_others(&mut self, status: Status, oom: bool, now: Instant) -> Vec<Action> {
         let signals = match self.state {
             State::Sick(None) => vec![libc::SIGKILL],
@@ -167,7 +175,7 @@ impl MainProcess {
         signals.into_iter().map(Action::SignalRemaining).collect()
     }
 
-    /// Completes a deferred exit, if there is one, because no other process needs to be waited for.
+    /// Completes a deferred exit, if there is one, once no other process needs to be waited for.
     pub fn others_ended(&mut self, now: Instant) -> Vec<Action> {
         match self.deferred_exit.take() {
             Some((status, oom)) => self.ended(status, oom, now),
@@ -175,7 +183,8 @@ impl MainProcess {
         }
     }
 
-    /// The process ended; `oom`: the kernel killed something in the container for want of memory.
+    /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
+    /// container.
     pub fn ended(&mut self, status: Status, oom: bool, now: Instant) -> Vec<Action> {
         let stop = matches!(self.state, State::Stopping(_));
         let unhealthy = matches!(self.state, State::Sick(_));
@@ -203,7 +212,7 @@ impl MainProcess {
         vec![Action::Record(outcome), Action::Leave(code)]
     }
 
-    /// The deadline has come.
+    /// Returns the actions that are due if the current deadline has passed.
     pub fn deadline_passed(&mut self, now: Instant) -> Vec<Action> {
         match self.state {
             State::Stopping(at) if now >= at => {
@@ -224,8 +233,8 @@ impl MainProcess {
         }
     }
 
-    /// Whether an end that lithos did not ask for is no failure. An operator who terminates the process by
-    /// hand knows of it.
+    /// Returns `true` if an exit that lithos did not request counts as a success. Death by SIGTERM does,
+    /// because it implies a deliberate action by an operator.
     fn is_normal(&self, status: Status) -> bool {
         match status {
             Status::Signaled(signal) => signal == libc::SIGTERM,

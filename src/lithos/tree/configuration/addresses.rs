@@ -1,4 +1,5 @@
-//! Which entry has to do without an address that two of them want. Pure.
+//! Resolves conflicts between entries that are configured with the same IP address. This module performs no
+//! I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +7,15 @@ use crate::lithos::config::ProcessKind;
 use crate::lithos::policy::{Addresses, BridgeAddress};
 use crate::lithos::tree::lifecycle::{word_about, Entry, Instance, Reading, Readings, Word};
 
-/// Breaks entries until no address is wanted twice; returns why, a line each. What keeps the address that it
-/// has, by the configuration `in_force` until now, is never broken for something new: that would take over
-/// the network of a container that runs. Otherwise the first one by name gets it.
+/// Marks entries as invalid until no IP address is assigned twice. Returns one message per invalidated entry.
+///
+/// An instance that already has the address in `active_entries` keeps it, so that a new entry cannot take
+/// over the address of a running container. Otherwise the first entry in name order wins.
 pub fn settle(readings: &mut Readings, in_force: &BTreeMap<&str, &Entry>) -> Vec<String> {
     let mut problems = Vec::new();
     loop {
-        // Again: what is broken now stays with its former addresses.
+        // Repeat the check, because an invalidated entry falls back to its previous addresses, which can
+        // cause new conflicts.
         let broken = conflicts(readings, in_force);
         let Reading::Good(sandboxes) = &mut *readings else {
             return problems;
@@ -30,7 +33,7 @@ pub fn settle(readings: &mut Readings, in_force: &BTreeMap<&str, &Entry>) -> Vec
     }
 }
 
-/// Sandbox, process, and what is wrong.
+/// Returns the sandbox name, process name and error message of each entry with a conflicting address.
 fn conflicts(readings: &Readings, in_force: &BTreeMap<&str, &Entry>) -> Vec<(String, String, String)> {
     let mut addresses = Addresses::default();
     for (key, old) in in_force
@@ -49,7 +52,8 @@ fn conflicts(readings: &Readings, in_force: &BTreeMap<&str, &Entry>) -> Vec<(Str
             }
         };
         for instance in kept {
-            // They may have been wanted twice by a version of lithos that did not mind.
+            // Ignore duplicates in the active configuration, which an older version of lithos may have
+            // accepted.
             let _ = addresses.take(ProcessKind::Daemon, wanted(instance).into_iter());
         }
     }
@@ -77,7 +81,7 @@ fn wanted(instance: &Instance) -> Option<(&BridgeAddress, &str)> {
 mod tests {
     use super::*;
 
-    /// Instances with addresses that end with these numbers.
+    /// Builds an entry with one instance for each address `10.0.0.N` in `last_octets`.
     fn entry(key: &str, ends: &[u8]) -> Entry {
         let instance = |(index, end): (usize, &u8)| Instance {
             name: format!("{key}.{index}"),
@@ -101,7 +105,8 @@ mod tests {
         }
     }
 
-    /// What is broken of entries of the sandbox `app` (`None`: broken already), after others were in force.
+    /// Resolves conflicts in the sandbox `app` and returns the newly invalidated entries. `before` is the
+    /// active configuration. `None` in `now` is an entry that is already invalid.
     fn broken(now: &[(&str, Option<&[u8]>)], before: &[(&str, &[u8])]) -> Vec<String> {
         let read = |(name, ends): &(&str, Option<&[u8]>)| {
             let reading = match ends {
@@ -151,7 +156,7 @@ mod tests {
         );
         let now = [("a", Some(&[1][..])), ("b", None), ("c", Some(&[2]))];
         assert_eq!(broken(&now, &[("a", &[2]), ("b", &[1])]), ["app/a", "app/c"]);
-        // What a broken entry wanted besides is free.
+        // The other addresses requested by an invalidated entry remain free.
         let now = [("a", Some(&[1][..])), ("b", Some(&[2, 1])), ("c", Some(&[2]))];
         assert_eq!(broken(&now, &[]), ["app/b"]);
     }

@@ -1,4 +1,5 @@
-//! From an entry and its container file to what the machine knows of each instance.
+//! Converts a processes file entry and its container file into the instance descriptions that the lifecycle
+//! state machine uses.
 
 use std::net::SocketAddr;
 
@@ -8,7 +9,8 @@ use crate::lithos::instance::{self, Effective, InstanceName, Listener};
 use crate::lithos::policy::{self, BridgeAddress};
 use crate::lithos::tree::lifecycle::{Backoff, Instance, OutputLogFile, Port};
 
-/// One instance of an entry. Errors: the rules that it breaks.
+/// Builds the description of instance `index` of `entry`. Fails with a message that lists the violated policy
+/// rules.
 pub fn describe(
     sandbox: &Sandbox,
     container: &Container,
@@ -31,7 +33,8 @@ pub fn describe(
             max: backoff.max,
             jitter: backoff.jitter,
         }),
-        // Without `ready` too: it is as soon as its process runs, not when its container is made.
+        // Wait even without a readiness check: the instance becomes ready when its process runs, not when its
+        // container is created.
         waits: true,
         silent: is_kept || !shows_itself(container),
         ports: ports(sandbox, container, &effective),
@@ -44,8 +47,10 @@ pub fn describe(
     })
 }
 
-/// Whether its `ready` is a sign of the process that runs now. A file may have been left by an earlier one,
-/// unless it goes with the container.
+/// Returns whether the container has a readiness check that reflects the current process.
+///
+/// A readiness file may be left over from an earlier process unless it is in a volume that is deleted with
+/// the container.
 fn shows_itself(container: &Container) -> bool {
     let Some(ready) = &container.ready else {
         return false;
@@ -60,7 +65,7 @@ fn shows_itself(container: &Container) -> bool {
     })
 }
 
-/// The sockets that have to be opened in the network of the host.
+/// Returns the listening sockets that must be opened in the host's network namespace.
 fn ports(sandbox: &Sandbox, container: &Container, effective: &Effective) -> Vec<Port> {
     let ids = policy::effective_ids(sandbox, container);
     let (uids, gids) = policy::maps(sandbox, container);

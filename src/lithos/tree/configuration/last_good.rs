@@ -1,5 +1,5 @@
-//! The configuration that was read last without error, `RUNTIME/last-good/entries.json`: what a new tree goes
-//! by where the files are broken.
+//! Stores the last valid configuration in `RUNTIME/last-good/entries.json`. A restarted `lithos_tree` falls
+//! back to it for configuration files that are invalid.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,18 +14,23 @@ fn path(runtime: &Path) -> PathBuf {
     runtime.join("last-good/entries.json")
 }
 
-/// Keeps what the machine goes by. Without any the next tree leaves alone what it cannot read about.
+/// Saves the state machine's active configuration.
+///
+/// Without this file, the next `lithos_tree` leaves containers untouched if their configuration is
+/// unreadable.
 pub fn write(runtime: &Path, lifecycle: &Lifecycle) -> io::Result<()> {
     last_good::write(&path(runtime), &lifecycle.last_good())
 }
 
-/// By `SB/PROC`; nothing where there is none. Errors: it cannot be read.
+/// Reads the saved entries, keyed by `SANDBOX/PROCESS`. Returns an empty map if the file does not exist.
 pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, Entry>> {
     Ok(last_good::read(&path(runtime))?.unwrap_or_default())
 }
 
-/// The rules for output logs: those of sandboxes that could not be read now stay as they were. Kept for the
-/// next time in `RUNTIME/last-good/rotation.json`; the second part of the result is why that failed.
+/// Extends `rules` with the previous log rotation rules of the sandboxes that could not be read, and saves
+/// the result in `RUNTIME/last-good/rotation.json`.
+///
+/// Returns the merged rules, and an error message if saving failed.
 pub fn rotation(runtime: &Path, mut rules: Rules, readings: &Readings) -> (Rules, Option<String>) {
     let path = runtime.join("last-good/rotation.json");
     let text = std::fs::read(&path).unwrap_or_default();

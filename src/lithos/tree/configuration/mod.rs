@@ -1,5 +1,7 @@
-//! The configuration as the tree reads it: in a copy of this process, so that the tree goes on whatever there
-//! is in place of the files.
+//! Loads the configuration for `lithos_tree`.
+//!
+//! The files are read in a forked helper process, so that a hung file system or a crash while parsing cannot
+//! block the supervisor.
 
 mod addresses;
 mod describe;
@@ -19,36 +21,39 @@ use crate::daemon::isolated::{self, Isolated};
 use crate::lithos::config::Master;
 use crate::sys::monotonic;
 
-/// How long nothing may be heard of a reader, milliseconds: `lithos_switch` waits twice as long.
+/// The maximum time that the helper process may go without reporting progress. `lithos_switch` waits twice as
+/// long.
 const PATIENCE: u64 = 5000;
 
-/// Where to read.
+/// The inputs for loading the supervisor's configuration.
 #[derive(Debug, Clone)]
 pub struct Source<'a> {
-    /// The master file.
+    /// The parsed master file.
     pub master: &'a Master,
-    /// Its path, absolute.
+    /// The absolute path of the master file.
     pub path: &'a Path,
-    /// What was in force until now keeps its addresses.
+    /// The currently active entries, which keep their IP addresses in case of a conflict.
     pub in_force: BTreeMap<&'a str, &'a Entry>,
 }
 
-/// What was read, and since when, milliseconds of the monotonic clock.
+/// A loaded configuration and the monotonic time in milliseconds at which loading started.
 pub type Read = (Configuration, u64);
 
-/// Reads when it is asked.
+/// Loads the supervisor's configuration in a helper process without blocking the main loop.
 #[derive(Debug, Default)]
 pub struct Reader(Option<Work>);
 
-/// The process that reads. It says the name of each sandbox before it reads its files, and everything in the
-/// end.
+/// A running helper process that loads the configuration.
+///
+/// The helper prints each sandbox's name before reading the sandbox's files. Its last line is the complete
+/// configuration.
 #[derive(Debug)]
 struct Work {
     process: Isolated,
     begun: u64,
-    /// When to give up, milliseconds of the monotonic clock.
+    /// The monotonic time in milliseconds at which the helper is considered hung.
     until: u64,
-    /// Sandboxes that others before it did not come back from.
+    /// The sandboxes to skip, because earlier helper processes hung or crashed while reading them.
     stuck: BTreeSet<String>,
 }
 
@@ -70,7 +75,8 @@ impl Work {
 }
 
 impl Reader {
-    /// Begins anew. `Some`: it is done already.
+    /// Starts loading the configuration and cancels any load in progress. Returns the result immediately if
+    /// no helper process could be started.
     pub fn begin(&mut self, source: &Source<'_>) -> Option<Read> {
         self.read_without(source, BTreeSet::new())
     }
@@ -103,32 +109,33 @@ impl Reader {
                 });
                 None
             }
-            // No processes are left, and this may be about having fewer.
+            // If no process can be forked, read in this process. The new configuration may be meant to reduce
+            // the number of processes.
             Err(_) => Some((read(&mut |_| {}), begun)),
         }
     }
 
-    /// Nothing is being read.
+    /// Returns whether no load is in progress.
     pub fn is_idle(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Readable when there is something to [`hear`](Reader::hear).
+    /// Returns a descriptor that becomes readable when `read_output` should be called.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.0.as_ref().map(|work| work.process.fd())
     }
 
-    /// When to [`skip`](Reader::skip), milliseconds of the monotonic clock.
+    /// Returns the monotonic time in milliseconds at which to call `skip_hung_sandbox`.
     pub fn deadline(&self) -> Option<u64> {
         self.0.as_ref().map(|work| work.until)
     }
 
-    /// Whether a child is the process that reads. What it has said is still to be heard.
+    /// Returns whether `pid` is the helper process. Its output may still be unread after it exits.
     pub fn is(&self, pid: i32) -> bool {
         self.0.as_ref().is_some_and(|work| work.process.pid() == pid)
     }
 
-    /// Takes what the process has to say. `Some`: it is done.
+    /// Reads the helper's available output. Returns the configuration once loading is complete.
     pub fn hear(&mut self, source: &Source<'_>) -> Option<Read> {
         let work = self.0.as_mut()?;
         let before = work.process.text.len();
@@ -148,7 +155,7 @@ impl Reader {
         }
     }
 
-    /// The process does not come back from the files of a sandbox: the others are read without it.
+    /// Kills the helper and restarts loading without the sandbox on which the helper hung or crashed.
     pub fn skip(&mut self, source: &Source<'_>) -> Option<Read> {
         let lost = self.0.take()?;
         let (name, begun) = (lost.last_name(), lost.begun);
@@ -163,7 +170,7 @@ impl Reader {
         }
     }
 
-    /// Its result is no longer needed.
+    /// Cancels the load in progress, if any.
     pub fn end(&mut self) {
         if let Some(work) = self.0.take() {
             work.process.end();

@@ -1,6 +1,7 @@
-//! The real paths of the directories of the host that containers write to and that stay: links are resolved as for
-//! the container itself. A disk that does not answer must not block the reading of the configuration, so another
-//! process resolves them, for a limited time; after that the paths are used as they are written.
+//! Resolves the host paths of persistent volumes, following symlinks in the same way as container setup does.
+//!
+//! An unresponsive disk must not block configuration loading, so a helper process resolves the paths with a
+//! timeout. Paths that are not resolved in time are used as configured.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,18 +17,18 @@ use crate::lithos::tree::HELPER;
 use crate::sys::path::Root;
 use crate::sys::poll;
 
-/// How long a disk may take, each.
+/// The time allowed for resolving each path.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// A trusted directory of the host, and a path in it.
+/// An unresolved volume path: a trusted base directory on the host and a path relative to it.
 type Written = (PathBuf, PathBuf);
 
-/// By `SB/PROC`, what the entries have as it is written.
+/// Collects the persistent volume paths of each `SANDBOX/PROCESS` entry and resolves them in one batch.
 #[derive(Debug, Default)]
 pub struct Places(BTreeMap<String, BTreeSet<Written>>);
 
 impl Places {
-    /// Those of an entry.
+    /// Records the persistent volumes of the entry `key`.
     pub fn note(&mut self, key: &str, sandbox: &Sandbox, container: &Container) {
         let volumes = container.volumes.values().filter_map(|volume| match volume {
             Volume::Persistent(volume) => policy::host_path(&volume.path, &[&sandbox.writable_paths]).ok(),
@@ -37,7 +38,7 @@ impl Places {
         self.0.insert(key.to_string(), written);
     }
 
-    /// Tells the instances what they have.
+    /// Resolves all recorded paths and stores the results in the instances of `readings`.
     pub fn tell(self, readings: &mut Readings) {
         let all: BTreeSet<Written> = self.0.values().flatten().cloned().collect();
         let found = look(&all);
@@ -67,7 +68,7 @@ fn place(written: &Written, found: &BTreeMap<Written, Place>) -> Place {
     })
 }
 
-/// What they are, as far as the disks answer.
+/// Resolves the paths in a helper process. Paths that fail or time out are missing from the result.
 fn look(all: &BTreeSet<Written>) -> BTreeMap<Written, Place> {
     let mut found = BTreeMap::new();
     if all.is_empty() {
@@ -91,7 +92,7 @@ fn look(all: &BTreeSet<Written>) -> BTreeMap<Written, Place> {
     found
 }
 
-/// What a path in a directory leads to. The last parts of it may have yet to be made.
+/// Resolves `path` beneath `base`. The trailing components of `path` need not exist yet.
 fn resolve(base: &Path, path: &Path) -> io::Result<Place> {
     let root = Root::open(base)?;
     let mut exists = path;

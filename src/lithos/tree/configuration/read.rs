@@ -1,6 +1,7 @@
-//! From the files to what the machine wants to know: sandboxes, processes files, container files in their
-//! images, and the rules between them. An error concerns as little as possible, and becomes a line for the
-//! log.
+//! Reads the sandbox files, processes files and container files, validates them, and builds the input for the
+//! lifecycle state machine.
+//!
+//! Each error invalidates the smallest possible part of the configuration and produces one log message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,32 +27,33 @@ use crate::lithos::{history, image, policy};
 use crate::sys::calendar::Date;
 use crate::sys::fs::Identity;
 
-/// What is wrong with files that are never read to their end, behind their name.
+/// The error text for files whose read never completes. It follows the file's name in a message.
 pub const NO_END: &str =
     "cannot be read: its file system is not responding, or the process that reads it crashed";
 
-/// The whole configuration as it is now.
+/// The result of loading all sandboxes, processes files and container files of a node.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Configuration {
-    /// For the machine.
+    /// The per-sandbox and per-entry results, which are the input for the lifecycle state machine.
     pub readings: Readings,
-    /// Lines for the log.
+    /// Error messages for the log.
     pub problems: Vec<String>,
-    /// Lines for the log about what may surprise, but is in force.
+    /// Log messages about settings that are accepted but may be unintended.
     pub remarks: Vec<String>,
-    /// Sandboxes whose processes file could be read, with their next lines of the history.
+    /// The name and new deployment history line of each sandbox whose processes file could be read.
     pub history: Vec<(String, String)>,
-    /// Number of sandbox files.
+    /// The number of sandbox files.
     pub sandboxes: usize,
-    /// What the files of the entries that could be read say now, by `SB/PROC`: container file and sandbox.
+    /// The fingerprints of the container file and the sandbox file of each valid entry, keyed by
+    /// `SANDBOX/PROCESS`.
     #[serde(skip)]
     origins: BTreeMap<String, (u64, u64)>,
-    /// The logs of sandboxes, and when they are put aside.
+    /// The log files of each sandbox with their rotation rules.
     pub rotated: Rules,
 }
 
 impl Configuration {
-    /// None could be read.
+    /// Creates the result for a configuration that could not be read at all.
     pub fn broken(why: String) -> Configuration {
         Configuration {
             readings: Reading::Broken(why.clone()),
@@ -64,7 +66,8 @@ impl Configuration {
         }
     }
 
-    /// What a container `SB/PROC.N` would be started from. `None`: something of it cannot be read.
+    /// Returns the fingerprints of the files from which the container `name` (`SANDBOX/PROCESS.N`) would
+    /// start now. Returns `None` if its entry could not be read.
     pub fn origin(&self, name: &str, master: u64) -> Option<Origin> {
         let (container, sandbox) = *self.origins.get(split_name(name)?.0)?;
         Some(Origin {
@@ -76,10 +79,10 @@ impl Configuration {
     }
 }
 
-/// Processes files in place of those of sandboxes, by name.
+/// Paths that override the processes files of some sandboxes, keyed by sandbox name.
 pub type Alternates = BTreeMap<String, PathBuf>;
 
-/// Reads everything below a master file. What was `in_force` until now keeps its addresses.
+/// Reads all sandboxes of a master file. In case of a conflict, `active_entries` keep their IP addresses.
 pub fn read(
     master: &Master,
     master_path: &Path,
@@ -96,8 +99,8 @@ pub fn read(
     )
 }
 
-/// The same without sandboxes that are known not to answer. Says the name of a sandbox before each of its
-/// files is read.
+/// Reads the configuration like `read`, but skips `hung_sandboxes`. Calls `on_progress` with a sandbox's name
+/// before reading the sandbox and before reading each of its entries.
 pub fn read_watched(
     master: &Master,
     master_path: &Path,
@@ -148,11 +151,11 @@ pub fn read_watched(
     }
 }
 
-/// A container file, its number, and the image that it is in.
+/// A parsed container file, its fingerprint, and the identity of the image that contains it.
 type Found = (Container, u64, Option<Identity>);
 
-/// An image, the path of a file in it, and what its sandbox wants of images: keys, and whether they may be
-/// files.
+/// The cache key for a container file: the image path, the file's path in the image, and the sandbox's
+/// `image-keys` and `image-files` settings.
 type Place = (PathBuf, String, Vec<PathBuf>, bool);
 
 struct Reader<'a> {
@@ -161,7 +164,7 @@ struct Reader<'a> {
     alternates: &'a Alternates,
     stuck: &'a BTreeSet<String>,
     begins: &'a mut dyn FnMut(&str),
-    /// Container files that were read already.
+    /// A cache of the container files read so far.
     containers: BTreeMap<Place, Result<Found, String>>,
     origins: BTreeMap<String, (u64, u64)>,
     problems: Vec<String>,
@@ -251,7 +254,7 @@ impl Reader<'_> {
         process: &str,
         entry: &ProcessEntry,
     ) -> Reading<Entry> {
-        // Nothing runs, nothing has to be there.
+        // An entry without instances does not need its image to exist.
         if entry.instances == 0 {
             return Reading::Good(Entry::default());
         }
@@ -294,7 +297,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A container file, read once for all entries that name it.
+    /// Reads the container file of `entry`. The result is cached for other entries that use the same file.
     fn container(&mut self, sandbox: &Sandbox, entry: &ProcessEntry) -> Result<Found, String> {
         let image = sandbox.image_dir.join(&entry.image);
         let wanted = (sandbox.image_keys.clone(), sandbox.image_files);

@@ -1,6 +1,7 @@
-//! What the tree says about the configuration it read last, `RUNTIME/taken.json`: `lithos_switch` waits for
-//! it, so that its exit code tells whether the new file is in force. The file is only news: nothing is
-//! decided by it.
+//! The result of the supervisor's latest configuration reload, stored in `RUNTIME/taken.json`.
+//!
+//! `lithos_switch` waits for this report, so that its exit code shows whether the new processes file is
+//! active. The supervisor never bases a decision on the report.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,20 +15,22 @@ use crate::lithos::tree::lifecycle::{Entries, Reading, Readings};
 use crate::sys::fs::replace;
 use crate::sys::poll;
 
-/// Largest file that is read, bytes.
+/// The maximum size of a report file. Larger files are ignored.
 const LARGEST: u64 = 1 << 20;
 
-/// One reading of the configuration.
+/// The result of one configuration reload of `lithos_tree`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// When reading began: milliseconds of the monotonic clock, which all processes of the machine share.
+    /// The time at which reading started, in milliseconds of the monotonic clock, which all processes on the
+    /// host share.
     pub begun: u64,
-    /// What was refused, by sandbox. Under the empty name: what concerns all.
+    /// The errors, keyed by sandbox name. Errors that affect all sandboxes have the empty string as their
+    /// key.
     pub problems: BTreeMap<String, Vec<String>>,
 }
 
 impl Report {
-    /// What was refused of this sandbox.
+    /// Returns the errors that affect `sandbox`, including the global errors.
     pub fn of(&self, sandbox: &str) -> Vec<String> {
         let both = [self.problems.get(""), self.problems.get(sandbox)];
         both.into_iter().flatten().flatten().cloned().collect()
@@ -38,13 +41,14 @@ fn path(runtime: &Path) -> PathBuf {
     runtime.join("taken.json")
 }
 
-/// Replaces the file.
+/// Atomically replaces the report file.
 pub fn write(runtime: &Path, report: &Report) -> io::Result<()> {
-    // What is refused may be the value of a variable.
+    // Use mode 0600, because an error message may quote the value of a template variable.
     replace(&path(runtime), &serde_json::to_vec(report)?, 0o600)
 }
 
-/// `None` where there is none that can be read: a tree that never said so has not confirmed.
+/// Reads the report file. Returns `None` if it is missing or invalid, which callers treat as an unconfirmed
+/// reload.
 pub fn read(runtime: &Path) -> Option<Report> {
     let path = path(runtime);
     let about = std::fs::symlink_metadata(&path).ok()?;
@@ -54,8 +58,8 @@ pub fn read(runtime: &Path) -> Option<Report> {
     serde_json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// Waits for a report that differs from `previous` and whose reading began after `since`, in milliseconds of the monotonic clock.
-/// `tree` is a pidfd.
+/// Waits for a report that differs from `previous` and whose reload started after `since` (monotonic
+/// milliseconds). `tree` is a pidfd of `lithos_tree`.
 pub fn wait_for_next(
     runtime: &Path,
     tree: &OwnedFd,
@@ -91,7 +95,7 @@ pub fn wait_for_next(
     ))
 }
 
-/// What was refused of a configuration, for those who wait for the reload.
+/// Builds the reload report from the errors in `readings`.
 pub fn of(readings: &Readings, begun: u64) -> Report {
     let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut say = |sandbox: &str, text: &String| {

@@ -1,5 +1,5 @@
-//! Starting a knot: its command line, its descriptors, its environment of few variables and the channel's
-//! number.
+//! Spawns `lithos_knot` with its command line, file descriptors and a minimal environment, which includes the
+//! descriptor number of the start channel.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,26 +13,28 @@ use crate::lithos::tree::lifecycle::Instance;
 use crate::sys::passing::Passage;
 use crate::sys::process::{self, Child};
 
-/// Variables that knots get from our environment.
+/// The environment variables that `lithos_knot` inherits from the supervisor.
 const PASSED: [&str; 4] = ["TERM", "RUST_LOG", "RUST_BACKTRACE", UMASK];
 
-/// What is the same for all knots.
+/// Spawns `lithos_knot` processes with the settings that all containers share.
 #[derive(Debug)]
 pub struct Launcher {
-    /// The program.
+    /// The path of the `lithos_knot` executable.
     pub knot: PathBuf,
-    /// The master file, absolute.
+    /// The absolute path of the master file.
     pub master: PathBuf,
-    /// Options of the log, which follow the rest.
+    /// Logging options, appended after the other command-line arguments.
     pub options: Vec<String>,
-    /// Containers end with us.
+    /// Whether containers are stopped when the supervisor dies.
     pub die_with_tree: bool,
-    /// Signals that the tree ignores, and containers do not: bit n-1 is signal n.
+    /// The signals that the supervisor ignores but containers must not ignore. Bit `n - 1` represents signal
+    /// `n`.
     pub ignored: u64,
 }
 
 impl Launcher {
-    /// Command line of the knot of an instance; its beginning is a contract.
+    /// Builds the `lithos_knot` command line for `instance`. The leading arguments are a stable interface and
+    /// must not change.
     fn arguments(&self, instance: &Instance) -> Vec<OsString> {
         let mut argv: Vec<OsString> = vec![self.knot.clone().into()];
         argv.extend(["--name", &instance.name, "--master"].map(OsString::from));
@@ -53,9 +55,10 @@ impl Launcher {
         passed.chain([number, json]).chain(dies).collect()
     }
 
-    /// Starts the knot of an instance with its sockets. The result never waits for the channel's messages.
+    /// Spawns `lithos_knot` for `instance` with the given listening sockets. Returns the child and a
+    /// non-blocking channel for its messages.
     ///
-    /// Errors: no descriptors or processes left, or the program cannot be executed.
+    /// Fails if file descriptors or processes are exhausted, or if the program cannot be executed.
     pub fn start(
         &self,
         instance: &Instance,

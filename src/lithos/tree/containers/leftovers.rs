@@ -1,6 +1,7 @@
-//! Removing what containers leave: state directories and control groups, one by one after an end, and all
-//! that belong to no container when a tree starts. Nothing here follows a link, nothing removes what is
-//! alive.
+//! Removes the state directories and cgroups of containers, both after each exit and for all orphans when
+//! `lithos_tree` starts.
+//!
+//! This module never follows symlinks and never removes resources of a running container.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -19,25 +20,26 @@ use crate::sys::monotonic;
 use crate::sys::path::Root;
 use crate::sys::proc::{is_alive, running_name};
 
-/// How long a control group may take to become empty after the end of its container.
+/// The time allowed for a cgroup to become empty after its container exits.
 const END: Duration = Duration::from_millis(100);
 
-/// Where leftovers are.
+/// Removes the state directories and cgroups that exited containers leave behind.
 #[derive(Debug)]
 pub struct Leftovers {
-    /// Base of the state directories.
+    /// The parent directory of the containers' state directories.
     pub state: PathBuf,
-    /// Control groups, if they are used.
+    /// The supervisor's cgroup hierarchy, or `None` if cgroups are disabled.
     pub cgroups: Option<Cgroups>,
-    /// How long a state directory may keep us; the rest goes in a process of its own. `None` = as long as it
-    /// takes.
+    /// The time allowed for removing a state directory in this process. A helper process removes whatever
+    /// remains. `None` means no limit.
     pub patience: Option<Duration>,
-    /// Those processes.
+    /// The helper processes that are still removing state directories.
     pub removers: Vec<Isolated>,
 }
 
 impl Leftovers {
-    /// Removes those of one container. Errors: a line for the log.
+    /// Removes a container's state directory and, if `permanently` is set, its cgroup. The error is a log
+    /// message.
     pub fn clean(&mut self, name: &str, for_good: bool) -> Result<(), String> {
         let state = self.remove_state(name).map_err(|e| {
             format!(
@@ -72,13 +74,16 @@ impl Leftovers {
             Err(e) if e.kind() == io::ErrorKind::TimedOut => self.remove_apart(top, sandbox, instance)?,
             done => done?,
         }
-        // Not empty while other instances live.
+        // This fails harmlessly while the sandbox has other instances.
         let _ = std::fs::remove_dir(self.state.join(sandbox));
         Ok(())
     }
 
-    /// A container may leave hundreds of thousands of files, for which all others would have to wait. Under
-    /// the new name, which no container has, a tree that starts finds them if this is not brought to its end.
+    /// Renames a state directory and removes it in a helper process, because deleting hundreds of thousands
+    /// of files would block the supervisor.
+    ///
+    /// The new name matches no container. If the removal is interrupted, the next `lithos_tree` deletes the
+    /// directory as an orphan.
     fn remove_apart(&mut self, top: OwnedFd, sandbox: &str, instance: &str) -> io::Result<()> {
         let name = OsString::from(format!("{instance}~{}", monotonic::millis()));
         at::rename(top.as_fd(), OsStr::new(instance), top.as_fd(), &name)?;
@@ -92,21 +97,25 @@ impl Leftovers {
         Ok(())
     }
 
-    /// A child ended. `false`: it has not removed anything.
+    /// Handles the exit of the child process `pid`. Returns `false` if it is not a cleanup helper.
     pub fn remover_ended(&mut self, pid: i32) -> bool {
         let before = self.removers.len();
         self.removers.retain(|remover| remover.pid() != pid);
         self.removers.len() < before
     }
 
-    /// Removes the group of a container that was killed as a whole, since it may have been by its group: none
-    /// of its successors would live in that, see [`Options::cgroup`](crate::sys::process::Options::cgroup).
-    /// It stays while a process is in it.
+    /// Removes the cgroup of a container that was killed as a whole, unless the cgroup still contains
+    /// processes.
+    ///
+    /// The container may have been killed with `cgroup.kill`. Some kernels immediately kill any process that
+    /// is later cloned into such a cgroup.
     pub fn give_up_group(&self, name: &str) {
         let _ = self.remove_group(name);
     }
 
-    /// If its knot was ended during the set-up, the container may have a first process that is just ending,
+    /// Removes a container's cgroup, waiting briefly for it to become empty.
+    ///
+    /// If `lithos_knot` was killed during setup, the cgroup may still contain an init process that is exiting
     /// and was never reported.
     fn remove_last_group(&self, name: &str) -> io::Result<()> {
         let removed = self.remove_group(name);
@@ -120,7 +129,7 @@ impl Leftovers {
         self.remove_group(name)
     }
 
-    /// Number of OOM kills in the cgroup of a container, or 0 if it cannot be read.
+    /// Returns the number of OOM kills in a container's cgroup, or 0 if the counter cannot be read.
     pub fn oom_kills(&self, name: &str) -> u64 {
         let scope = self.cgroups.as_ref().and_then(|groups| groups.open(name).ok()?);
         let counter = scope.and_then(|scope| scope.oom_counter());
@@ -137,13 +146,14 @@ impl Leftovers {
         }
     }
 
-    /// Lets the processes of a container go on, if its control group was frozen.
+    /// Resumes a container's processes if its cgroup is frozen.
     pub fn thaw(&self, name: &str) {
         let scope = self.cgroups.as_ref().and_then(|groups| groups.open(name).ok()?);
         scope.iter().for_each(Scope::thaw);
     }
 
-    /// A tree with another runtime directory, whose empty groups may be those of containers that just begin.
+    /// Returns the PID of another `lithos_tree` that uses the same cgroup with a different runtime directory.
+    /// Empty cgroups may then belong to containers that the other supervisor is starting.
     fn other_tree(&self) -> Option<i32> {
         let own = std::process::id() as i32;
         let members = self.cgroups.as_ref()?.members().into_iter();
@@ -151,14 +161,16 @@ impl Leftovers {
         others.find(|pid| running_name(*pid).as_deref() == Some("lithos_tree"))
     }
 
-    /// Names of the state directories that belong neither to these names nor to a running command.
+    /// Returns the names of the state directories that belong neither to a container in `alive` nor to a
+    /// running command.
     pub fn states_without(&self, alive: &BTreeSet<String>) -> Vec<String> {
         let mut names = self.state_names();
         names.retain(|name| !alive.contains(name) && !is_running_command(name));
         names
     }
 
-    /// Removes what belongs neither to these names nor to a running command. Lines for the log.
+    /// Removes the state directories and cgroups that belong neither to a container in `alive` nor to a
+    /// running command. Returns messages for the log.
     pub fn sweep(&mut self, alive: &BTreeSet<String>) -> Vec<String> {
         let mut remarks = Vec::new();
         let is_kept = |name: &str| alive.contains(name) || is_running_command(name);
@@ -199,8 +211,8 @@ impl Leftovers {
         remarks
     }
 
-    /// Removes what is left of commands whose `lithos_cmd` has died, as far as nothing runs in it; their
-    /// names.
+    /// Removes the cgroups and state directories of commands whose `lithos_cmd` has died, unless they still
+    /// have processes. Returns the names of the removed commands.
     pub fn sweep_commands(&mut self) -> BTreeSet<String> {
         let scopes = self.cgroups.as_ref().and_then(|groups| groups.scopes().ok());
         let scopes = scopes.unwrap_or_default().0.into_iter();
@@ -239,7 +251,7 @@ fn listed(base: &Path, name: &OsStr) -> Vec<String> {
         .collect()
 }
 
-/// `SB/cmd.COMMAND.PID` with a living process.
+/// Returns whether `name` has the form `SANDBOX/cmd.COMMAND.PID` and that PID is alive.
 fn is_running_command(name: &str) -> bool {
     command_pid(name).is_some_and(is_alive)
 }
@@ -280,7 +292,7 @@ mod tests {
         assert!(!state.join("old").exists() && t.0.join("victim").exists());
         leftovers.clean("app/web.0", true).unwrap();
         leftovers.clean("nix/web.0", true).unwrap();
-        // The first is a daemon called `cmd`.
+        // `app/cmd.0` is a daemon named `cmd`, not a command.
         for dir in ["app/cmd.0", "app/cmd.sh.999999999/deep"] {
             std::fs::create_dir_all(state.join(dir)).unwrap();
         }

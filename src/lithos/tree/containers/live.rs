@@ -1,4 +1,4 @@
-//! One container, or one that is being set up: its processes, and what its knot has said.
+//! Tracks one starting or running container: its processes and the messages received from its `lithos_knot`.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,31 +14,33 @@ use crate::sys::passing::Passage;
 use crate::sys::pidfd;
 use crate::sys::process::{self, Child, Status};
 
-/// What the tree has of a container.
+/// The supervisor's handle to one starting or running container.
 #[derive(Debug, Default)]
 pub struct Live {
-    /// The knot that sets it up, until it has ended.
+    /// The `lithos_knot` process that sets up the container. `None` once that process has exited.
     pub(super) outer: Option<Child>,
-    /// The container's init.
+    /// The PID of the container's init process.
     pub(super) inner: Option<i32>,
-    /// It is our child: its end comes with a status.
+    /// Whether the init process is a child of this supervisor, which then receives its exit status.
     ours: bool,
-    /// Its pidfd, if it is not our child: the number of a child is not used again before we have reaped it.
+    /// A pidfd for the init process. A child needs none, because its PID cannot be reused until the
+    /// supervisor reaps it.
     pidfd: Option<OwnedFd>,
-    /// The start channel, until the other end is gone.
+    /// The channel for messages from `lithos_knot`. `None` once the other end is closed.
     channel: Option<Passage>,
-    /// What it is made from.
+    /// The fingerprints of the files and the image from which the container was started.
     pub(super) origin: Option<Origin>,
-    /// Why it could not be set up.
+    /// The reason why the container's setup failed.
     pub(super) failure: Option<String>,
-    /// How its process ended.
+    /// The exit outcome of the container's main process.
     pub(super) outcome: Option<Box<Outcome>>,
-    /// It was taken over before it had said whether it is ready: that comes by its record.
+    /// Whether the container was adopted before it reported readiness. The supervisor then polls its status
+    /// file.
     pub(super) awaited: bool,
 }
 
 impl Live {
-    /// One that this knot sets up.
+    /// Creates a handle for a container that `knot` is setting up.
     pub fn started(knot: Child, channel: Passage) -> Live {
         Live {
             outer: Some(knot),
@@ -47,7 +49,7 @@ impl Live {
         }
     }
 
-    /// One that was found running, with this init.
+    /// Creates a handle for an already running container whose init process has the PID `init`.
     pub fn found(init: i32, ours: bool, pidfd: OwnedFd, awaited: bool) -> Live {
         Live {
             inner: Some(init),
@@ -58,7 +60,7 @@ impl Live {
         }
     }
 
-    /// The former program's.
+    /// Restores a handle that the previous program passed across `exec`.
     pub fn inherited(life: Life) -> Live {
         Live {
             outer: life.outer.map(|pid| Child {
@@ -74,7 +76,8 @@ impl Live {
         }
     }
 
-    /// Marks what goes through the exec (or takes that back), and describes it.
+    /// Sets whether the handle's descriptors survive `exec`, and returns the handle's description for the new
+    /// program.
     pub fn pass(&self, on: bool) -> Life {
         let channel = self.channel.as_ref();
         Life {
@@ -87,22 +90,24 @@ impl Live {
         }
     }
 
-    /// Readable when the knot has said something.
+    /// Returns a descriptor that becomes readable when `lithos_knot` sends a message.
     pub fn voice(&self) -> Option<BorrowedFd<'_>> {
         self.channel.as_ref().map(AsFd::as_fd)
     }
 
-    /// Readable when the container has ended, if no signal tells that.
+    /// Returns a pidfd that becomes readable when the container exits. Returns `None` for a child process,
+    /// whose exit is reported by SIGCHLD.
     pub fn end(&self) -> Option<BorrowedFd<'_>> {
         self.pidfd.as_ref().filter(|_| !self.ours).map(AsFd::as_fd)
     }
 
-    /// No process is left that could set it up. Only an older tree hands such a one over.
+    /// Returns whether no process remains that could finish the container's setup. This state arises only in
+    /// a handover from an older `lithos_tree`.
     pub fn is_lost(&self) -> bool {
         self.channel.is_none() && self.outer.is_none() && self.inner.is_none()
     }
 
-    /// Reads everything that the knot has said, and returns what it means.
+    /// Reads all pending messages from `lithos_knot` and returns the resulting events.
     pub fn hear(&mut self, name: &str, journal: &Journal) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some(channel) = &self.channel {
@@ -141,11 +146,12 @@ impl Live {
         None
     }
 
-    /// Sends a signal to the init of the container, or to the knot that sets it up.
+    /// Sends `signal` to the container's init process or, during setup, to the `lithos_knot` that sets up the
+    /// container.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         match (&self.pidfd, self.inner, &self.outer) {
             (Some(fd), _, _) => pidfd::send_signal(fd.as_fd(), signal),
-            // Our child, not reaped yet: the number is still its own.
+            // The process is our child and has not been reaped, so its PID cannot have been reused.
             (None, Some(pid), _) => process::kill(pid, signal),
             (None, None, Some(child)) => child.signal(signal),
             (None, None, None) => Ok(()),
@@ -153,7 +159,7 @@ impl Live {
     }
 }
 
-/// It says whether it is ready.
+/// Converts a readiness report into an event, and logs a warning if the readiness check timed out.
 pub fn ready(name: &str, is: bool, journal: &Journal) -> Event {
     if !is {
         journal.warn(&format!(
@@ -164,7 +170,8 @@ pub fn ready(name: &str, is: bool, journal: &Journal) -> Event {
     Event::Ready(is)
 }
 
-/// An end, as the machine counts it.
+/// Converts a container's outcome and wait status into the exit description that the lifecycle state machine
+/// uses.
 pub fn end_of(normal: bool, outcome: Option<&Outcome>, status: Option<Status>) -> End {
     End {
         cause: cause(outcome, status),
@@ -176,7 +183,8 @@ pub fn end_of(normal: bool, outcome: Option<&Outcome>, status: Option<Status>) -
     }
 }
 
-/// Why it ended: of its process, or of its knot if that is all there is.
+/// Determines the exit cause from the main process's outcome or, if there is none, from the wait status of
+/// `lithos_knot`.
 fn cause(outcome: Option<&Outcome>, status: Option<Status>) -> Cause {
     let signal = |number: i32| u8::try_from(number).map_or(Cause::Unknown, Cause::Signal);
     match (outcome, status) {

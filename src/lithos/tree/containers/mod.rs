@@ -1,5 +1,7 @@
-//! The containers of a machine as the tree sees them: starts, signals, ends, and what is left. What happens
-//! to them is told as [`Event`]s by name; what to do about that, the machine decides.
+//! Starts, signals, reaps and cleans up the containers that `lithos_tree` supervises.
+//!
+//! This module reports each state change as an event for a named container. The lifecycle state machine
+//! decides how to react.
 
 pub mod launcher;
 pub mod leftovers;
@@ -24,22 +26,23 @@ use crate::lithos::knot::message::{self, Living, Outcome};
 use crate::sys::monotonic;
 use crate::sys::process::{self, Status};
 
-/// Time between two looks at what a container that was taken over says of itself, milliseconds.
+/// The interval for polling the status file of an adopted container that has not yet reported readiness.
 const AWAITED: u64 = 1000;
-/// Time to end for a container whose own is unknown, since its knot is of an older version, milliseconds: the
-/// longest `kill-timeout` there is, so that nothing is killed before its time.
+/// The kill timeout for a container whose `lithos_knot` is too old to report one.
+///
+/// This is the largest allowed `kill-timeout`, so that no container is killed early.
 const UNKNOWN: u64 = 86_400_000;
 
-/// What became ready of a container.
+/// The reason why a container's file descriptor became readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sign {
-    /// Its knot has said something.
+    /// The container's `lithos_knot` has sent a message.
     Said,
-    /// It has ended.
+    /// The container has exited.
     Gone,
 }
 
-/// All of them, by name `SB/PROC.N`.
+/// Manages the processes, sockets and records of all supervised containers, keyed by `SANDBOX/PROCESS.N`.
 #[derive(Debug)]
 pub struct Containers {
     lives: BTreeMap<String, Live>,
@@ -47,15 +50,15 @@ pub struct Containers {
     sockets: Sockets,
     records: Records,
     leftovers: Leftovers,
-    /// When the records of those are looked at next that were taken over before they were ready, milliseconds
-    /// of the monotonic clock; `None` = there are none.
+    /// The monotonic time in milliseconds of the next readiness poll of adopted containers. `None` if no
+    /// adopted container has yet to report readiness.
     looks_at: Option<u64>,
-    /// Failed starts, by name and with the reason, that are not yet in the output logs.
+    /// The container name and reason of each failed start that has not yet been written to the output logs.
     start_failures: Vec<(String, String)>,
 }
 
 impl Containers {
-    /// None yet.
+    /// Creates a manager without any containers.
     pub fn new(launcher: Launcher, records: Records, leftovers: Leftovers) -> Containers {
         Containers {
             lives: BTreeMap::new(),
@@ -68,7 +71,7 @@ impl Containers {
         }
     }
 
-    /// What to wait for.
+    /// Returns the file descriptors to poll, each with its container's name and the event that it signals.
     pub fn signs(&self) -> impl Iterator<Item = (BorrowedFd<'_>, &str, Sign)> {
         self.lives.iter().flat_map(|(name, live)| {
             let said = live.voice().map(|fd| (fd, name.as_str(), Sign::Said));
@@ -77,40 +80,40 @@ impl Containers {
         })
     }
 
-    /// When to look at those that [`awaited`](Containers::awaited) tells about, milliseconds of the monotonic
-    /// clock.
+    /// Returns the monotonic time in milliseconds at which to call `poll_adopted_readiness`.
     pub fn deadline(&self) -> Option<u64> {
         self.looks_at
     }
 
-    /// None is being set up.
+    /// Returns whether no container is still being set up.
     pub fn are_made(&self) -> bool {
         self.lives.values().all(|live| live.outer.is_none())
     }
 
-    /// Names of the containers whose init is not known yet.
+    /// Returns the names of the containers whose init PID is not known yet.
     pub fn starting(&self) -> Vec<String> {
         let starting = self.lives.iter().filter(|(_, live)| live.inner.is_none());
         starting.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Names and inits of those that run.
+    /// Returns the name and init PID of each running container.
     pub fn running(&self) -> impl Iterator<Item = (&str, i32)> {
         let lives = self.lives.iter();
         lives.filter_map(|(name, live)| Some((name.as_str(), live.inner?)))
     }
 
-    /// What the knot of a container that runs says of itself.
+    /// Reads the status that the `lithos_knot` of a running container has written to disk.
     pub fn living(&self, name: &str) -> Option<Living> {
         self.records.living(name)
     }
 
-    /// What a container was made from.
+    /// Returns the fingerprints of the files and the image from which a container was started.
     pub fn origin(&self, name: &str) -> Option<Origin> {
         self.lives.get(name)?.origin
     }
 
-    /// Starts a knot. `in_use` are the instances that run. `Some`: it was impossible.
+    /// Spawns `lithos_knot` for `instance`. `in_use` lists the running instances. Returns a failure event if
+    /// the start fails.
     pub fn start(&mut self, instance: &Instance, in_use: &[&Instance], journal: &Journal) -> Option<Event> {
         let name = &instance.name;
         self.sockets.renew(instance, in_use.iter().copied());
@@ -136,8 +139,10 @@ impl Containers {
         }
     }
 
-    /// Logs which other container a container waits for. Sockets of its sandbox that the other one has are for
-    /// it, also if a tree that died had opened them.
+    /// Logs that `instance` must wait for another container to exit.
+    ///
+    /// If both are in the same sandbox, also copies the shared listening sockets from the other container.
+    /// They may have been opened by a supervisor that has since died.
     pub fn wait(&mut self, instance: &Instance, behind: &Behind, journal: &Journal) {
         let Behind { name, what } = behind;
         journal.info(&format!(
@@ -151,18 +156,18 @@ impl Containers {
         }
     }
 
-    /// Closes the sockets that none of these instances needs.
+    /// Closes the listening sockets that no instance in `in_use` needs.
     pub fn keep_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a Instance>) {
         self.sockets.keep_only(in_use);
     }
 
-    /// What a knot has said.
+    /// Reads pending messages from a container's `lithos_knot` and returns the resulting events.
     pub fn hear(&mut self, name: &str, journal: &Journal) -> Vec<Event> {
         let Some(live) = self.lives.get_mut(name) else {
             return Vec::new();
         };
         let mut events = live.hear(name, journal);
-        // It was killed at once, and reaped before the knot had told us whose it was.
+        // The init process may have been killed and reaped before `lithos_knot` reported its PID.
         let is_gone = |event: &Event| matches!(event, Event::Started(pid) if is_reaped(*pid));
         if events.iter().any(is_gone) {
             events.extend(self.end(name, None, journal));
@@ -178,7 +183,7 @@ impl Containers {
         events
     }
 
-    /// A container has ended: what its knot has said before, and the end.
+    /// Handles a container's exit. Returns the events for any unread messages, followed by the exit event.
     pub fn gone(&mut self, name: &str, status: Option<Status>, journal: &Journal) -> Vec<Event> {
         let live = self.lives.get_mut(name);
         let mut events = live.map(|live| live.hear(name, journal)).unwrap_or_default();
@@ -193,7 +198,7 @@ impl Containers {
         }
         let written = || Outcome::parse(&self.records.exit_text(name)?).map(Box::new);
         let mut outcome = live.outcome.or_else(written);
-        // The record of a process that was to be restarted in place does not describe the exit of the container.
+        // An outcome with `restarts` set describes an in-place process restart, not the container's exit.
         if outcome.as_ref().is_none_or(|outcome| outcome.restarts) {
             if self.was_oom_killed(name, status) {
                 outcome = Some(Box::new(Outcome::INIT_OOM_KILLED));
@@ -202,7 +207,8 @@ impl Containers {
                      count against memory-limit, so store less in them or raise the limit"
                 ));
             }
-            // Killed as a whole.
+            // The container was killed as a whole, possibly with `cgroup.kill`, so its cgroup must not be
+            // reused.
             self.leftovers.give_up_group(name);
         }
         let normal = match status {
@@ -225,14 +231,16 @@ impl Containers {
         Some(Event::Ended(end_of(normal, outcome.as_deref(), status)))
     }
 
-    /// Whether the OOM killer ended the init of a container. An adopted container has no exit status.
+    /// Returns whether the OOM killer killed the container's init process. `status` is `None` for an adopted
+    /// container.
     fn was_oom_killed(&self, name: &str, status: Option<Status>) -> bool {
         let earlier_kills = || self.records.living(name)?.earlier_oom_kills;
         status.is_none_or(|status| status == Status::Signaled(libc::SIGKILL))
             && self.leftovers.oom_kills(name) > earlier_kills().unwrap_or(0)
     }
 
-    /// A child has ended: whose it was, and what there is to tell. `None`: it is of no container.
+    /// Handles the exit of the child process `pid`. Returns the container's name and the resulting events, or
+    /// `None` if the process belongs to no container.
     pub fn child_ended(
         &mut self,
         pid: i32,
@@ -250,7 +258,8 @@ impl Containers {
         Some((name, events))
     }
 
-    /// The knot that set a container up has ended, with or without success.
+    /// Handles the exit of the `lithos_knot` process that set up a container, whether or not the setup
+    /// succeeded.
     fn set_up(&mut self, name: &str, status: Status, journal: &Journal) -> Vec<Event> {
         let mut events = self.hear(name, journal);
         if let Some(live) = self.lives.get_mut(name) {
@@ -264,8 +273,10 @@ impl Containers {
         events
     }
 
-    /// Reads the records of containers that were taken over before they were ready: they have no other way to
-    /// report that. They do so at the latest after their `ready.timeout`.
+    /// Polls the status files of containers that were adopted before they reported readiness.
+    ///
+    /// Such containers have no channel to this supervisor. They write a result at the latest when
+    /// `ready.timeout` expires.
     pub fn awaited(&mut self, now: u64, journal: &Journal) -> Vec<(String, Event)> {
         if self.looks_at.is_none_or(|at| at > now) {
             return Vec::new();
@@ -285,12 +296,12 @@ impl Containers {
         self.looks_at = self.lives.values().any(|live| live.awaited).then_some(at);
     }
 
-    /// Asks a container to end. The result: how long it has for that, milliseconds.
+    /// Sends SIGTERM to a container and returns its kill timeout in milliseconds.
     pub fn stop(&self, name: &str, journal: &Journal) -> Option<u64> {
         let live = self.lives.get(name)?;
         journal.info(&format!("Stopping container {name:?}"));
-        // A stopped or frozen process does not handle the signal, and no other process knows when it is time
-        // to kill.
+        // Also send SIGCONT and thaw the cgroup. A stopped or frozen init process can neither handle SIGTERM
+        // nor enforce the kill timeout.
         let sent = live
             .signal(libc::SIGTERM)
             .and_then(|()| live.signal(libc::SIGCONT));
@@ -299,8 +310,11 @@ impl Containers {
         Some(living.map_or(UNKNOWN, |living| living.kill_timeout))
     }
 
-    /// Kills the init of a container, and with it everything inside: it should have done that itself by now.
-    /// `Some`: its process has asked for more time since, and has it, milliseconds.
+    /// Sends SIGKILL to the init process of a container that has not exited in time, which kills the whole
+    /// container.
+    ///
+    /// If the container's process has extended its stop timeout, sends nothing and returns the remaining time
+    /// in milliseconds.
     pub fn kill(&self, name: &str, now: u64, journal: &Journal) -> Option<u64> {
         let live = self.lives.get(name)?;
         let until = self.records.living(name).and_then(|living| living.stops_until);
@@ -327,7 +341,7 @@ impl Containers {
         }
     }
 
-    /// Writes the record of a container that runs.
+    /// Writes the on-disk record of a running container.
     pub fn record(&self, name: &str, pid: i32, state: Alive<'_>, journal: &Journal) {
         let in_group = self.leftovers.cgroups.is_some();
         let record = records::Record::of(name, pid, state, &self.launcher.master, in_group);
@@ -344,7 +358,8 @@ impl Containers {
         }
     }
 
-    /// Removes what is left of a container.
+    /// Removes the record and state directory of an exited container. If `permanently` is set, also removes
+    /// its cgroup.
     pub fn clean(&mut self, name: &str, for_good: bool, journal: &Journal) {
         if let Err(e) = self.records.remove(name) {
             journal.warn(&format!(
@@ -357,7 +372,8 @@ impl Containers {
         }
     }
 
-    /// Removes what belongs neither to these names nor to a running command.
+    /// Removes the records, state directories and cgroups that belong neither to a container in `alive` nor
+    /// to a running command.
     pub fn sweep(&mut self, alive: &BTreeSet<String>, journal: &Journal) {
         for name in self.leftovers.states_without(alive) {
             let _ = self.records.remove(&name);
@@ -366,21 +382,23 @@ impl Containers {
         remarks.iter().for_each(|remark| journal.warn(remark));
     }
 
-    /// A child ended. `false`: it has not removed anything.
+    /// Handles the exit of the child process `pid`. Returns `false` if it is not a cleanup helper.
     pub fn remover_ended(&mut self, pid: i32) -> bool {
         self.leftovers.remover_ended(pid)
     }
 
-    /// Marks what goes through the exec (or takes that back), and describes it: containers, and sockets by
-    /// number.
+    /// Sets whether the containers' descriptors and the listening sockets survive `exec`, and returns their
+    /// description for the new program.
     pub fn pass(&self, on: bool) -> (BTreeMap<String, Life>, Vec<(Key, i32)>) {
         let lives = self.lives.iter();
         let lives = lives.map(|(name, live)| (name.clone(), live.pass(on)));
         (lives.collect(), self.sockets.pass(on))
     }
 
-    /// Takes over those of the former program. The result: names and inits of those without a record, since
-    /// the records may have been removed, or the runtime directory is another one.
+    /// Takes over the containers and sockets that the previous program passed across `exec`.
+    ///
+    /// Returns the name and init PID of each container without a record. Records can be missing because they
+    /// were deleted or because `runtime-dir` has changed.
     pub fn inherit(
         &mut self,
         lives: BTreeMap<String, Life>,
@@ -406,13 +424,13 @@ impl Containers {
         lost
     }
 
-    /// Takes over one that was found running.
+    /// Starts supervising a container that was already running.
     pub fn adopt(&mut self, name: &str, live: Live) {
         self.lives.insert(name.to_string(), live);
         self.await_others(monotonic::millis());
     }
 
-    /// Takes back the sockets of those that were found running.
+    /// Copies the listening sockets of adopted containers into this process.
     pub fn recover_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a Instance>) {
         for instance in in_use {
             if let Some(pid) = self.lives.get(&instance.name).and_then(|live| live.inner) {
@@ -421,12 +439,12 @@ impl Containers {
         }
     }
 
-    /// The directory of records, for those who look for running containers.
+    /// Returns the store of container records, which is used to find running containers.
     pub fn records(&self) -> &Records {
         &self.records
     }
 
-    /// Logs a container whose process has never run.
+    /// Logs a failed start, queues the reason for the container's output log, and returns the failure event.
     fn not_started(&mut self, name: &str, why: &str, journal: &Journal) -> Event {
         journal.error(&format!("Container {name:?} could not be started: {why}"));
         self.start_failures.push((name.to_string(), why.to_string()));
@@ -438,7 +456,7 @@ impl Containers {
         std::mem::take(&mut self.start_failures)
     }
 
-    /// Base of the state directories.
+    /// Returns the parent directory of the containers' state directories.
     pub fn states(&self) -> &std::path::Path {
         &self.leftovers.state
     }

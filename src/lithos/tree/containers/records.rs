@@ -1,6 +1,7 @@
-//! What is known on disk about running containers: `RUNTIME/knots/SB/PROC.N.json`, by which a tree that did
-//! not start them finds them. A record is a claim, checked against the process it names before anything is
-//! done with it.
+//! On-disk records of running containers, stored in `RUNTIME/knots/SANDBOX/PROCESS.N.json`.
+//!
+//! A restarted `lithos_tree` uses the records to find containers that it did not start. A record may be
+//! stale, so it is verified against the process that it names before use.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,54 +15,55 @@ use crate::sys::cgroup::scope_name;
 use crate::sys::fs::replace;
 use crate::sys::proc;
 
-/// One running container.
+/// The on-disk record of a running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// `SB/PROC.N`.
+    /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
-    /// Instance configuration, as on the command line of the knot.
+    /// The instance's JSON description, as passed to `lithos_knot`.
     pub instance: String,
-    /// Master file of its tree.
+    /// The master file of the supervisor that owns the container.
     pub master: PathBuf,
-    /// Init of the container.
+    /// The PID of the container's init process.
     pub pid: i32,
-    /// Field 22 of `/proc/PID/stat`.
+    /// The start time of the init process (field 22 of `/proc/PID/stat`).
     pub start_time: u64,
-    /// `/proc/sys/kernel/random/boot_id`.
+    /// The content of `/proc/sys/kernel/random/boot_id` when the record was written.
     pub boot_id: String,
-    /// Name of its control group; empty: none.
+    /// The name of the container's cgroup, or an empty string if it has none.
     pub cgroup: String,
-    /// Milliseconds of the monotonic clock.
+    /// The container's start time, in milliseconds of the monotonic clock.
     pub started_at: u64,
-    /// State of its restarts.
+    /// The container's restart backoff state.
     pub throttle: Throttle,
-    /// Files that it was started from; `None` = unknown.
+    /// The fingerprints of the files from which the container was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
-    /// Directories and address that others may have to wait for; `None` = an older version has written this.
+    /// The persistent directories and IP address that the container uses. `None` in records written by older
+    /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<Claims>,
 }
 
-/// What decides about the next start.
+/// The persisted state that determines a container's restart backoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Throttle {
-    /// Ends in quick succession before this start.
+    /// The number of consecutive rapid exits before this start.
     pub ends: u32,
 }
 
-/// The directory of records.
+/// The directory that stores the records of running containers.
 #[derive(Debug, Clone)]
 pub struct Records(PathBuf);
 
 impl Records {
-    /// Below the runtime directory.
+    /// Creates a store for the `knots` subdirectory of the runtime directory.
     pub fn new(runtime: &Path) -> Records {
         Records(runtime.join("knots"))
     }
 
-    /// Where they are.
+    /// Returns the directory that contains the records.
     pub fn dir(&self) -> &Path {
         &self.0
     }
@@ -76,7 +78,7 @@ impl Records {
         }
     }
 
-    /// Makes the directory for the records of a container, which its knot needs too.
+    /// Creates the parent directory of a container's record. `lithos_knot` also writes its status file there.
     pub fn prepare(&self, name: &str) -> io::Result<()> {
         match self.path(name, "json")?.parent() {
             Some(dir) => std::fs::create_dir_all(dir),
@@ -84,18 +86,18 @@ impl Records {
         }
     }
 
-    /// Whether there is one, whatever it says.
+    /// Returns whether a record file exists for `name`, without validating it.
     pub fn has(&self, name: &str) -> bool {
         self.path(name, "json").is_ok_and(|path| path.exists())
     }
 
-    /// Writes a record, whole or not at all.
+    /// Writes a record atomically.
     pub fn write(&self, record: &Record) -> io::Result<()> {
         let text = serde_json::to_string(record)? + "\n";
         replace(&self.path(&record.name, "json")?, text.as_bytes(), 0o600)
     }
 
-    /// Removes the record of a container and what its knot left about its end.
+    /// Removes a container's record and the status file that its `lithos_knot` wrote.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         for end in ["json", "exit"] {
             match std::fs::remove_file(self.path(name, end)?) {
@@ -106,17 +108,19 @@ impl Records {
         Ok(())
     }
 
-    /// What the knot of a container that runs says of itself; `None`: it is of a version that does not.
+    /// Reads the status of a running container's `lithos_knot`. Returns `None` if there is no status, as with
+    /// older versions of `lithos_knot`.
     pub fn living(&self, name: &str) -> Option<Living> {
         Living::parse(&self.exit_text(name)?)
     }
 
-    /// What the knot wrote about the end of its process.
+    /// Reads the `.exit` file in which `lithos_knot` stores its status or the exit outcome of the container's
+    /// process.
     pub fn exit_text(&self, name: &str) -> Option<String> {
         std::fs::read_to_string(self.path(name, "exit").ok()?).ok()
     }
 
-    /// All records that can be read, and what is wrong with the others.
+    /// Reads all records and collects an error message for each unreadable one.
     pub fn read_all(&self) -> Found {
         let mut found = Found::default();
         for dir in found.entries(&self.0) {
@@ -134,14 +138,15 @@ impl Records {
     }
 }
 
-/// What there is in the directory of records.
+/// The result of reading all container records.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// Those that can be read.
+    /// The records that could be read.
     pub records: Vec<Record>,
-    /// What is wrong, a line each.
+    /// One error message for each unreadable record or directory.
     pub wrong: Vec<String>,
-    /// Why there may be more than can be seen: users other than root see none.
+    /// The first permission error, which means that the list may be incomplete. Only root can read the
+    /// records.
     pub hidden: Option<String>,
 }
 
@@ -180,7 +185,7 @@ fn read(path: &Path) -> io::Result<Record> {
 }
 
 impl Record {
-    /// Of a container that has just begun.
+    /// Builds the record of a container that has just started.
     pub fn of(name: &str, pid: i32, alive: Alive<'_>, master: &Path, in_group: bool) -> Record {
         let group = in_group.then(|| scope_name(name).unwrap_or_default());
         Record {

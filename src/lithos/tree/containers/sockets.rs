@@ -1,7 +1,9 @@
-//! Listening sockets of the host, which outlive the processes that accept from them. One for each address of
-//! a sandbox, shared by all its instances; close-on-exec here, placed in a knot when it is started.
+//! Manages listening sockets in the host's network, which stay open across container restarts.
 //!
-//! Sockets with `reuse-port` are made anew for each knot and are not kept.
+//! There is one socket per sandbox and address, shared by all instances in the sandbox. The sockets are
+//! close-on-exec in the supervisor and are passed explicitly to each `lithos_knot`.
+//!
+//! Sockets with `reuse-port` are created for each `lithos_knot` and are not kept open here.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,17 +15,18 @@ use crate::daemon::handover::{claim, pass};
 use crate::lithos::tree::lifecycle::{Instance, Port};
 use crate::sys::{listen, pidfd, proc};
 
-/// Which socket: a sandbox cannot share one of another.
+/// Identifies a shared listening socket. The key includes the sandbox, because sandboxes never share sockets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
     sandbox: String,
     address: SocketAddr,
-    /// It cannot be changed once a socket listens.
+    /// Whether the socket accepts both IPv4 and IPv6. This is part of the key because it cannot change on a
+    /// listening socket.
     #[serde(default)]
     dual_stack: bool,
 }
 
-/// All open sockets.
+/// The listening sockets that the supervisor keeps open for its containers.
 #[derive(Debug, Default)]
 pub struct Sockets {
     open: BTreeMap<Key, OwnedFd>,
@@ -46,9 +49,7 @@ fn keys(instance: &Instance) -> impl Iterator<Item = (Key, &Port)> {
 }
 
 impl Sockets {
-    /// Opens what an instance needs and is not open yet.
-    ///
-    /// Errors: a line naming the address.
+    /// Opens the shared sockets of `instance` that are not open yet. The error message includes the address.
     pub fn open_for(&mut self, instance: &Instance) -> Result<(), String> {
         for (key, port) in keys(instance) {
             if self.open.contains_key(&key) {
@@ -60,36 +61,36 @@ impl Sockets {
         Ok(())
     }
 
-    /// Before an instance begins: what the one before it has made of a socket is not for the next. `others`
-    /// are the containers that run: a socket that one of them has, too, stays as it is, since it belongs to
-    /// all.
+    /// Restores the configured blocking mode of the sockets of `instance` before it starts, because the
+    /// previous process may have changed the mode.
+    ///
+    /// A socket that is also used by one of the running containers in `others` is left unchanged.
     pub fn renew<'a>(&self, instance: &Instance, others: impl Iterator<Item = &'a Instance> + Clone) {
         for (key, port) in keys(instance) {
             let has_it = |other: &Instance| {
                 other.name != instance.name && keys(other).any(|(theirs, _)| theirs == key)
             };
             if let Some(fd) = self.open.get(&key).filter(|_| !others.clone().any(has_it)) {
-                // Of an open socket it cannot fail.
+                // This call cannot fail on an open socket.
                 let _ = listen::set_non_block(fd.as_fd(), port.non_block);
             }
         }
     }
 
-    /// Opens the sockets that only one process has, with their numbers in it.
-    ///
-    /// Errors: a line naming the address.
+    /// Opens the `reuse-port` sockets of `instance`, which are not shared. Returns each socket with its
+    /// descriptor number in the container. The error message includes the address.
     pub fn open_own(instance: &Instance) -> Result<Vec<(OwnedFd, i32)>, String> {
         let own = instance.ports.iter().filter(|port| port.reuse_port);
         own.map(|port| Ok((listen(port)?, port.fd))).collect()
     }
 
-    /// The sockets of an instance with their numbers in the process.
+    /// Returns the shared sockets of `instance`, each with its descriptor number in the container.
     pub fn of(&self, instance: &Instance) -> Vec<(BorrowedFd<'_>, i32)> {
         let found = keys(instance).filter_map(|(key, port)| Some((self.open.get(&key)?.as_fd(), port.fd)));
         found.collect()
     }
 
-    /// Closes what none of these instances needs.
+    /// Closes the sockets that no instance in `in_use` needs.
     pub fn keep_only<'a>(&mut self, in_use: impl Iterator<Item = &'a Instance>) {
         if self.open.is_empty() {
             return;
@@ -99,22 +100,22 @@ impl Sockets {
         self.open.retain(|key, _| needed.contains(key));
     }
 
-    /// Takes over those of the former program.
+    /// Takes over the sockets that the previous program passed across `exec`.
     pub fn inherit(&mut self, passed: Vec<(Key, i32)>) {
         let passed = passed.into_iter();
         self.open
             .extend(passed.filter_map(|(key, number)| Some((key, claim(Some(number))?))));
     }
 
-    /// Marks what goes through the exec (or takes that back); their numbers.
+    /// Sets whether the sockets survive `exec`, and returns their keys and descriptor numbers.
     pub fn pass(&self, on: bool) -> Vec<(Key, i32)> {
         let open = self.open.iter();
         open.filter_map(|(key, fd)| Some((key.clone(), pass(fd.as_fd(), on)?)))
             .collect()
     }
 
-    /// Copies the sockets of a running container that are not open here from its processes: the knot and its
-    /// children. What cannot be had that way is opened when it is needed.
+    /// Copies the missing sockets of `instance` from the `lithos_knot` process `pid` and its children.
+    /// Sockets that cannot be copied are opened later, when needed.
     pub fn recover(&mut self, instance: &Instance, pid: i32) {
         let missing: Vec<Key> = keys(instance)
             .map(|(key, _)| key)
@@ -145,7 +146,7 @@ fn listen(port: &Port) -> Result<OwnedFd, String> {
         .map_err(|e| format!("cannot listen on {}: {e}", port.address))
 }
 
-/// Copies of the listening sockets of a process.
+/// Duplicates the listening sockets of the process `pid` into this process.
 fn listening(pid: i32) -> Vec<(SocketAddr, OwnedFd)> {
     let Ok(process) = pidfd::open(pid) else {
         return Vec::new();
@@ -233,7 +234,7 @@ mod tests {
         let mut sockets = Sockets::default();
         let mine = instance("app/web.0", port);
         sockets.recover(&mine, std::process::id() as i32);
-        // Some outer sandboxes refuse pidfd_getfd; then it stays missing, which is what is documented.
+        // Some test environments forbid `pidfd_getfd`. The socket then stays missing, as documented.
         if let Some((fd, _)) = sockets.of(&mine).first() {
             assert_eq!(listen::listens_at(*fd), listener.local_addr().ok());
         }

@@ -1,4 +1,5 @@
-//! What was there before this program: containers that run, and the configuration that was good last.
+//! Initializes the state machine with the containers that are already running and with the saved last good
+//! configuration.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +11,30 @@ use super::slot::{Slot, State};
 use super::Lifecycle;
 use crate::sys::fs::Identity;
 
-/// A container that was found running.
+/// A container that was already running when the supervisor started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// `SB/PROC.N`.
+    /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
-    /// Its init.
+    /// The PID of the container's init process.
     pub pid: i32,
-    /// Configuration it runs with.
+    /// The JSON description of the instance that the container runs.
     pub json: String,
-    /// Image it was made from; `None` = unknown.
+    /// The identity of the container's image, if known.
     pub image: Option<Identity>,
-    /// When it was started; `None`: unknown, which counts as now.
+    /// The start time in monotonic milliseconds. An unknown start time is treated as the time of adoption.
     pub started: Option<u64>,
-    /// Ends in quick succession before this start.
+    /// The number of consecutive rapid exits before this start.
     pub ends: u32,
-    /// Whether it is ready; `None` = it has yet to say so.
+    /// The result of the readiness check, or `None` if it is still pending.
     pub ready: Option<bool>,
-    /// What it has, by its record; `None` = an older version has started it.
+    /// The directories and IP address listed in the container's record. `None` if an older version started
+    /// the container.
     pub claims: Option<Claims>,
 }
 
 impl Lifecycle {
-    /// Takes what was good last before this program started, for entries it knows nothing better about.
+    /// Restores the saved last good configuration for entries whose configuration is still unknown.
     pub fn restore(&mut self, last_good: BTreeMap<String, Entry>) {
         for (key, entry) in last_good {
             let group = self.groups.entry(key).or_insert_with(Group::unknown);
@@ -42,8 +44,9 @@ impl Lifecycle {
         }
     }
 
-    /// Takes over a container that runs already; before [`configure`](Lifecycle::configure). `false`: there is
-    /// one of that name, or it has no proper name.
+    /// Adopts a running container. Must be called before `configure`.
+    ///
+    /// Returns `false` if the name is invalid or a container with that name is already alive.
     pub fn adopt(&mut self, found: Found, now: u64) -> bool {
         let Some((key, index)) = split_name(&found.name) else {
             return false;

@@ -1,9 +1,9 @@
-//! When a container that ended may start again.
+//! Computes the restart delay of an exited container, with exponential backoff and jitter.
 
 use super::desired::Instance;
 
-/// Delay from the last start to the next one, milliseconds. `ends` is the number of ends in quick succession,
-/// at least 1.
+/// Returns the delay from the last start to the next start, in milliseconds. `rapid_exits` is the number of
+/// consecutive rapid exits and is at least 1.
 pub fn delay(instance: &Instance, ends: u32, random: &mut u64) -> u64 {
     let base = instance.restart_timeout;
     let Some(backoff) = &instance.backoff else {
@@ -14,13 +14,13 @@ pub fn delay(instance: &Instance, ends: u32, random: &mut u64) -> u64 {
     delay.saturating_add(jitter(delay, backoff.jitter, random))
 }
 
-/// True when a container lived so long that its next end is the first of a new row.
+/// Returns whether `uptime` is long enough to reset the backoff.
 pub fn lived_well(instance: &Instance, uptime: u64) -> bool {
     let enough = instance.backoff.as_ref().map_or(0, |backoff| backoff.max);
     uptime > enough.max(instance.restart_timeout)
 }
 
-/// 0 to `percent` of the delay.
+/// Returns a random value between 0 and `percent` percent of `delay`.
 fn jitter(delay: u64, percent: u32, random: &mut u64) -> u64 {
     let most = delay.saturating_mul(u64::from(percent.min(100))) / 100;
     match most {
@@ -29,7 +29,8 @@ fn jitter(delay: u64, percent: u32, random: &mut u64) -> u64 {
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
+/// Returns the next SplitMix64 random number (Steele, Lea, Flood: Fast splittable pseudorandom number
+/// generators, 2014).
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut z = *state;

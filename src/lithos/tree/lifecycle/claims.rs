@@ -1,14 +1,18 @@
-//! What only one of two entries can have at a time, unless the configuration gives it to both: a directory of the
-//! host that stays, and an address on a bridge. A container that is new there waits for those that have to go:
-//! a database that writes its last checkpoint must not find another one on its files.
+//! Prevents two entries from using the same persistent host directory or bridge IP address at the same time,
+//! unless the configuration assigns the resource to both.
 //!
-//! | who has it | goes | the new one |
+//! A container that newly needs such a resource waits until the outgoing user has exited. For example, a
+//! database that is writing its final checkpoint must not share its files with its successor.
+//!
+//! | current user of the resource | will exit | new container |
 //! |---|---|---|
-//! | an entry that is not configured any more | yes | waits |
-//! | one that is configured elsewhere now, as when two are exchanged | yes | waits |
-//! | one that is configured with it, too, whatever it is doing | no | starts |
-//! | one whose directories are unknown, now and before | perhaps | waits |
-//! | the same entry, or who had it before its last end | – | starts |
+//! | an entry that is no longer configured | yes | waits |
+//! | an entry that has moved to another resource, as in a swap | yes | waits |
+//! | an entry that is still configured with the resource, in any state | no | starts |
+//! | an entry whose past and present directories are unknown | possibly | waits |
+//! | the same entry | – | starts |
+//!
+//! A restarting container does not wait for resources that it used before its last exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,12 +25,13 @@ use super::slot::Slot;
 use super::{Action, Lifecycle};
 use crate::lithos::policy::BridgeAddress;
 
-/// A directory of the host that a container writes to and that is there after it.
+/// A host directory that a container writes to and that outlives the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// Its path, without links as far as it exists.
+    /// The directory's path, with symlinks resolved in the part that exists.
     pub path: PathBuf,
-    /// Device and inode, if it exists: it may be mounted at several places.
+    /// The device and inode numbers, if the directory exists. They identify a directory that is mounted at
+    /// several paths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<(u64, u64)>,
 }
@@ -37,14 +42,14 @@ impl Place {
     }
 }
 
-/// What one container has.
+/// The persistent directories and the bridge IP address that a container uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Claims {
-    /// Directories.
+    /// The host directories of the container's persistent volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub places: Vec<Place>,
-    /// Address.
+    /// The container's IP address on a bridge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<BridgeAddress>,
 }
@@ -59,7 +64,8 @@ impl Claims {
         self
     }
 
-    /// Something that both have, in words. One directory below the other is the same.
+    /// Returns a description of a resource that both sets of claims contain. Nested directories count as the
+    /// same resource.
     fn shared(&self, other: &Claims) -> Option<String> {
         let both = |place: &&Place| {
             let mut others = other.places.iter();
@@ -78,19 +84,20 @@ impl Claims {
     }
 }
 
-/// Whom a container has to wait for.
+/// A container that must exit before another container can start, and the resource that both use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Behind {
-    /// `SB/PROC.N`.
+    /// The name of the blocking container, `SANDBOX/PROCESS.N`.
     pub name: String,
-    /// What that one has, in words.
+    /// A human-readable description of the shared resource.
     pub what: String,
 }
 
-/// What a container has that its successor will not have, if it is to go. `Err`: it is unknown what the
-/// container has.
+/// Returns the resources that an outgoing container holds and that its successor will not use.
+///
+/// Returns `None` if the container blocks no start, and `Some(Err(()))` if its resources are unknown.
 fn leaves(group: &Group, index: u32, slot: &Slot) -> Option<Result<Claims, ()>> {
-    // Most have nothing, and this is asked by each one that starts about all others.
+    // Return early for the common case of no claims, because every start checks all other containers.
     let has_any = slot
         .claims
         .as_ref()
@@ -98,7 +105,7 @@ fn leaves(group: &Group, index: u32, slot: &Slot) -> Option<Result<Claims, ()>> 
     slot.json().filter(|_| has_any)?;
     let next = group.entry().and_then(|entry| entry.instance(index));
     let goes = match group.wanted {
-        // It may have been told to end by a tree that has died since.
+        // A previous supervisor may have asked the container to stop before dying.
         Wanted::Unknown | Wanted::Removed => true,
         Wanted::Is(_) => next.is_none_or(|next| !slot.is(next)),
     };
@@ -111,7 +118,8 @@ fn leaves(group: &Group, index: u32, slot: &Slot) -> Option<Result<Claims, ()>> 
     }
 }
 
-/// Whom an instance of the entry `key` has to wait for; `slot` is what there is of it.
+/// Returns a container that must exit before `instance` of the entry `key` can start. `slot` is the
+/// instance's current state, if it has any.
 pub fn behind(
     groups: &BTreeMap<String, Group>,
     key: &str,
@@ -132,7 +140,8 @@ pub fn behind(
     others.find_map(|(other, group, (index, slot))| {
         let what = match leaves(group, *index, slot)? {
             Ok(has) => wants.shared(&has)?,
-            // Started by an older version, and never read about since.
+            // An older version started this container, and its configuration has not been read since, so its
+            // claims are unknown.
             Err(()) if sandbox(other) == sandbox(key) => {
                 "the same sandbox and may share a directory or address".into()
             }
@@ -144,7 +153,8 @@ pub fn behind(
 }
 
 impl Lifecycle {
-    /// Whom those wait for that should run and do not, by name.
+    /// Returns the blocking container of each configured instance that cannot start yet, keyed by instance
+    /// name.
     pub fn waits(&self) -> BTreeMap<String, Behind> {
         let entries = self
             .groups
@@ -161,8 +171,10 @@ impl Lifecycle {
         all.collect()
     }
 
-    /// Two entries that replace a few at a time may wait for each other: what one wants is had by those of the
-    /// other that would go only after it. Those go at once.
+    /// Breaks deadlocks between rolling updates by stopping the blocking containers immediately.
+    ///
+    /// Two entries deadlock if each one's new instance needs a resource that an old instance of the other
+    /// entry holds until its own replacement is ready.
     pub(super) fn untangle(&mut self) -> Vec<Action> {
         let waits = self.slots().filter_map(|(key, _, slot)| {
             let (other, index) = split_name(&slot.behind.as_ref()?.name)?;
@@ -193,7 +205,8 @@ mod tests {
 
     const END: super::super::End = super::super::End::FAILURE;
 
-    /// Entries `SB/PROC` with their directories; those with `…+` replace a few at a time with a spare.
+    /// Builds a configuration from pairs of `SANDBOX/PROCESS` and directory. A key that ends in `+` uses a
+    /// rolling update with one surge instance.
     fn said(entries: &[(&str, &str)]) -> Readings {
         let mut sandboxes: BTreeMap<String, Reading<super::super::Entries>> = BTreeMap::new();
         for (key, path) in entries {
@@ -222,7 +235,7 @@ mod tests {
         Reading::Good(sandboxes)
     }
 
-    /// A machine where these run.
+    /// Builds a state machine in which the given entries are running and ready.
     fn runs(entries: &[(&str, &str)]) -> Lifecycle {
         let mut lifecycle = Lifecycle::new(1);
         lifecycle.configure(&said(entries), 0);
@@ -270,7 +283,7 @@ mod tests {
     fn who_is_configured_there_too_keeps_nobody_waiting() {
         let both = [("a/one", "/srv"), ("a/two", "/srv")];
         let mut lifecycle = runs(&both);
-        // One ends by itself, while another is on its way out.
+        // One container crashes while the other is being stopped.
         lifecycle.configure(&said(&both[..1]), 5000);
         let actions = lifecycle.handle("a/one.0", Event::Ended(END), 6000);
         assert_eq!(words(&actions), ["clean a/one.0", "start a/one.0 /srv"]);
@@ -316,7 +329,7 @@ mod tests {
             lifecycle.configure(&said(&[(key, "/srv")]), 1);
             assert_eq!(lifecycle.waits().len(), usize::from(waits), "{key}");
         }
-        // What it has is known as soon as the configuration that it runs with is read.
+        // The container's claims become known as soon as its current configuration is read.
         let mut lifecycle = Lifecycle::new(1);
         lifecycle.adopt(old("/srv"), 0);
         lifecycle.configure(&said(&[("a/old", "/srv")]), 1);

@@ -1,4 +1,5 @@
-//! What should run, as the state machine knows it: plain data, made from the configuration by `reading`.
+//! The desired state for the lifecycle state machine. These are plain data types that `configuration::read`
+//! builds from the configuration files.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,37 +11,40 @@ use crate::lithos::config::sandbox::OutputFormat;
 use crate::lithos::policy::BridgeAddress;
 use crate::sys::fs::Identity;
 
-/// One container that should run.
+/// The desired configuration of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
-    /// `SB/PROC.N`.
+    /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
-    /// Instance configuration; its bytes are the identity of a running container.
+    /// The instance's JSON description. A running container is up to date only if its description is
+    /// byte-for-byte equal.
     pub json: String,
-    /// What the name of its image leads to; a container of another image is replaced.
+    /// The identity of the image that the image name resolves to. A container that runs another image is
+    /// replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Identity>,
-    /// Shortest time between two starts, milliseconds.
+    /// The minimum time between two starts, in milliseconds.
     pub restart_timeout: u64,
-    /// Growing delays for what keeps failing.
+    /// The exponential backoff for repeated failures, if enabled.
     #[serde(default)]
     pub backoff: Option<Backoff>,
-    /// The knot says when the service is ready; otherwise it is as soon as it runs.
+    /// Whether `lithos_knot` reports readiness. If not, the container is ready as soon as it runs.
     #[serde(default)]
     pub waits: bool,
-    /// Only that it lives shows that it serves: it has no `ready`, or a file that an earlier one may have left.
+    /// Whether the instance lacks a reliable readiness check, so that only its uptime shows that it works. A
+    /// readiness file that an earlier process may have left is not reliable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
-    /// Listening sockets of the host that the container gets.
+    /// The listening sockets in the host's network that are passed to the container.
     #[serde(default)]
     pub ports: Vec<Port>,
-    /// Its address in a bridged network.
+    /// The container's IP address in a bridged network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<BridgeAddress>,
-    /// Directories that it writes to and that stay; `None`: an older version has not said.
+    /// The host directories of the container's persistent volumes. `None` in state written by older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub places: Option<Vec<Place>>,
-    /// The log that receives its output. `None` in state written by 0.10.0.
+    /// The log that receives the container's output. `None` in state written by 0.10.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_log: Option<OutputLogFile>,
 }
@@ -48,24 +52,25 @@ pub struct Instance {
 /// The output log of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputLogFile {
-    /// File name in `stdio-log-dir`.
+    /// The file name in `stdio-log-dir`.
     pub name: String,
-    /// Format of its lines.
+    /// The format of the log lines.
     pub format: OutputFormat,
 }
 
-/// Shortest probation of an instance that is restarted without delay, milliseconds.
+/// The minimum probation period, which applies even if `restart-timeout` is shorter.
 const LEAST_PROBATION: u64 = 1000;
 
 impl Instance {
-    /// Whether a container with this configuration, from this image, is what should run. The images of some
-    /// are unknown.
+    /// Returns whether a container with the given JSON description and image is up to date. An unknown image
+    /// matches any image.
     pub fn is(&self, json: &str, image: Option<Identity>) -> bool {
         let is_other = self.image.zip(image).is_some_and(|(wanted, is)| wanted != is);
         self.json == json && !is_other
     }
 
-    /// What it has, see [`Claims`]; `None` = unknown.
+    /// Returns the persistent directories and IP address that the instance uses, or `None` if they are
+    /// unknown.
     pub fn claims(&self) -> Option<Claims> {
         Some(Claims {
             places: self.places.clone()?,
@@ -73,8 +78,8 @@ impl Instance {
         })
     }
 
-    /// How long it has to live before it can take the place of others, milliseconds; `ends`: so often it has
-    /// just ended.
+    /// Returns how many milliseconds the instance must run before a rolling update counts it as available.
+    /// `rapid_exits` is its number of consecutive rapid exits.
     pub fn probation(&self, ends: u32) -> u64 {
         match self.silent || ends > 0 {
             true => self.restart_timeout.max(LEAST_PROBATION),
@@ -83,79 +88,81 @@ impl Instance {
     }
 }
 
-/// Delays that double with each end in quick succession.
+/// The settings for a restart delay that doubles with each consecutive rapid exit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
-    /// Longest delay, milliseconds; what lived longer begins anew.
+    /// The maximum delay in milliseconds. A container that runs for longer than this resets the backoff.
     pub max: u64,
-    /// Up to this share of the delay is added at random, percent.
+    /// The maximum random addition to the delay, in percent of the delay.
     pub jitter: u32,
 }
 
-/// A listening socket for one container.
+/// The settings of a listening socket that the supervisor opens for a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Port {
-    /// Where it listens.
+    /// The address and port to listen on.
     pub address: SocketAddr,
-    /// Its number in the process.
+    /// The socket's file descriptor number in the container's process.
     pub fd: i32,
-    /// `SO_REUSEADDR`.
+    /// Whether to set `SO_REUSEADDR`.
     pub reuse_addr: bool,
-    /// A socket of its own for each process, with `SO_REUSEPORT`.
+    /// Whether each process gets its own socket with `SO_REUSEPORT`.
     pub reuse_port: bool,
-    /// `O_NONBLOCK`.
+    /// Whether to set `O_NONBLOCK`.
     pub non_block: bool,
-    /// Not `IPV6_V6ONLY`.
+    /// Whether an IPv6 socket also accepts IPv4 connections (`IPV6_V6ONLY` is off).
     #[serde(default)]
     pub dual_stack: bool,
-    /// Argument of listen(2).
+    /// The `backlog` argument of listen(2).
     pub backlog: i32,
-    /// Owner of the socket's inode on the host.
+    /// The host UID that owns the socket's inode.
     pub uid: u32,
-    /// Group of the socket's inode on the host.
+    /// The host GID that owns the socket's inode.
     pub gid: u32,
 }
 
-/// One entry of a processes file.
+/// The desired instances and the rolling update settings of one entry in a processes file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Instances 0, 1, … in their order.
+    /// The regular instances, ordered by index from 0.
     pub instances: Vec<Instance>,
-    /// Instances with the numbers after those, which run only while others are replaced (`max-surge`).
+    /// The additional instances that run only during a rolling update (`max-surge`). Their indexes follow the
+    /// regular instances.
     #[serde(default)]
     pub spares: Vec<Instance>,
-    /// Replace a few at a time: how many may be missing meanwhile. `None`: all at once.
+    /// The number of instances that may be unavailable during a rolling update. `None` replaces all instances
+    /// at once.
     #[serde(default)]
     pub max_unavailable: Option<usize>,
 }
 
-/// What reading a part of the configuration gave.
+/// The result of reading one part of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reading<T> {
-    /// It says this; what is not in it has been removed.
+    /// The part is valid. Items that it does not contain have been removed.
     Good(T),
-    /// It could not be read or breaks a rule: what was good last stays in force.
+    /// The part is unreadable or invalid, so its last good version stays active.
     Broken(String),
 }
 
-/// The daemon entries of one sandbox by name.
+/// The read results of one sandbox's daemon entries, keyed by process name.
 pub type Entries = BTreeMap<String, Reading<Entry>>;
-/// All sandboxes by name.
+/// The read results of all sandboxes, keyed by sandbox name.
 pub type Readings = Reading<BTreeMap<String, Reading<Entries>>>;
 
 impl Entry {
-    /// The instance with a number, spares included.
+    /// Returns the regular or surge instance with the given index.
     pub fn instance(&self, index: u32) -> Option<&Instance> {
         self.all().nth(usize::try_from(index).ok()?)
     }
 
-    /// All of them by number, spares included.
+    /// Returns the regular instances followed by the surge instances, in index order.
     pub fn all(&self) -> impl Iterator<Item = &Instance> {
         self.instances.iter().chain(&self.spares)
     }
 }
 
-/// `SB/PROC` and `N` of a container's name.
+/// Splits a container name into its `SANDBOX/PROCESS` key and its instance index.
 pub fn split_name(name: &str) -> Option<(&str, u32)> {
     let (entry, index) = name.rsplit_once('.')?;
     let (sandbox, process) = entry.split_once('/')?;
@@ -163,17 +170,17 @@ pub fn split_name(name: &str) -> Option<(&str, u32)> {
     (canonical && !sandbox.is_empty() && !process.is_empty()).then_some((entry, index.parse().ok()?))
 }
 
-/// What a set of readings says about an entry `SB/PROC`.
+/// The result of looking up a `SANDBOX/PROCESS` entry in a newly read configuration.
 pub enum Word {
-    /// Nothing reliable.
+    /// The entry or its sandbox is unreadable or invalid.
     Nothing,
-    /// It is not there.
+    /// The entry is not in the configuration.
     Removed,
-    /// It should be this.
+    /// The entry is valid and has this configuration.
     Is(Entry),
 }
 
-/// Looks an entry up.
+/// Looks up the entry `key` (`SANDBOX/PROCESS`) in `readings`.
 pub fn word_about(readings: &Readings, key: &str) -> Word {
     let (Reading::Good(sandboxes), Some((sandbox, process))) = (readings, key.split_once('/')) else {
         return Word::Nothing;
@@ -189,7 +196,7 @@ pub fn word_about(readings: &Readings, key: &str) -> Word {
     }
 }
 
-/// Keys `SB/PROC` of all entries that could be read.
+/// Returns the `SANDBOX/PROCESS` keys of all valid entries.
 pub(super) fn good_keys(readings: &Readings) -> Vec<String> {
     let Reading::Good(sandboxes) = readings else {
         return Vec::new();

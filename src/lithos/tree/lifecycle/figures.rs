@@ -1,56 +1,56 @@
-//! Counters of the tree as plain numbers: the state machine adds, the publisher of metrics reads. Nothing
-//! here decides.
+//! The supervisor's counters. The state machine updates them and the metrics publisher reads them. They never
+//! influence a decision.
 
 use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-/// Counters of one entry `SB/PROC`; they grow as long as the entry is configured, also over reloads.
+/// The counters of one `SANDBOX/PROCESS` entry. They survive reloads for as long as the entry is configured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
-    /// Starts, failed ones included.
+    /// The number of starts, including failed starts.
     pub started: u64,
-    /// Ends of containers, failed starts included.
+    /// The number of container exits, including failed starts.
     pub deaths: u64,
-    /// Those of the ends that count as failures.
+    /// The number of exits that count as failures.
     pub failures: u64,
-    /// Ends with a process killed by the OOM killer.
+    /// The number of exits in which the OOM killer killed a process.
     pub ooms: u64,
-    /// Ends of processes that showed no sign of life.
+    /// The number of exits caused by a failed liveness check.
     pub unhealthy: u64,
-    /// Starts after an end that was not requested, in place or anew.
+    /// The number of restarts after an unrequested exit, either in place or in a new container.
     pub restarts: u64,
-    /// Containers alive now.
+    /// The number of running containers.
     pub running: u64,
-    /// The last start, milliseconds of the monotonic clock; 0 = none.
+    /// The time of the last start in milliseconds of the monotonic clock, or 0 if there was none.
     pub last_start: u64,
 }
 
-/// Everything counted.
+/// All counters that `lithos_tree` publishes as metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
-    /// Starts of the tree, reloads included.
+    /// The number of supervisor starts, including reloads.
     pub restarts: u64,
-    /// Sandbox files read.
+    /// The number of sandbox files in the last configuration read.
     pub sandboxes: u64,
-    /// Daemon instances configured.
+    /// The number of configured daemon instances.
     pub containers: u64,
-    /// Delayed starts.
+    /// The number of delayed starts.
     pub queue: u64,
-    /// Knots that the tree does not supervise.
+    /// The number of stray `lithos_knot` processes that this supervisor does not manage.
     pub unknown: u64,
-    /// Turns of the main loop.
+    /// The number of main loop iterations.
     pub turns: u64,
-    /// Sums of the entries, of those that are gone as well.
+    /// The totals over all entries, including removed entries.
     pub total: Counts,
-    /// By `SB/PROC`.
+    /// The counters of each entry, keyed by `SANDBOX/PROCESS`.
     pub entries: BTreeMap<String, Counts>,
 }
 
 impl Figures {
-    /// Changes the counts of an entry and the totals alike.
+    /// Applies `change` to both the counters of `entry` and the totals.
     pub fn count(&mut self, entry: &str, change: impl Fn(&mut Counts)) {
         change(&mut self.total);
         match self.entries.get_mut(entry) {

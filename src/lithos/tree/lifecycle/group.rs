@@ -1,4 +1,4 @@
-//! One entry of the configuration with its containers: which of them to start and to stop.
+//! Decides which containers of one processes file entry to start and stop.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +11,29 @@ use super::slot::{Slot, State};
 use super::Action;
 use crate::sys::fs::Identity;
 
-/// What is known about an entry of the configuration.
+/// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanted {
-    /// Never read without error; what runs goes on.
+    /// The entry has never been read successfully. Its running containers are left alone.
     Unknown,
-    /// The last good configuration.
+    /// The entry's last good configuration.
     Is(Entry),
-    /// Not in the configuration any more.
+    /// The entry was removed from the configuration.
     Removed,
 }
 
-/// An entry with its containers.
+/// A processes file entry together with the state of each of its instances.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// What is known about it.
+    /// The entry's desired state.
     pub wanted: Wanted,
-    /// Its containers by number.
+    /// The state of each instance, keyed by index.
     pub slots: BTreeMap<u32, Slot>,
 }
 
 impl Group {
-    /// Nothing is known, nothing runs.
+    /// Creates a group with an unknown configuration and no containers.
     pub fn unknown() -> Group {
         Group {
             wanted: Wanted::Unknown,
@@ -41,7 +41,7 @@ impl Group {
         }
     }
 
-    /// The last good configuration.
+    /// Returns the entry's last good configuration, if it has one.
     pub fn entry(&self) -> Option<&Entry> {
         match &self.wanted {
             Wanted::Is(entry) => Some(entry),
@@ -49,8 +49,10 @@ impl Group {
         }
     }
 
-    /// Until when a container that is ready has to live to count, if some are replaced while others serve:
-    /// it may be a new version that crashes a moment later.
+    /// Returns the time until which a ready container must keep running before a rolling update counts it as
+    /// available, or `None` if no probation applies.
+    ///
+    /// The probation protects against a new version that crashes right after it starts.
     pub fn proves(&self, index: u32, since: u64) -> Option<u64> {
         let (entry, slot) = (self.entry()?, self.slots.get(&index)?);
         let wanted = entry.instance(index).filter(|wanted| slot.is(wanted))?;
@@ -58,7 +60,8 @@ impl Group {
         (entry.max_unavailable.is_some() && least > 0).then(|| since.saturating_add(least))
     }
 
-    /// A new configuration does not wait for the delays of the old one. An unchanged one is retried without its backoff.
+    /// Sets the entry's configuration. A changed instance skips its pending restart delay. An unchanged
+    /// instance is retried without its backoff.
     pub fn want(&mut self, entry: Entry, now: u64) {
         for (index, slot) in &mut self.slots {
             let old = match &self.wanted {
@@ -83,7 +86,8 @@ impl Group {
         self.learn();
     }
 
-    /// What those have that an older version has started, as far as they are still what is wanted.
+    /// Fills in the unknown claims of containers that an older version started, if they match the current
+    /// configuration.
     pub fn learn(&mut self) {
         let Wanted::Is(entry) = &self.wanted else { return };
         for (index, slot) in self.slots.iter_mut().filter(|(_, slot)| slot.claims.is_none()) {
@@ -92,8 +96,10 @@ impl Group {
         }
     }
 
-    /// A container was made, from this image. A link may have been moved since the configuration was read:
-    /// then that is what its name leads to now, and no reason to make it again.
+    /// Records the image from which the container `index` was started.
+    ///
+    /// The image's symlink may have changed since the configuration was read. In that case the new target
+    /// becomes the desired image, so that the container is not replaced needlessly.
     pub fn made_from(&mut self, index: u32, image: Option<Identity>) {
         let Some(slot) = self.slots.get_mut(&index) else {
             return;
@@ -104,13 +110,13 @@ impl Group {
         };
         let mut all = entry.instances.iter_mut().chain(&mut entry.spares);
         match all.nth(index as usize) {
-            // Not read again since the start.
+            // Update the desired image only if no reload has changed it since the container started.
             Some(wanted) if wanted.image == expected && image.is_some() => wanted.image = image,
             _ => {}
         }
     }
 
-    /// Brings what runs nearer to what should.
+    /// Appends the start and stop actions that move the group towards its desired state.
     pub fn settle(
         &mut self,
         key: &str,
@@ -123,7 +129,7 @@ impl Group {
             Wanted::Removed => rollout::Plan::default(),
             Wanted::Is(entry) => rollout::plan(entry, &self.slots),
         };
-        // This is done with each event of each container, of which there may be thousands.
+        // Use cheap range checks, because this code runs for every event of possibly thousands of containers.
         if self.slots.range(plan.exist..).next().is_some() {
             self.retire(|index| index >= plan.exist, key, actions);
         }
@@ -140,7 +146,8 @@ impl Group {
         self.start_due(key, others, now, actions);
     }
 
-    /// Stops those of the numbers given and forgets what does not run, with what was kept for its next start.
+    /// Stops the containers whose index matches `should_retire`. Matching slots without a container are
+    /// dropped, and the resources kept for their restart are cleaned up.
     pub fn retire(&mut self, which: impl Fn(u32) -> bool, key: &str, actions: &mut Vec<Action>) {
         let waits =
             |(index, slot): &(&u32, &Slot)| which(**index) && slot.json().is_none() && slot.started.is_some();

@@ -1,16 +1,17 @@
-//! The supervisor as a state machine: configuration and events in, actions out. No clock, no process, no
-//! file: the shell (`supervisor`) tells what happened and does what is asked, the model test does the same in
-//! a simulated world.
+//! The supervisor's state machine, which turns configurations and container events into actions.
 //!
-//! | state    | started | failed  | ready | ended   | time      | not wanted | other configuration | terminate |
-//! |----------|---------|---------|-------|---------|-----------|------------|---------------------|-----------|
-//! | waiting  | –       | –       | –     | –       | starting  | gone       | starting, at once   | gone      |
-//! | starting | running | waiting | –     | waiting | –         | stop       | stop                | stop      |
-//! | running  | –       | waiting | ready | waiting | –         | stop       | stop (a few)        | stop      |
+//! This module does not access clocks, processes or files. The `supervisor` module feeds it events and
+//! executes its actions. The model test does the same in a simulation.
 //!
-//! `stop` is said once; what was told to stop starts again without delay if it is still wanted. It is killed
-//! when it is still there `GRACE` after the time in which it should have ended. Times are milliseconds of a
-//! clock that never goes back.
+//! | state | started | failed | ready | exited | timer | removed | configuration changed | shutdown |
+//! |---|---|---|---|---|---|---|---|---|
+//! | waiting | – | – | – | – | starting | dropped | starting, immediately | dropped |
+//! | starting | running | waiting | – | waiting | – | stop | stop | stop |
+//! | running | – | waiting | ready | waiting | – | stop | stop (in batches) | stop |
+//!
+//! The `stop` action is issued once. A stopped container that is still configured restarts without delay. A
+//! container that is still running `KILL_GRACE_PERIOD_MS` after its kill timeout is killed. All times are
+//! milliseconds of a monotonic clock.
 
 mod adopted;
 mod backoff;
@@ -44,47 +45,48 @@ use group::{Group, Wanted};
 pub use preview::Verdict;
 use slot::{Slot, State};
 
-/// Pause between two starts that fail before anything runs, whatever `restart-timeout` says: nothing slows
-/// them down otherwise, milliseconds.
+/// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
+/// Without it, such attempts could repeat in a tight loop.
 const LEAST_AFTER_FAILURE: u64 = 1000;
 
-/// Something that happened to a container, by its name.
+/// A change in a container's state, reported to the lifecycle state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// The container exists; its init.
+    /// The container was created. The value is the PID of its init process.
     Started(i32),
-    /// There is none, or none any more: it could not be set up.
+    /// The container's setup failed.
     Failed {
-        /// A knot was started for it; otherwise something it needs was not to be had.
+        /// Whether the failure counts in the metrics. This is `false` if a required resource, such as a
+        /// socket, was unavailable before `lithos_knot` was spawned.
         counted: bool,
     },
-    /// The service says whether it is ready.
+    /// The result of the container's readiness check.
     Ready(bool),
-    /// The container is gone.
+    /// The container has exited.
     Ended(End),
-    /// The process ended and was started again inside of the container.
+    /// The main process exited and was restarted inside the same container.
     Restarted(End),
 }
 
-/// How something ended.
+/// Details of the exit of a container or its main process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct End {
-    /// It does not count as a failure.
+    /// Whether the exit is normal and so does not count as a failure.
     pub normal: bool,
-    /// For want of memory.
+    /// Whether the OOM killer killed a process.
     pub oom: bool,
-    /// For want of health.
+    /// Whether the process was killed because its liveness check failed.
     pub unhealthy: bool,
-    /// The container had been asked to stop.
+    /// Whether the container had received a stop request.
     pub asked: bool,
-    /// Why, for those who look.
+    /// The exit cause shown in status reports.
     pub cause: Cause,
-    /// Run time of the process in milliseconds, or 0 if unknown.
+    /// The run time of the process in milliseconds, or 0 if unknown.
     pub uptime: u64,
 }
 
 impl End {
-    /// Of what never ran.
+    /// The exit of a container whose process never ran.
     const FAILURE: End = End {
         normal: false,
         oom: false,
@@ -95,60 +97,62 @@ impl End {
     };
 }
 
-/// A container that is alive.
+/// The state of a starting or running container that is saved in its on-disk record.
 #[derive(Debug, Clone, Copy)]
 pub struct Alive<'a> {
-    /// Its configuration.
+    /// The instance's JSON description.
     pub json: &'a str,
-    /// Its last start, milliseconds of the monotonic clock.
+    /// The time of the last start, in milliseconds of the monotonic clock.
     pub started: Option<u64>,
-    /// The ends in quick succession before.
+    /// The number of consecutive rapid exits before the last start.
     pub ends: u32,
-    /// What it has.
+    /// The persistent directories and IP address that the container uses, if known.
     pub claims: Option<&'a Claims>,
 }
 
-/// What the shell has to do, in this order.
+/// An action that the state machine asks the supervisor to execute. Actions must be executed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Start a container, with its sockets.
+    /// Start a container with its listening sockets.
     Start(Instance),
-    /// Say that a container is not started before the end of another, and keep its sockets.
+    /// Log that a container cannot start until another one exits, and keep its sockets open.
     Wait {
-        /// The one that waits.
+        /// The instance whose start is deferred.
         instance: Instance,
-        /// For whom.
+        /// The container that must exit first.
         behind: Behind,
     },
-    /// Tell the knot of a container to stop, and say here that it was [`told`](Lifecycle::told).
+    /// Send a stop signal to the container's `lithos_knot`, then call `record_stop_request`.
     Stop(String),
-    /// Kill the init of a container: it does not answer.
+    /// Kill the init process of a container that did not stop in time.
     Kill(String),
-    /// Remove what is left of a container that ended.
+    /// Remove the record and state directory of an exited container.
     Clean {
-        /// `SB/PROC.N`.
+        /// The instance name, `SANDBOX/PROCESS.N`.
         name: String,
-        /// Its control group too: it will not start again.
+        /// Whether the container will not be restarted, so that its cgroup is removed too.
         for_good: bool,
     },
-    /// Everything has ended: leave.
+    /// Exit the supervisor, because all containers have exited during shutdown.
     Finish,
 }
 
-/// The state of everything supervised. It goes through an exec as JSON.
+/// The state machine that decides when to start and stop each container. Its state is passed across `exec` as
+/// JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Lifecycle {
-    /// By `SB/PROC`.
+    /// The instance groups, keyed by `SANDBOX/PROCESS`.
     groups: BTreeMap<String, Group>,
     stopping: bool,
     random: u64,
-    /// Counters.
+    /// The counters that are published as metrics.
     #[serde(default)]
     pub figures: Figures,
 }
 
 impl Lifecycle {
-    /// Nothing configured, nothing running. The seed makes the jitter of delays.
+    /// Creates a state machine without configuration or containers. `seed` initializes the random jitter of
+    /// restart delays.
     pub fn new(seed: u64) -> Lifecycle {
         Lifecycle {
             groups: BTreeMap::new(),
@@ -158,8 +162,10 @@ impl Lifecycle {
         }
     }
 
-    /// Takes a new configuration: what could be read replaces what was, what is not in it is retired, and
-    /// what could not be read stays as it was.
+    /// Applies a new configuration and returns the resulting actions.
+    ///
+    /// Valid entries replace their previous version, absent entries are stopped, and invalid entries keep
+    /// their last good version.
     pub fn configure(&mut self, readings: &Readings, now: u64) -> Vec<Action> {
         if self.stopping {
             return Vec::new();
@@ -170,7 +176,7 @@ impl Lifecycle {
         actions
     }
 
-    /// The part of [`configure`](Lifecycle::configure) before anything is done.
+    /// Updates the desired state from `readings` without starting or stopping anything.
     pub fn know(&mut self, readings: &Readings, now: u64) {
         for key in desired::good_keys(readings) {
             self.groups.entry(key).or_insert_with(Group::unknown);
@@ -187,7 +193,7 @@ impl Lifecycle {
         self.count_configured();
     }
 
-    /// Gives every configured entry its counters.
+    /// Creates counters for every configured entry that has none yet.
     pub fn count_configured(&mut self) {
         for (key, group) in &self.groups {
             let configured = group.entry().is_some_and(|entry| !entry.instances.is_empty());
@@ -197,7 +203,8 @@ impl Lifecycle {
         }
     }
 
-    /// Tells what happened to a container. What comes too late, or about something unknown, has no effect.
+    /// Handles an event of the container `name` and returns the resulting actions. Stale events and events
+    /// for unknown containers are ignored.
     pub fn handle(&mut self, name: &str, event: Event, now: u64) -> Vec<Action> {
         let Some((key, index)) = split_name(name) else {
             return Vec::new();
@@ -206,8 +213,8 @@ impl Lifecycle {
         let gone = self.take_event(key, index, event, now);
         let mut actions = self.settle(key, now);
         if started && self.slot(key, index).is_some_and(Slot::is_stopping) {
-            // The first request went to the process that set it up; the container itself may not have
-            // received it.
+            // The first stop request went to the setup process, so the container itself may not have received
+            // it.
             actions.push(Action::Stop(name.to_string()));
         }
         if gone {
@@ -215,14 +222,14 @@ impl Lifecycle {
             let for_good = slots.is_none_or(|slots| !slots.contains_key(&index));
             let name = name.to_string();
             let clean = Action::Clean { name, for_good };
-            // First, and once.
+            // The cleanup must run first, and only once.
             actions.retain(|action| *action != clean);
             actions.insert(0, clean);
         }
         self.finish(actions)
     }
 
-    /// Starts what is due, and has killed what should have ended long ago.
+    /// Processes expired timers. Returns the actions that start due containers and kill overdue ones.
     pub fn tick(&mut self, now: u64) -> Vec<Action> {
         let mut actions = self.overdue(now);
         let mut due = Vec::new();
@@ -241,7 +248,8 @@ impl Lifecycle {
         actions
     }
 
-    /// Stops everything, for good: nothing takes it back. Said again, what is still there is told again.
+    /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
+    /// stop request to the remaining containers.
     pub fn terminate(&mut self, now: u64) -> Vec<Action> {
         let mut actions = match std::mem::replace(&mut self.stopping, true) {
             true => self.alive().map(|(name, _)| Action::Stop(name)).collect(),
@@ -251,12 +259,12 @@ impl Lifecycle {
         self.finish(actions)
     }
 
-    /// Everything is being stopped.
+    /// Returns whether the shutdown has begun.
     pub fn is_stopping(&self) -> bool {
         self.stopping
     }
 
-    /// Nothing is being started, and what runs has said whether it is ready.
+    /// Returns whether no container is starting and all running containers are ready.
     pub fn is_settled(&self) -> bool {
         self.slots().all(|(_, _, slot)| {
             !matches!(
@@ -266,18 +274,18 @@ impl Lifecycle {
         })
     }
 
-    /// When to call [`tick`](Lifecycle::tick); `None`: nothing waits for a time.
+    /// Returns the time at which to call `tick`, or `None` if no timer is pending.
     pub fn deadline(&self) -> Option<u64> {
         let known = |(_, _, slot): (_, _, &Slot)| slot.kill_at.into_iter().chain(slot.proves);
         self.waiting().chain(self.slots().flat_map(known)).min()
     }
 
-    /// Number of starts that wait for their time.
+    /// Returns the number of containers that are waiting for their restart delay to expire.
     pub fn queue(&self) -> usize {
         self.waiting().count()
     }
 
-    /// Times of the starts that wait.
+    /// Returns the scheduled times of delayed starts, excluding starts that are blocked by another container.
     fn waiting(&self) -> impl Iterator<Item = u64> + '_ {
         self.slots().filter_map(|(_, _, slot)| match slot.state {
             State::Waiting { until } if slot.behind.is_none() => Some(until),
@@ -285,7 +293,7 @@ impl Lifecycle {
         })
     }
 
-    /// Names of the containers that run or are being started, with the ids of their inits.
+    /// Returns the name of each starting or running container, with its init PID if known.
     pub fn alive(&self) -> impl Iterator<Item = (String, Option<i32>)> + '_ {
         self.slots().filter_map(|(key, index, slot)| match slot.state {
             State::Waiting { .. } => None,
@@ -294,7 +302,7 @@ impl Lifecycle {
         })
     }
 
-    /// All containers by `SB/PROC` and number.
+    /// Returns every slot with its `SANDBOX/PROCESS` key and instance index.
     fn slots(&self) -> impl Iterator<Item = (&str, u32, &Slot)> + Clone {
         let groups = self.groups.iter();
         groups.flat_map(|(key, group)| {
@@ -305,7 +313,8 @@ impl Lifecycle {
         })
     }
 
-    /// All containers by `SB/PROC` and number, with how they fare, and when they started or ended last.
+    /// Returns each instance's `SANDBOX/PROCESS` key, index and status, with the time of its last start or
+    /// exit.
     pub fn fares(&self) -> impl Iterator<Item = (&str, u32, (Fares, u64))> + Clone {
         self.slots().map(|(key, index, slot)| (key, index, slot.fares()))
     }
@@ -314,13 +323,13 @@ impl Lifecycle {
         self.groups.get(key)?.slots.get(&index)
     }
 
-    /// The configuration that the container with this name should have.
+    /// Returns the desired configuration of the container `name`.
     pub fn wanted(&self, name: &str) -> Option<&Instance> {
         let (key, index) = split_name(name)?;
         self.groups.get(key)?.entry()?.instance(index)
     }
 
-    /// A container that is alive.
+    /// Returns the state of the container `name` if it is starting or running.
     pub fn live(&self, name: &str) -> Option<Alive<'_>> {
         let (key, index) = split_name(name)?;
         let slot = self.slot(key, index)?;
@@ -332,8 +341,10 @@ impl Lifecycle {
         })
     }
 
-    /// Instances whose sockets have to be open: those alive that the configuration knows, and those that wait
-    /// for the end of another, which may have had them.
+    /// Returns the instances whose listening sockets must stay open.
+    ///
+    /// These are the configured instances that are alive, plus those blocked by another container, which may
+    /// be using the same sockets.
     pub fn in_use(&self) -> impl Iterator<Item = &Instance> {
         self.groups.values().filter(|_| !self.stopping).flat_map(|group| {
             let is_used = |slot: &Slot| slot.json().is_some() || slot.behind.is_some();
@@ -342,7 +353,7 @@ impl Lifecycle {
         })
     }
 
-    /// The last good configuration by `SB/PROC`.
+    /// Returns the last good configuration of each entry, keyed by `SANDBOX/PROCESS`.
     pub fn last_good(&self) -> BTreeMap<&str, &Entry> {
         let known = self
             .groups
@@ -351,7 +362,7 @@ impl Lifecycle {
         known.collect()
     }
 
-    /// Takes note of the image that a container was made from.
+    /// Records the image from which the container `name` was started.
     pub fn made_from(&mut self, name: &str, image: Option<Identity>) {
         let group = split_name(name).and_then(|(key, index)| Some((self.groups.get_mut(key)?, index)));
         if let Some((group, index)) = group {
@@ -359,7 +370,7 @@ impl Lifecycle {
         }
     }
 
-    /// Changes the state of one container. `true`: what was alive is gone.
+    /// Applies `event` to one container's state. Returns `true` if the container has ceased to exist.
     fn take_event(&mut self, key: &str, index: u32, event: Event, now: u64) -> bool {
         let Some(group) = self.groups.get_mut(key) else {
             return false;
@@ -442,7 +453,8 @@ impl Lifecycle {
         keys.iter().flat_map(|key| self.settle(key, now)).collect()
     }
 
-    /// Brings one entry nearer to what it should be; forgets it when nothing is left of it.
+    /// Moves the entry `key` towards its desired state. Drops the entry once it has no configuration and no
+    /// containers.
     fn settle(&mut self, key: &str, now: u64) -> Vec<Action> {
         let Some(mut group) = self.groups.remove(key) else {
             return Vec::new();
@@ -462,7 +474,7 @@ impl Lifecycle {
         actions
     }
 
-    /// Adds the last action of all when its time has come.
+    /// Appends the `Finish` action if the shutdown is complete.
     fn finish(&self, mut actions: Vec<Action>) -> Vec<Action> {
         if self.stopping && self.alive().next().is_none() {
             actions.push(Action::Finish);

@@ -1,6 +1,8 @@
-//! The machine against a model in a simulated world: whatever is done to tree, knots, processes and
-//! configuration, in the end what should run runs exactly once and nothing else does. At no moment does a name
-//! run twice, and nothing starts in a directory that one has which is to go from there.
+//! A randomized test of the lifecycle state machine against a reference model in a simulation.
+//!
+//! After any sequence of crashes, reloads and configuration changes, exactly the configured containers must
+//! be running. A name must never run twice, and no container may start in a directory that an outgoing
+//! container still uses.
 
 mod chance;
 
@@ -9,7 +11,7 @@ use std::path::Path;
 
 use super::*;
 
-/// Version of the configuration and number of instances; every second version is rolled out a few at a time.
+/// The version and instance count of a simulated entry. Even versions use a rolling update.
 type Said = (u32, u32);
 
 #[derive(Clone)]
@@ -18,24 +20,24 @@ enum Sandbox {
     Good(BTreeMap<&'static str, Option<Said>>),
 }
 
-/// A knot with its container.
+/// A simulated `lithos_knot` with its container.
 struct Knot {
     name: String,
     json: String,
     started: u64,
-    /// The tree has not heard yet that it exists: when it will, and whether it fails instead.
+    /// The time at which the setup finishes and whether it fails. `None` once the setup has finished.
     setup: Option<(u64, bool)>,
-    /// When it says that it is ready.
+    /// The time at which the container will report readiness.
     ready: Option<u64>,
-    /// When it will have stopped.
+    /// The time at which the container will exit after a stop request.
     stops: Option<u64>,
-    /// Its init does not answer.
+    /// Whether the init process ignores stop requests.
     hangs: bool,
-    /// When it was asked to stop.
+    /// The time of the first stop request.
     asked: Option<u64>,
-    /// The present tree has asked it to stop.
+    /// Whether the current supervisor process has sent a stop request.
     told: bool,
-    /// As its record has it.
+    /// The claims stored in the container's record.
     claims: Option<Claims>,
 }
 
@@ -51,25 +53,26 @@ struct World {
     next_pid: i32,
     knots: BTreeMap<i32, Knot>,
     tree: Option<Lifecycle>,
-    /// What survives the death of the tree.
+    /// The saved last good configuration, which survives a supervisor crash.
     last_good: BTreeMap<String, Entry>,
     config: BTreeMap<&'static str, Sandbox>,
-    /// The model: what each entry should be, told at each reading of the configuration.
+    /// The reference model: the expected version and instance count of each entry, updated on each
+    /// configuration read.
     should: BTreeMap<String, Said>,
     log: Vec<String>,
-    /// Number of inits that had to be killed.
+    /// The number of init processes that had to be killed.
     killed: usize,
-    /// Configurations of those that ended by themselves, by name.
+    /// The JSON description of each container that exited without a stop request, keyed by name.
     crashed: BTreeMap<String, String>,
-    /// Number of starts that had to wait for another.
+    /// The number of starts that had to wait for another container.
     waited: usize,
 }
 
 const SANDBOXES: [&str; 2] = ["blue", "green"];
 const ENTRIES: [&str; 2] = ["web", "job.x"];
-/// Where the versions write: the last one below the first.
+/// The persistent directories that the versions use in turn. The last one is inside the first.
 const PLACES: [&str; 3] = ["/srv/a", "/srv/b", "/srv/a/deep"];
-/// How long a container may take to stop, milliseconds.
+/// The time allowed for a container to stop.
 const KILL_TIMEOUT: u64 = 3000;
 
 fn place(version: u32) -> &'static Path {
@@ -150,7 +153,7 @@ impl World {
         Reading::Good(sandboxes.collect())
     }
 
-    /// The model reads the configuration too, in its own words.
+    /// Updates the reference model from the configuration, independently of the state machine.
     fn model_reads(&mut self) {
         for sandbox in SANDBOXES {
             for process in ENTRIES {
@@ -181,11 +184,11 @@ impl World {
         self.tick();
     }
 
-    /// A fresh tree that knows only what is on disk and what runs.
+    /// Starts a new supervisor from the saved configuration and the running containers only.
     fn start_tree(&mut self) {
         let mut tree = Lifecycle::new(self.random);
         tree.restore(self.last_good.clone());
-        // It waits for knots that are still setting up.
+        // A new supervisor waits for pending setups, so containers whose setup fails are never adopted.
         self.knots
             .retain(|_, knot| !matches!(knot.setup, Some((_, true))));
         for (pid, knot) in &mut self.knots {
@@ -210,8 +213,11 @@ impl World {
         self.wake_forgotten();
     }
 
-    /// A container that a dead tree has asked to stop, and that this tree leaves alone since its
-    /// configuration is unknown, hangs only for a while.
+    /// Schedules the exit of containers that a crashed supervisor asked to stop but that the new supervisor
+    /// is not stopping.
+    ///
+    /// The new supervisor leaves containers with an unknown configuration alone, so they would otherwise hang
+    /// forever.
     fn wake_forgotten(&mut self) {
         let Some(tree) = &self.tree else { return };
         for knot in self.knots.values_mut().filter(|knot| knot.asked.is_some()) {
@@ -293,7 +299,8 @@ impl World {
         self.knots.insert(self.next_pid, knot);
     }
 
-    /// A container that runs in the place of a new one must be configured to be there, too.
+    /// Asserts that any running container of another entry that shares a directory with `instance` is still
+    /// configured to use that directory.
     fn check_place(&mut self, instance: &Instance) {
         if self.crashed.remove(&instance.name).as_ref() == Some(&instance.json) {
             return;
@@ -322,7 +329,7 @@ impl World {
         }
     }
 
-    /// What the tree does after each turn.
+    /// Processes timers, as the supervisor does after each loop iteration.
     fn tick(&mut self) {
         if let Some(tree) = &mut self.tree {
             let actions = tree.tick(self.now);
@@ -340,7 +347,7 @@ impl World {
         self.tick();
     }
 
-    /// A container ends.
+    /// Simulates the exit of the container with the given PID.
     fn end(&mut self, pid: i32, normal: bool) {
         let Some(knot) = self.knots.remove(&pid) else {
             return;
@@ -381,7 +388,7 @@ impl World {
             .min()
     }
 
-    /// Everything that is due now.
+    /// Delivers all simulated events that are due at the current time.
     fn happen(&mut self) {
         for pid in self.knots.keys().copied().collect::<Vec<_>>() {
             let now = self.now;

@@ -1,16 +1,16 @@
-//! Containers that were told to stop and are still there: when to kill them.
+//! Kills containers that do not exit in time after a stop request.
 
 use super::desired::split_name;
 use super::slot::Slot;
 use super::{Action, Lifecycle};
 
-/// How long the init of a container may be there beyond the time in which it has to end its process,
-/// milliseconds: its own end, with what the kernel takes apart then, and its turn on a busy machine.
+/// The extra time that a container's init process gets after the kill timeout before it is killed. It covers
+/// the init's own exit, kernel teardown and scheduling delays on a busy host.
 pub const GRACE: u64 = 5000;
 
 impl Lifecycle {
-    /// Those that were told to stop and have no time any more in which they should: they were killed and are
-    /// there all the same, or an older program has told them. They are told again.
+    /// Returns new stop actions for stopping containers that have no kill deadline. Such containers either
+    /// survived SIGKILL or were asked to stop by an older version.
     pub(super) fn forgotten(&self) -> Vec<Action> {
         let is_forgotten = |slot: &Slot| slot.is_stopping() && slot.kill_at.is_none();
         let all = self.slots().filter(|(_, _, slot)| is_forgotten(slot));
@@ -18,17 +18,17 @@ impl Lifecycle {
             .collect()
     }
 
-    /// A container has been told to stop, and has `kill_timeout` for that, milliseconds.
+    /// Records that the container `name` received a stop request and has `kill_timeout` milliseconds to exit.
     pub fn told(&mut self, name: &str, kill_timeout: u64, now: u64) {
         let slot = split_name(name).and_then(|(key, index)| self.groups.get_mut(key)?.slots.get_mut(&index));
         if let Some(slot) = slot.filter(|slot| slot.is_stopping()) {
             let at = now.saturating_add(kill_timeout).saturating_add(GRACE);
-            // Said again, it gives no more time.
+            // A repeated stop request does not extend the deadline.
             slot.kill_at = Some(slot.kill_at.map_or(at, |before| before.min(at)));
         }
     }
 
-    /// Has those killed whose time is over, once.
+    /// Returns one kill action for each container whose kill deadline has passed, and clears that deadline.
     pub(super) fn overdue(&mut self, now: u64) -> Vec<Action> {
         let mut actions = Vec::new();
         for (key, group) in &mut self.groups {

@@ -1,5 +1,6 @@
-//! What has happened to a container since it has its present configuration, for those who want to know how it fares. A worker that
-//! exits normally after each batch is reported as continuously ready.
+//! Tracks the exits of a container since its last configuration change, for status reports.
+//!
+//! A worker that exits normally after each batch is reported as continuously ready.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -7,21 +8,23 @@ use super::slot::{Slot, State};
 use super::End;
 use crate::metrics::instance::{Cause, Instance, Phase, LONGEST_PACE, MOST_RESTARTS};
 
-/// Minimum uptime, in milliseconds, for exit code 0 to complete a run if `normal-exit-codes` does not list it. A server that
-/// prints its usage or forks into the background also exits with 0, but does so immediately.
+/// The minimum uptime for exit code 0 to count as a completed run if `normal-exit-codes` does not list it.
+///
+/// A server that prints its usage or forks into the background also exits with 0, but does so immediately.
 const MIN_UNDECLARED_RUN_TIME: u64 = 1000;
 
-/// The exits that lithos did not request. Completed runs of a worker are not counted as restarts here.
+/// A summary of the container exits that lithos did not request. Completed runs of a worker do not count as
+/// restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Past {
     restarts: u32,
     cause: Option<Cause>,
-    /// The last end, milliseconds of the monotonic clock.
+    /// The time of the last exit, in milliseconds of the monotonic clock.
     ended: u64,
-    /// Seconds between the last two.
+    /// The time between the last two exits, in seconds.
     pace: u32,
-    /// It was not ready in its time.
+    /// Whether the container failed to become ready within its readiness timeout.
     pub late: bool,
     /// Set while the instance is a worker whose last run completed normally. Such a worker counts as ready between runs.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -29,7 +32,7 @@ pub struct Past {
 }
 
 impl Past {
-    /// It has ended by itself, and starts again.
+    /// Records an unrequested exit that is followed by a restart.
     pub fn add(&mut self, cause: Cause, now: u64) {
         let pause = now.saturating_sub(self.ended).div_ceil(1000).max(1);
         if self.restarts > 0 {
@@ -44,19 +47,21 @@ impl Past {
         };
     }
 
-    /// Requires the next run to prove itself, because the instance is about to get another configuration.
+    /// Clears the healthy-worker state before a configuration change, so that the next run must pass its
+    /// readiness check.
     pub fn forget_completed_runs(&mut self) {
         self.worker_ready_since = None;
     }
 
-    /// Nothing has happened yet.
+    /// Returns whether nothing has been recorded.
     pub fn is_empty(&self) -> bool {
         *self == Past::default()
     }
 }
 
 impl Slot {
-    /// Whether this exit completes a batch of work: the process became ready and then exited normally.
+    /// Returns whether the exit completes a batch of work, meaning that the process became ready and then
+    /// exited normally.
     pub fn completes_run(&self, end: &End) -> bool {
         let is_normal = match end.cause {
             Cause::Code(_) if end.normal => true,
@@ -67,7 +72,7 @@ impl Slot {
     }
 
     /// Records an exit after which the same configuration starts again. `completed` is the result of
-    /// [`completes_run`](Slot::completes_run) before the state changed.
+    /// `completes_run` before the state changed.
     pub fn record_exit(&mut self, cause: Cause, completed: bool, now: u64) {
         if !completed {
             return self.past.add(cause, now);
@@ -80,12 +85,14 @@ impl Slot {
         }
     }
 
-    /// Whether this is a worker whose last run completed and whose next run has not failed so far.
+    /// Returns whether the instance is a worker whose last run completed and whose current run has not
+    /// failed.
     pub fn is_healthy_worker(&self) -> bool {
         self.past.worker_ready_since.is_some() && !self.past.late && !self.is_stopping()
     }
 
-    /// How it fares, and when it started or ended last, milliseconds of the monotonic clock.
+    /// Returns the instance's status and the time of its last start or exit, in milliseconds of the monotonic
+    /// clock.
     pub fn fares(&self) -> (Instance, u64) {
         let Past {
             restarts,
@@ -156,7 +163,7 @@ mod tests {
         assert_eq!(text(&lifecycle).0, "not ready");
     }
 
-    /// A service with a readiness check and a backoff, whose first run is ready.
+    /// Builds a state machine with one ready instance that has a readiness check and a restart backoff.
     fn worker() -> Lifecycle {
         let mut entry = entry("a", 1);
         for instance in &mut entry.instances {

@@ -1,25 +1,25 @@
-//! What a reload would do, without doing it.
+//! Computes the effect of a reload on each container without applying it.
 
 use std::collections::BTreeMap;
 
 use super::group::Wanted;
 use super::Lifecycle;
 
-/// What a reload means for one container.
+/// The action that a configuration reload takes for one container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It does not run and will.
+    /// The container is configured but not running, and will be started.
     Start,
-    /// It runs and is not wanted any more.
+    /// The container is running but no longer configured, and will be stopped.
     Stop,
-    /// It runs with another configuration or image.
+    /// The container runs with an outdated configuration or image, and will be replaced.
     Replace,
-    /// It runs and stays.
+    /// The container keeps running.
     Keep,
 }
 
 impl Lifecycle {
-    /// What would happen to the containers if this were all that is done, by name.
+    /// Returns the action that the current desired state implies for each container, keyed by name.
     pub fn preview(&self) -> BTreeMap<String, Verdict> {
         let mut verdicts = BTreeMap::new();
         for (key, group) in &self.groups {

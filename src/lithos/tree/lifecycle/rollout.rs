@@ -1,20 +1,21 @@
-//! Which containers of one entry should exist now, and which of them to stop for a newer version. Pure.
+//! Plans rolling updates: how many containers of an entry should exist and which outdated ones may stop now.
+//! This module performs no I/O.
 
 use std::collections::BTreeMap;
 
 use super::desired::Entry;
 use super::slot::Slot;
 
-/// What to do with an entry at this moment.
+/// The next step of an entry's rolling update.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The containers with numbers below should exist.
+    /// The number of containers that should exist, including surge instances. Their indexes start at 0.
     pub exist: u32,
-    /// Those to stop, so that they start again with what the configuration says now.
+    /// The indexes of the containers to stop, so that they restart with the current configuration.
     pub replace: Vec<u32>,
 }
 
-/// Decides for an entry and its containers by number.
+/// Plans the next step for `entry`, given the state of its instances by index.
 pub fn plan(entry: &Entry, slots: &BTreeMap<u32, Slot>) -> Plan {
     let regular = count(entry.instances.len());
     let outdated: Vec<u32> = slots
@@ -39,13 +40,15 @@ fn count(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX / 2)
 }
 
-/// It is alive with another configuration or image than it should have, and was not told to stop.
+/// Returns whether the container is alive with an outdated configuration or image and is not already
+/// stopping.
 fn is_outdated(entry: &Entry, index: u32, slot: &Slot) -> bool {
     let is_wanted = entry.instance(index).is_some_and(|wanted| slot.is(wanted));
     !slot.is_stopping() && slot.json().is_some() && !is_wanted
 }
 
-/// Spares start when there is something to replace, and stay until all is as it should be.
+/// Returns whether surge instances should run. They start when a regular instance is outdated and stay until
+/// all regular instances are available.
 fn wants_spares(entry: &Entry, slots: &BTreeMap<u32, Slot>, outdated: &[u32]) -> bool {
     let regular = count(entry.instances.len());
     if outdated.iter().any(|index| *index < regular) {
@@ -55,8 +58,11 @@ fn wants_spares(entry: &Entry, slots: &BTreeMap<u32, Slot>, outdated: &[u32]) ->
     any_spare && !(0..regular).all(|index| slots.get(&index).is_some_and(Slot::is_available))
 }
 
-/// Outdated instances that may stop now: those that do not serve, and of the others as many as leave enough.
-/// Those that should not exist any more do not count: they end now.
+/// Selects the outdated instances that may stop now.
+///
+/// Instances that are not serving are always selected. Serving instances are selected only while enough
+/// others remain available. Instances beyond `target_count` do not count as available, because they are being
+/// stopped.
 fn few(
     entry: &Entry,
     slots: &BTreeMap<u32, Slot>,
@@ -64,7 +70,8 @@ fn few(
     exist: u32,
     missing: usize,
 ) -> Vec<u32> {
-    // With neither a spare nor a gap nothing could ever change.
+    // Without surge instances, at least one instance must be allowed to be unavailable, or the update could
+    // never progress.
     let missing = if entry.spares.is_empty() {
         missing.max(1)
     } else {
@@ -89,7 +96,8 @@ mod tests {
     use super::super::{Action, End, Event, Lifecycle, Reading};
     use super::*;
 
-    /// Three instances one after the other, without `ready`, or with it; a start may follow after a second.
+    /// Builds an entry with three instances that are replaced one at a time, with a restart timeout of one
+    /// second.
     fn rolling(json: &str, silent: bool) -> Entry {
         let mut entry = entry(json, 3);
         entry.max_unavailable = Some(1);
@@ -99,7 +107,8 @@ mod tests {
         entry
     }
 
-    /// A machine that has just begun to replace the first one, and is told that the new one is ready at 10 s.
+    /// Starts a rolling update whose first new instance reports readiness at 10 s. Returns the state machine
+    /// and its next actions.
     fn begun(silent: bool) -> (Lifecycle, Vec<Action>) {
         let mut lifecycle = running(rolling("a", silent));
         assert!(lifecycle.tick(5000).is_empty());

@@ -1,4 +1,4 @@
-//! The state of one container, from waiting for its start to its end.
+//! The state of one container instance, from waiting for its start until its exit.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -8,68 +8,70 @@ use super::desired::Instance;
 use super::past::Past;
 use crate::sys::fs::Identity;
 
-/// One container by its number, whether it runs or not.
+/// The supervisor's state for one instance index of an entry, whether or not its container is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
-    /// Where it is.
+    /// The instance's lifecycle state.
     pub state: State,
-    /// Time of the last start, milliseconds of the monotonic clock.
+    /// The time of the last start, in milliseconds of the monotonic clock.
     #[serde(default)]
     pub started: Option<u64>,
-    /// Ends in quick succession.
+    /// The number of consecutive rapid exits, which determines the restart backoff.
     #[serde(default)]
     pub ends: u32,
-    /// When it is killed, should it still be there: it was told to stop. Milliseconds of the monotonic clock.
+    /// The deadline for killing the container after a stop request, in milliseconds of the monotonic clock.
     #[serde(default)]
     pub kill_at: Option<u64>,
-    /// It is ready, but has yet to live until then to count: milliseconds of the monotonic clock.
+    /// The time until which a ready container must keep running to count as available, in milliseconds of the
+    /// monotonic clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proves: Option<u64>,
-    /// The image of what runs, if its knot has said so.
+    /// The identity of the running container's image, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Identity>,
-    /// What it has, and had if it is only to start again; `None`: unknown.
+    /// The directories and IP address that the container uses, or used before a pending restart. `None` if
+    /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<Claims>,
-    /// It should have been started by now, and waits for the end of another.
+    /// The container that must exit before this instance, whose start is due, can start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Behind>,
-    /// What has happened to it.
+    /// The exits since the last configuration change.
     #[serde(default, skip_serializing_if = "Past::is_empty")]
     pub past: Past,
 }
 
-/// Where a container is in its life.
+/// The lifecycle state of one container instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// Nothing runs; to be started at this time.
+    /// No container is running, and a start is scheduled.
     Waiting {
-        /// Milliseconds of the monotonic clock.
+        /// The scheduled start time, in milliseconds of the monotonic clock.
         until: u64,
     },
-    /// The knot sets it up.
+    /// `lithos_knot` is setting up the container.
     Starting {
-        /// Configuration it starts with.
+        /// The JSON description of the instance being started.
         json: String,
-        /// It has been told to stop.
+        /// Whether a stop has been requested.
         stop: bool,
     },
-    /// The container exists.
+    /// The container is running.
     Running {
-        /// Its init, the knot.
+        /// The PID of the container's init process, `lithos_knot`.
         pid: i32,
-        /// Configuration it runs with.
+        /// The JSON description of the running instance.
         json: String,
-        /// It serves, as far as one knows.
+        /// Whether the container is ready to serve.
         ready: bool,
-        /// It has been told to stop.
+        /// Whether a stop has been requested.
         stop: bool,
     },
 }
 
 impl Slot {
-    /// To be started at a time.
+    /// Creates a slot whose container is scheduled to start at `until`.
     pub fn waiting(until: u64) -> Slot {
         Slot {
             state: State::Waiting { until },
@@ -84,7 +86,7 @@ impl Slot {
         }
     }
 
-    /// Configuration of what is alive.
+    /// Returns the JSON description of the container, or `None` if it is neither starting nor running.
     pub fn json(&self) -> Option<&str> {
         match &self.state {
             State::Waiting { .. } => None,
@@ -92,12 +94,12 @@ impl Slot {
         }
     }
 
-    /// It is alive, with what this instance says.
+    /// Returns whether the container is alive with the configuration and image of `desired`.
     pub fn is(&self, wanted: &Instance) -> bool {
         self.json().is_some_and(|json| wanted.is(json, self.image))
     }
 
-    /// It has been told to stop and is not gone yet.
+    /// Returns whether the container has been asked to stop and has not exited yet.
     pub fn is_stopping(&self) -> bool {
         match self.state {
             State::Waiting { .. } => false,
@@ -105,12 +107,13 @@ impl Slot {
         }
     }
 
-    /// It serves, has shown that it lives, and will go on.
+    /// Returns whether the instance counts as available in a rolling update: it is serving and past its
+    /// probation, or it is a healthy worker.
     pub fn is_available(&self) -> bool {
         self.proves.is_none() && self.serves() || self.is_healthy_worker()
     }
 
-    /// It serves, as far as is known, and was not told to stop.
+    /// Returns whether the container is ready and has not been asked to stop.
     pub fn serves(&self) -> bool {
         matches!(
             self.state,
@@ -122,7 +125,8 @@ impl Slot {
         )
     }
 
-    /// Remembers that it was told to stop. `true`: it had to be told.
+    /// Marks the container as stopping. Returns `true` if the caller must send the stop request, because the
+    /// container is alive and was not already stopping.
     pub fn stop(&mut self) -> bool {
         match &mut self.state {
             State::Waiting { .. } => false,
@@ -130,8 +134,10 @@ impl Slot {
         }
     }
 
-    /// The container exists; it is ready unless it has to say so. What it was told before it has to be told
-    /// again.
+    /// Moves the slot to the running state. The container is ready immediately unless `reports_readiness` is
+    /// set.
+    ///
+    /// Clears the kill deadline, because a stop request sent during setup must be repeated.
     pub fn run(&mut self, pid: i32, waits: bool) {
         self.kill_at = None;
         if let State::Starting { json, stop } = &mut self.state {
@@ -144,7 +150,8 @@ impl Slot {
         }
     }
 
-    /// It says whether it is ready; it counts when it has lived until `proves`.
+    /// Records the result of the readiness check. A ready container counts as available after
+    /// `probation_end`.
     pub fn set_ready(&mut self, is: bool, proves: Option<u64>) {
         if let State::Running { ready, .. } = &mut self.state {
             *ready = is;
@@ -152,20 +159,22 @@ impl Slot {
         }
     }
 
-    /// Its process has ended and starts again in the same container.
+    /// Records that the main process exited and is restarting inside the same container.
     pub fn restart(&mut self) {
         self.set_ready(false, None);
         self.ends = self.ends.max(1);
     }
 
-    /// The next start is that of something else.
+    /// Resets the backoff, exit history and claims, so that the next start is treated as a new container.
     pub fn forget(&mut self) {
         (self.ends, self.past) = (0, Past::default());
         self.claims = Some(Claims::default());
     }
 
-    /// It is gone: when to start it again, should it still be wanted, at least so long after the last start.
-    /// `true`: the same is started again after an end that was not requested.
+    /// Schedules the next start after the container has exited.
+    ///
+    /// Returns `true` if the exit was unrequested and the same configuration will restart. The restart then
+    /// happens no earlier than `min_delay` milliseconds after the last start.
     pub fn wait(&mut self, wanted: Option<&Instance>, now: u64, random: &mut u64, least: u64) -> bool {
         let again = wanted.filter(|wanted| self.is(wanted) && !self.is_stopping());
         let until = match again {
@@ -193,7 +202,7 @@ impl Slot {
         }
     }
 
-    /// After an end that was not requested: when to start again.
+    /// Updates the backoff after an unrequested exit and returns the time of the next start.
     fn throttle(&mut self, instance: &Instance, now: u64, random: &mut u64) -> u64 {
         let started = self.started.unwrap_or(now);
         if backoff::lived_well(instance, now.saturating_sub(started)) {

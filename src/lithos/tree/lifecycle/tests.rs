@@ -1,4 +1,4 @@
-//! Single rules of the machine as tables and short stories.
+//! Unit tests for individual rules of the lifecycle state machine.
 
 use super::overdue::GRACE;
 use super::*;
@@ -43,7 +43,7 @@ pub(super) fn said(entry: Option<Reading<Entry>>) -> Readings {
     Reading::Good([("app".to_string(), Reading::Good(entries))].into())
 }
 
-/// A container of that entry that runs already.
+/// Builds a discovered running container of the entry `app/web`.
 pub(super) fn found(index: u32, json: &str) -> Found {
     Found {
         name: format!("app/web.{index}"),
@@ -57,7 +57,7 @@ pub(super) fn found(index: u32, json: &str) -> Found {
     }
 }
 
-/// Short words for actions.
+/// Formats `actions` as short strings for assertions.
 pub(super) fn words(actions: &[Action]) -> Vec<String> {
     let word = |action: &Action| match action {
         Action::Start(instance) => format!("start {} {}", instance.name, instance.json),
@@ -72,7 +72,7 @@ pub(super) fn words(actions: &[Action]) -> Vec<String> {
     actions.iter().map(word).collect()
 }
 
-/// A machine with an entry all of whose instances run; pids from 1.
+/// Builds a state machine in which all instances of `desired` are running and ready, with PIDs starting at 1.
 pub(super) fn running(what: Entry) -> Lifecycle {
     let mut lifecycle = Lifecycle::new(1);
     let names: Vec<String> = what.instances.iter().map(|i| i.name.clone()).collect();
@@ -121,14 +121,15 @@ fn another_image_under_the_same_name_replaces_what_runs() {
     assert_eq!(words(&lifecycle.configure(&of(1), 1)), [""; 0]);
     assert_eq!(words(&lifecycle.configure(&of(2), 2)), ["stop app/web.0"]);
     lifecycle.handle("app/web.0", Event::Ended(NORMAL), 3);
-    // The link was moved once more, and the configuration was not read since: the newest image stays.
+    // The image symlink changed again without a reload. The container with the newest image must keep
+    // running.
     lifecycle.made_from("app/web.0", Some((3, 0)));
     assert_eq!(
         words(&lifecycle.handle("app/web.0", Event::Started(6), 4)),
         [""; 0]
     );
     assert_eq!(words(&lifecycle.configure(&of(3), 5)), [""; 0]);
-    // It was moved and read while a container was being made from the old one.
+    // The symlink changed and a reload ran while a container was starting from the old image.
     lifecycle.handle("app/web.0", Event::Ended(NORMAL), 9000);
     lifecycle.configure(&of(4), 9001);
     lifecycle.made_from("app/web.0", Some((3, 0)));
@@ -308,8 +309,8 @@ fn unavailable_limits_how_many_change_together() {
     );
 }
 
-/// Every container starts and is ready, or ends, as soon as it is told to, but not before all that were told
-/// together.
+/// Each action completes immediately, but the actions of one batch are all issued before any of them
+/// completes.
 #[test]
 fn a_rollout_never_has_too_few_whatever_becomes_of_their_number() {
     let rolling = |json: &str, count: u32, surge: u32, missing: usize| Entry {
@@ -416,7 +417,7 @@ fn what_does_not_end_in_its_time_and_the_grace_is_killed_once() {
     assert!(lifecycle.tick(at - 1).is_empty());
     assert_eq!(words(&lifecycle.tick(at)), ["kill app/web.1"]);
     assert!(lifecycle.tick(at + 1).is_empty() && lifecycle.deadline().is_none());
-    // The kernel holds it: a reload tries again.
+    // The container survived SIGKILL, so a reload repeats the stop request.
     let same = said(Some(Reading::Good(entry("a", 1))));
     assert_eq!(words(&lifecycle.configure(&same, at + 2)), ["stop app/web.1"]);
     lifecycle.told("app/web.1", 1000, at + 2);
@@ -521,7 +522,7 @@ fn preview_tells_what_a_reload_would_do() {
         ("2", Verdict::Replace),
         ("7", Verdict::Stop),
     ];
-    // The third is being started by now.
+    // Instance 2 is already being started at this point, so its action is not checked.
     assert_eq!(verdicts.len(), 4);
     for (index, verdict) in [expected[0], expected[1], expected[3]] {
         assert!(

@@ -1,6 +1,7 @@
-//! The shell around the machine: one loop that waits for signals, messages of knots, ends of processes and
-//! times, tells the machine, and does what it says. Nothing in here may end the process but the end of a
-//! shutdown.
+//! The supervisor's event loop. It waits for signals, `lithos_knot` messages, process exits and timers,
+//! passes them to the lifecycle state machine, and executes the resulting actions.
+//!
+//! Only a completed shutdown may terminate the process.
 
 mod start;
 
@@ -32,44 +33,43 @@ use crate::sys::poll::{self, Signals};
 use crate::sys::process::{self, WaitOptions};
 use crate::sys::{crash, memory, monotonic};
 
-/// Everything the loop needs.
+/// The state of the `lithos_tree` event loop.
 #[derive(Debug)]
 pub struct Supervisor {
-    /// Decides.
+    /// The state machine that decides which containers to start and stop.
     lifecycle: Lifecycle,
-    /// Does it.
+    /// The container manager that executes the state machine's actions.
     containers: Containers,
-    /// Reads the configuration.
+    /// The background loader for the configuration.
     reader: Reader,
-    /// Looks after what the containers write.
+    /// The rotation and reopening of log files.
     logs: OutputLogs,
-    /// The metric files.
+    /// The writer of the metrics files.
     publisher: Publisher,
-    /// The master file.
     loaded: Loaded,
-    /// Program of this process, by the path it was started from.
+    /// The path from which this executable was started.
     program: PathBuf,
-    /// The lock.
+    /// The locked PID file, which prevents a second supervisor from starting.
     pid_file: PidFile,
-    /// The log.
+    /// The supervisor's own log.
     journal: Journal,
-    /// What the operator says.
+    /// The source of incoming signals.
     signals: Signals,
-    /// Containers are being set up since the last reload.
+    /// Whether free memory should be released once the containers started by the last reload are ready.
     settling: bool,
-    /// All containers have ended.
+    /// Whether the shutdown is complete.
     finished: bool,
-    /// The last signal that asked for the end.
+    /// The most recent signal that requested the shutdown.
     asked: i32,
-    /// There may be children that have ended and were not reaped yet.
+    /// Whether exited children may still be waiting to be reaped.
     more_ended: bool,
 }
 
-/// Most children that are reaped in a turn. Those of crashing services can end faster than they are reaped, and
-/// signals must be heard all the same.
+/// The maximum number of children reaped per loop iteration. Crashing services can exit faster than they are
+/// reaped, and signals must still be handled.
 const AT_ONCE: usize = 64;
 
-/// What became ready in a turn.
+/// The event source that woke up the supervisor's loop.
 enum Ready {
     Container(String, Sign),
     Signal,
@@ -77,7 +77,7 @@ enum Ready {
 }
 
 impl Supervisor {
-    /// Runs until everything has been stopped on request. The result: the signal that asked for it.
+    /// Runs the event loop until the shutdown is complete. Returns the signal that requested the shutdown.
     pub fn run(&mut self) -> i32 {
         while !self.finished {
             self.settle();
@@ -102,7 +102,7 @@ impl Supervisor {
         self.asked
     }
 
-    /// What is done after each turn, whatever happened in it.
+    /// Runs the timer-driven tasks and publishes the metrics. Called after every loop iteration.
     fn look(&mut self) {
         let now = monotonic::millis();
         if self.reader.deadline().is_some_and(|until| until <= now) {
@@ -137,12 +137,12 @@ impl Supervisor {
             };
             let marker = form.marker(&form.timestamp(), &text);
             let path = self.loaded.master.stdio_log_dir.join(&log.name);
-            // The tree's own log already has the reason.
+            // Ignore write errors, because the supervisor's own log already contains the reason.
             let _ = renewal::append(&path).and_then(|mut file| file.write_all(&marker));
         }
     }
 
-    /// Waits for the next thing to happen.
+    /// Blocks until a descriptor is readable or the next deadline passes.
     fn wait(&mut self) -> Vec<Ready> {
         let mut fds = vec![self.signals.fd()];
         fds.extend(self.reader.fd());
@@ -153,7 +153,7 @@ impl Supervisor {
             names.push(name);
             signs.push(sign);
         }
-        // It only wakes us: logs are looked at after each turn.
+        // This descriptor only wakes the loop. The logs are checked after every iteration.
         fds.extend(self.logs.fd());
         let ready = match poll::wait(&fds, self.deadline()) {
             Ok(ready) => ready,
@@ -162,7 +162,7 @@ impl Supervisor {
                     "the supervisor cannot wait for events (poll failed: {e}); containers keep \
                      running while it retries, but check the limits on open files and memory"
                 ));
-                // No loop without pause, whatever is wrong.
+                // Sleep to avoid a busy loop if the error persists.
                 std::thread::sleep(Duration::from_millis(100));
                 return vec![Ready::Signal];
             }
@@ -172,7 +172,7 @@ impl Supervisor {
         let mut happened: Vec<(Sign, Ready)> = ready_ones
             .map(|((name, sign), _)| (sign, Ready::Container(name.to_string(), sign)))
             .collect();
-        // Messages before signals and ends: what a knot said before its end counts.
+        // Handle messages before exits and signals, so that a container's last messages are not lost.
         happened.sort_by_key(|(sign, _)| *sign);
         let mut happened: Vec<Ready> = happened.into_iter().map(|(_, ready)| ready).collect();
         if before == 2 && ready.get(1) == Some(&true) {
@@ -192,7 +192,8 @@ impl Supervisor {
         ];
         let due = due.into_iter().flatten().min().and_then(|at| {
             let left = at.saturating_sub(monotonic::millis());
-            // The machine counts whole milliseconds: never wake up just before one.
+            // The state machine counts whole milliseconds. Add one so that the loop never wakes just before
+            // the deadline.
             Instant::now().checked_add(Duration::from_millis(left + 1))
         });
         let at_once = self.more_ended.then(Instant::now);
@@ -222,7 +223,7 @@ impl Supervisor {
         }
     }
 
-    /// Takes note of children that ended.
+    /// Reaps exited children, up to `MAX_REAPED_PER_ITERATION` at a time.
     fn reap(&mut self) {
         let nohang = WaitOptions {
             nohang: true,
@@ -236,7 +237,7 @@ impl Supervisor {
             if self.child_ended(pid, status) || self.helper_ended(pid) {
                 continue;
             }
-            // The container may be gone before its knot's message was read.
+            // A container can exit before the message with its init PID has been read.
             for name in self.containers.starting() {
                 self.hear(&name);
             }
@@ -247,7 +248,7 @@ impl Supervisor {
         self.more_ended = true;
     }
 
-    /// `false`: it is no container's.
+    /// Handles the exit of the child process `pid`. Returns `false` if it belongs to no container.
     fn child_ended(&mut self, pid: i32, status: process::Status) -> bool {
         let ended = self.containers.child_ended(pid, status, &self.journal);
         let is_known = ended.is_some();
@@ -257,7 +258,7 @@ impl Supervisor {
         is_known
     }
 
-    /// `false`: it is none of the copies of this process that do some work.
+    /// Handles the exit of the child process `pid`. Returns `false` if it is not a helper process.
     fn helper_ended(&mut self, pid: i32) -> bool {
         self.reader.is(pid)
             || self.containers.remover_ended(pid)
@@ -271,7 +272,7 @@ impl Supervisor {
         self.tell(name, events);
     }
 
-    /// Tells the machine what happened to a container, and does what it says.
+    /// Passes a container's events to the state machine and executes the resulting actions.
     fn tell(&mut self, name: &str, events: Vec<Event>) {
         for event in events {
             if let Event::Started(pid) = event {
@@ -285,14 +286,14 @@ impl Supervisor {
         }
     }
 
-    /// Writes the record of a container that has begun.
+    /// Writes the on-disk record of a container that has started.
     fn record(&self, name: &str, pid: i32) {
         if let Some(state) = self.lifecycle.live(name) {
             self.containers.record(name, pid, state, &self.journal);
         }
     }
 
-    /// Does what the machine says.
+    /// Executes the state machine's actions, including any follow-up actions that they cause.
     fn act(&mut self, actions: Vec<Action>) {
         let mut queue = VecDeque::from(actions);
         while let Some(action) = queue.pop_front() {
@@ -325,13 +326,14 @@ impl Supervisor {
         self.containers.keep_sockets(self.lifecycle.in_use());
     }
 
-    /// Has the configuration read, to bring what runs in line with it.
+    /// Starts loading the configuration, which is applied once it is complete.
     fn configure(&mut self) {
         let read = self.reader.begin(&source(&self.loaded, &self.lifecycle));
         self.apply(read);
     }
 
-    /// Goes by what was read, if it is complete.
+    /// Applies a loaded configuration. Does nothing if `read` is `None`, which means that loading is still in
+    /// progress.
     fn apply(&mut self, read: Option<Read>) {
         let Some((read, begun)) = read else { return };
         self.settling = true;
@@ -376,7 +378,7 @@ impl Supervisor {
         }
     }
 
-    /// Answers those who wait for a reload.
+    /// Writes the reload report that `lithos_switch` and `lithos_tree --reload` wait for.
     fn answer(&self, answer: &Report) {
         if let Err(e) = report::write(&self.loaded.master.runtime_dir, answer) {
             self.journal.warn(&format!(
@@ -386,11 +388,13 @@ impl Supervisor {
         }
     }
 
-    /// Reload and upgrade: becomes a fresh copy of the program with the same process id. Containers, sockets,
-    /// the lock and the state go along. Returns only if anything is in the way: then all stays as it is, and
-    /// the configuration is read again by this program.
+    /// Reloads or upgrades the supervisor by re-executing its program with the same PID. The new program
+    /// inherits the containers, sockets, PID file lock and state.
+    ///
+    /// This function returns only on failure. If the master file is unusable, nothing changes. If `exec`
+    /// fails, the current program reloads the configuration itself.
     fn reload(&mut self) {
-        // What the next program cannot do without is tried here, where there is a way back.
+        // Check the new program's prerequisites now, while the reload can still be aborted.
         let usable = |(master, text)| options::make_directories(&master).map(|_| text);
         match options::read_master(&self.loaded.path).and_then(usable) {
             Ok(text) => self.loaded.text = text,
@@ -413,7 +417,7 @@ impl Supervisor {
         self.configure();
     }
 
-    /// Returns the reason why it failed.
+    /// Re-executes the supervisor. Returns only on failure, with the reason.
     fn replace_program(&self) -> String {
         let Some(state) = self.pass(true) else {
             return "cannot pass the PID file lock to the new program".into();
@@ -425,7 +429,7 @@ impl Supervisor {
         why
     }
 
-    /// Marks what goes through the exec (or takes that back), and describes it.
+    /// Sets whether the supervisor's descriptors survive `exec`, and returns the state for the new program.
     fn pass(&self, on: bool) -> Option<State> {
         let (lives, sockets) = self.containers.pass(on);
         Some(State {
@@ -441,7 +445,7 @@ impl Supervisor {
         })
     }
 
-    /// Gives back the memory that reading the configuration has needed, once everything has been started.
+    /// Returns the memory used for loading the configuration to the system once all containers have started.
     fn settle(&mut self) {
         let is_quiet = || self.reader.is_idle() && self.containers.are_made() && self.lifecycle.is_settled();
         if self.settling && is_quiet() {
@@ -455,7 +459,6 @@ impl Supervisor {
         }
     }
 
-    /// Writes the metrics.
     fn publish(&mut self) {
         self.lifecycle.figures.queue = self.lifecycle.queue() as u64;
         let published = self.publisher.publish(
@@ -468,14 +471,14 @@ impl Supervisor {
         }
     }
 
-    /// After the orderly end: nothing is left of this process.
+    /// Stops the configuration loader and deletes the metrics files after a completed shutdown.
     pub fn leave(&mut self) {
         self.reader.end();
         self.publisher.remove();
     }
 }
 
-/// Where the configuration is, and what is in force.
+/// Returns the master file and the active entries as inputs for loading the configuration.
 fn source<'a>(loaded: &'a Loaded, lifecycle: &'a Lifecycle) -> Source<'a> {
     Source {
         master: &loaded.master,

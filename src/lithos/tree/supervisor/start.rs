@@ -1,5 +1,4 @@
-//! From the command line to a running loop: as a first start, as the program after a reload, or as the one
-//! after a crash.
+//! Initializes the supervisor from the command line, on a first start, after a reload or after a crash.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,7 +31,7 @@ use crate::sys::poll::Signals;
 use crate::sys::process::{self, close_from};
 use crate::sys::{crash, monotonic};
 
-/// Signals the loop hears about.
+/// The signals that the event loop handles.
 const SIGNALS: [i32; 8] = [
     libc::SIGCHLD,
     libc::SIGTERM,
@@ -44,15 +43,15 @@ const SIGNALS: [i32; 8] = [
     libc::SIGPWR,
 ];
 
-/// Longest time that the files of one container may keep the others waiting.
+/// The maximum time that removing one container's state directory may block the event loop.
 const PATIENCE: Duration = Duration::from_millis(20);
-/// Variable that says that the former program ended by a fault.
+/// The environment variable that indicates that the previous program crashed.
 pub const AFTER_FAULT: &str = "LITHOS_AFTER_FAULT";
 
-/// Why it cannot start, and the exit code.
+/// The exit code and message of an error that prevents the supervisor from starting.
 pub type Fatal = (i32, String);
 
-/// Becomes the supervisor of this machine.
+/// Initializes this process as the node's supervisor and takes over any running containers.
 pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     let fatal = |text: String| (1, text);
     let (state, remark) = match handover::receive() {
@@ -60,7 +59,8 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
         Err(e) => (None, Some(e)),
     };
     if state.is_none() {
-        // Whatever the starter left open would be kept open by us for years. Nothing of ours is open yet.
+        // Close inherited descriptors, which the supervisor would otherwise keep open indefinitely. It has
+        // not opened any of its own yet.
         close_from(3).map_err(|e| {
             fatal(format!(
                 "cannot close inherited file descriptors: {e}; the supervisor cannot start; this is \
@@ -76,7 +76,7 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     if !nix::unistd::geteuid().is_root() {
         return Err(fatal("lithos_tree must be run as root".into()));
     }
-    // The first process of a machine has no /proc before this.
+    // When the supervisor runs as PID 1, `/proc` is not mounted until this call.
     let begun = if init::is_first() {
         init::begin()
     } else {
@@ -90,7 +90,8 @@ pub fn start(parsed: &Parsed<Opt>) -> Result<Supervisor, Fatal> {
     })?;
     let loaded = options::load(parsed, state.as_ref()).map_err(fatal)?;
     let missing = require(&loaded.master, state.is_some())?;
-    // The variable tells a reload from a first start, since the state itself may be unreadable.
+    // Use the environment variable to distinguish a reload from a first start, because the handover state may
+    // be unreadable.
     let is_first = std::env::var_os(handover::STATE_FD).is_none();
     let metrics = loaded.master.runtime_dir.join("metrics");
     let metrics = metric_files::place(&program, &metrics, is_first);
@@ -140,8 +141,10 @@ pub fn check(parsed: &Parsed<Opt>) -> Result<(), Fatal> {
     require(&loaded.master, false).map(drop)
 }
 
-/// Makes or finds what nothing works without. A reload has no way back: what is missing then is returned, to
-/// be said; it may be there again when it is needed.
+/// Creates the required directories and checks that `devfs-dir` and `lithos_knot` exist.
+///
+/// A reload cannot be undone, so after a reload failures are returned as messages for the log. The missing
+/// item may reappear before it is needed.
 fn require(master: &Master, reloaded: bool) -> Result<Vec<String>, Fatal> {
     if !master.devfs_dir.is_dir() && !reloaded {
         let dir = master.devfs_dir.display();
@@ -178,7 +181,8 @@ fn recover_from_faults(program: &Path) -> std::io::Result<()> {
     crash::restart_on_fatal_signals(program, &argv, &env)
 }
 
-/// If the log cannot be opened, as on a full or read-only disk, the tree logs to standard error and goes on.
+/// Opens the supervisor's log. Falls back to standard error if that fails, for example on a full or read-only
+/// disk.
 fn journal(master: &Master, parsed: &Parsed<Opt>) -> Journal {
     let path = master.log_file();
     let level = parsed.last(Opt::LogLevel).unwrap_or(&master.log_level);
@@ -216,7 +220,8 @@ fn launcher(parsed: &Parsed<Opt>, knot: PathBuf, master: &Path) -> Launcher {
     }
 }
 
-/// Errors are fatal at the first start only.
+/// Sets up and enters the supervisor's cgroup, if one is configured. An error is fatal on the first start and
+/// is only logged after a reload.
 fn cgroups(master: &Master, running: bool, journal: &Journal) -> Result<Option<Cgroups>, String> {
     let Some(name) = &master.cgroup_name else {
         return Ok(None);
@@ -242,9 +247,11 @@ fn cgroups(master: &Master, running: bool, journal: &Journal) -> Result<Option<C
     }
 }
 
-/// Containers that are being started or were taken over need some descriptors each: together more than the
-/// usual limit of a service, or than the hard one of the shell that started this tree. What it has no descriptor
-/// for would be left alone.
+/// Raises the limit on open files.
+///
+/// Each starting or adopted container needs several descriptors, and the total can exceed both the usual soft
+/// limit and the inherited hard limit. A container for which no descriptor is available would go
+/// unsupervised.
 fn raise_descriptor_limit() {
     use nix::sys::resource::{getrlimit, setrlimit, Resource};
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
@@ -257,7 +264,8 @@ fn raise_descriptor_limit() {
 }
 
 impl Supervisor {
-    /// Takes over what runs, reads the configuration, starts what is missing.
+    /// Takes over the running containers and starts loading the configuration, which starts any missing
+    /// containers.
     fn take_over(&mut self, state: Option<State>) {
         let reloaded = state.is_some();
         match state {
@@ -290,7 +298,7 @@ impl Supervisor {
         self.publish();
     }
 
-    /// After the death of another tree, or at the first start.
+    /// Adopts the running containers on a first start or after a previous supervisor died.
     fn adopt(&mut self) {
         let runtime = &self.loaded.master.runtime_dir;
         let (lifecycle, containers) = (&mut self.lifecycle, &mut self.containers);
@@ -306,8 +314,8 @@ impl Supervisor {
         }
     }
 
-    /// The last good configuration stays in force until a reload is requested: it may have been the reading
-    /// of a file that ended the former program.
+    /// Resumes with the last good configuration after a crash. The files are not read until the next reload,
+    /// because reading them may have caused the crash.
     fn go_on_after_fault(&mut self) {
         let why =
             "lithos_tree crashed and restarted with its last good configuration; reload it to read the \

@@ -1,6 +1,8 @@
-//! Finding containers that run already: by their records, and by their command lines where a record is
-//! missing since the former tree died between the start and the record. What fits neither is a stray,
-//! reported and left alone.
+//! Finds containers that are already running, so that a new `lithos_tree` can adopt them.
+//!
+//! Containers are identified by their records. A record is missing if the previous `lithos_tree` died between
+//! starting a container and writing the record. Such a container is identified by its command line. A process
+//! that cannot be adopted either way is a stray: it is reported and left running.
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, OwnedFd};
@@ -16,54 +18,60 @@ use crate::lithos::tree::lifecycle::Found;
 use crate::sys::proc::{self, Proc};
 use crate::sys::{pidfd, poll};
 
-/// How long containers may take that were being set up when the former tree died. What takes longer is ended:
-/// it would be a second one of its name whenever it goes on.
+/// Time to wait for containers that were still being set up when the previous `lithos_tree` died.
+///
+/// A setup process that takes longer is killed, because it would create a duplicate instance if it resumed
+/// later.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long that end may take.
+/// Maximum time to wait for a killed setup process to exit.
 const END: Duration = Duration::from_secs(1);
 
-/// Looks that have to agree: each may miss one of those that make the next, which are the knot and the
-/// container.
+/// Number of consecutive `/proc` scans that must return the same result. A scan can miss a process that is
+/// just being forked, and container startup has two such processes: `lithos_knot` and the container's init
+/// process.
 const AGREEING: u32 = 3;
 
-/// Longest pause between two looks at one that sets up.
+/// Maximum interval between two scans while a container is being set up.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// One that is taken over.
+/// A running container that `lithos_tree` adopts at startup.
 #[derive(Debug)]
 pub struct Adopted {
-    /// For the machine.
+    /// The description of the container that is passed to the lifecycle state machine.
     pub found: Found,
-    /// Readable when it has ended.
+    /// Becomes readable when the container exits.
     pub pidfd: OwnedFd,
-    /// It is our child: its end comes with a status.
+    /// Whether the container is a child of this process, which makes its exit status available.
     pub ours: bool,
-    /// It has a record.
+    /// Whether the container has a record on disk.
     pub recorded: bool,
-    /// What it was started from, by its record.
+    /// The origin of the container according to its record.
     pub origin: Option<Origin>,
 }
 
-/// What was found.
+/// The result of scanning for running containers.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// Taken over.
+    /// Running containers that can be adopted.
     pub adopted: Vec<Adopted>,
-    /// Knots of this master file that cannot be: pid and name.
+    /// PID and name of each `lithos_knot` process that uses this master config but cannot be adopted.
     pub strays: Vec<(i32, String)>,
-    /// Those that are being set up: name and configuration, or for a moment neither.
+    /// Name and JSON configuration of each container that is still being set up. Both are empty while the
+    /// process has no `lithos_knot` command line yet.
     pub made: Vec<(String, String)>,
-    /// Records of what runs no more, by name.
+    /// Names of the containers that have a record but are no longer running.
     pub stale: Vec<String>,
-    /// Lines for the log.
+    /// Messages for the caller to log.
     pub remarks: Vec<String>,
-    /// Why there may be more containers than can be seen.
+    /// The reason why the scan may have missed containers, such as a permission error.
     pub hidden: Option<String>,
 }
 
-/// Looks for containers of the trees of this master file. A tree that takes them over has [`PATIENCE`]; a
-/// program that only looks has none, since a tree may be running, which always sets something up.
+/// Scans for running containers that belong to the master config `master`.
+///
+/// A `lithos_tree` that adopts the containers passes [`SETUP_TIMEOUT`] as `setup_timeout`. Read-only callers
+/// pass `None`, because a running `lithos_tree` may be setting up a container at any time.
 pub fn find(records: &Records, master: &Path, knot: &Path, patience: Option<Duration>) -> Findings {
     let mut findings = Findings::default();
     let all = records.read_all();
@@ -89,13 +97,14 @@ pub fn find(records: &Records, master: &Path, knot: &Path, patience: Option<Dura
     findings
 }
 
-/// What a container has said so far. Of one whose knot is of a version that leaves nothing about this, the
-/// best is hoped.
+/// Returns the readiness that a container has reported so far. A container is assumed to be ready if its
+/// `lithos_knot` version does not record readiness.
 fn readiness(records: &Records, name: &str) -> Option<bool> {
     records.living(name).map_or(Some(true), |living| living.ready)
 }
 
-/// A pidfd of the process that a record is about, if it is still that process.
+/// Opens a pidfd for the process in `record`. Returns `None` if that process has exited or its PID has been
+/// reused.
 fn verify(record: &Record, boot: &str) -> Option<OwnedFd> {
     let same = || {
         proc::start_time(record.pid) == Some(record.start_time)
@@ -104,7 +113,7 @@ fn verify(record: &Record, boot: &str) -> Option<OwnedFd> {
     };
     (record.boot_id == boot && same()).then_some(())?;
     let fd = pidfd::open(record.pid).ok()?;
-    // The number could have changed hands just before the descriptor was open.
+    // Check again, because the PID may have been reused just before the pidfd was opened.
     same().then_some(fd)
 }
 
@@ -172,7 +181,8 @@ fn add_unrecorded(findings: &mut Findings, seen: Vec<KnotLike>) {
     }
 }
 
-/// Knots as they are once none is setting up a container any more.
+/// Returns the `lithos_knot` processes after all container setups have finished. Setups that exceed
+/// `setup_timeout` are killed.
 fn settled(master: &Path, knot: &Path, patience: Duration, remarks: &mut Vec<String>) -> Vec<KnotLike> {
     let deadline = Instant::now() + patience;
     let look = || knots(master, knot);
@@ -188,26 +198,29 @@ fn settled(master: &Path, knot: &Path, patience: Duration, remarks: &mut Vec<Str
              the file systems of its image and volumes respond"
         )
     }));
-    // A container that one of them has let go is there now.
+    // Scan again, because a killed setup process may already have started its container.
     look()
 }
 
-/// Kills a knot that sets a container up for a tree which is gone; nothing of the service runs in it.
-/// `false`: it is none.
+/// Kills a `lithos_knot` that is setting up a container for a `lithos_tree` that has exited. No service code
+/// runs in that process. Returns `false` if the process was not killed.
 fn end(stuck: &KnotLike, look: impl Fn() -> Vec<KnotLike>) -> bool {
     let Ok(fd) = pidfd::open(stuck.pid) else {
         return false;
     };
-    // A knot that was started by hand has a caller that waits for it.
+    // A manually started `lithos_knot` is not killed, because its caller is waiting for it.
     let is_ours = proc::variable_of(stuck.pid, START_FD).is_some() && look().contains(stuck);
     let killed = is_ours && pidfd::send_signal(fd.as_fd(), libc::SIGKILL).is_ok();
-    // One that waits for a disk ends when that answers, and does nothing before.
+    // A process that is blocked on disk I/O only exits when the I/O completes, but it runs no code until
+    // then.
     killed && poll::wait(&[fd.as_fd()], Some(Instant::now() + END)).is_ok()
 }
 
-/// Looks until [`AGREEING`] looks agree and no container is being set up: between the listing of `/proc` and
-/// the reading of its entries a process may end whose successor is not in the list yet. `wait` returns when
-/// looking again makes sense, `false` at the deadline.
+/// Scans until [`REQUIRED_MATCHING_SCANS`] consecutive scans match and no container is being set up.
+///
+/// One scan is not enough: between listing `/proc` and reading its entries, a process can exit after forking
+/// a child that is not in the listing. `wait` blocks until the next scan is due, and returns `false` at the
+/// deadline.
 fn settle(
     deadline: Instant,
     mut look: impl FnMut() -> Vec<KnotLike>,
@@ -232,32 +245,36 @@ fn settle(
     }
 }
 
-/// A child that ended is reaped by the loop; as a zombie it has no command line.
+/// Waits briefly for a setup process to exit. Returns `false` once `deadline` has passed.
+///
+/// An exited child is reaped later by the main loop. Until then it is a zombie without a command line, so
+/// scans ignore it.
 fn wait(knot: &KnotLike, deadline: Instant) -> bool {
     let soon = deadline.min(Instant::now() + PAUSE);
     match pidfd::open(knot.pid) {
         Ok(fd) => drop(poll::wait(&[fd.as_fd()], Some(soon))),
-        // Gone already, or a kernel without descriptors of processes, where looking again has to do.
+        // The process has exited or the kernel has no pidfd support, so fall back to polling.
         Err(_) => std::thread::sleep(Duration::from_millis(1)),
     }
     Instant::now() < deadline
 }
 
-/// Empty where `/proc` cannot be read.
+/// Returns all PIDs, or none if `/proc` cannot be read.
 fn all_pids() -> impl Iterator<Item = i32> {
     let pids = Proc::open(Path::new("/proc")).and_then(|mut proc| proc.pids());
     let pids = pids.unwrap_or_default().into_iter();
     pids.filter_map(|pid| pid.try_into().ok())
 }
 
-/// Knots of daemons.
+/// Returns the `lithos_knot` processes of daemons, excluding those started by `lithos_cmd`.
 fn knots(master: &Path, knot: &Path) -> Vec<KnotLike> {
     let all = all_pids().filter_map(|pid| knot_like(pid, master, knot));
     all.filter(|like| command_pid(&like.name).is_none()).collect()
 }
 
-/// `SB/cmd.COMMAND.PID`, which belongs to a `lithos_cmd`; the process id of that. `SB/cmd.0` is a daemon
-/// called `cmd`.
+/// Extracts the PID of `lithos_cmd` from an instance name of the form `SANDBOX/cmd.COMMAND.PID`.
+///
+/// Returns `None` for daemon instances. For example, `SANDBOX/cmd.0` is a daemon named `cmd`.
 pub fn command_pid(name: &str) -> Option<i32> {
     match InstanceName::parse(name)?.place {
         Place::Command(pid) => i32::try_from(pid).ok(),
@@ -300,13 +317,14 @@ mod tests {
     fn a_container_whose_set_up_ended_during_the_look_is_found() {
         let later = Instant::now() + PATIENCE;
         let old = knot(5, Role::Init);
-        // The knot was listed and gone before it was read; the container came after the list.
+        // `lithos_knot` was listed but exited before it was read, and the container started after the
+        // listing.
         let mut looks = vec![vec![old.clone()]; 2];
         looks.extend(vec![vec![old.clone(), knot(9, Role::Init)]; 3]);
         let mut looks = looks.into_iter();
         let found = settle(later, || looks.next().unwrap(), |_| panic!("nobody sets up"));
         assert_eq!(found, [old.clone(), knot(9, Role::Init)]);
-        // One that sets up is waited for, and then its container is there.
+        // The scan waits for a setup in progress and then finds the new container.
         let after = vec![old.clone(), knot(9, Role::Init)];
         let mut looks = vec![
             vec![old.clone(), knot(8, Role::Setup)],
@@ -319,7 +337,7 @@ mod tests {
             settle(later, || looks.next().unwrap(), |knot| knot.pid == 8),
             after
         );
-        // Not for ever.
+        // The scan stops at the deadline.
         let stuck = vec![knot(8, Role::Setup)];
         assert_eq!(settle(later, || stuck.clone(), |_| false), stuck);
         let mut number = 0;

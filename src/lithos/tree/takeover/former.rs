@@ -1,6 +1,8 @@
-//! What trees of older versions leave behind that this one does not have: standbys, which were containers
-//! that waited for the end of another one of their name, with files called `NAME~`; and a process that made
-//! all knots, as copies of itself.
+//! Compatibility with leftovers of older `lithos_tree` versions.
+//!
+//! Older versions had standbys and a fork server. A standby was a container that waited for the running
+//! container of the same name to exit, and its files were named `NAME~`. The fork server created every
+//! `lithos_knot` by forking itself.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -16,10 +18,10 @@ use crate::sys::proc::running_name;
 use crate::sys::process::{self, WaitOptions};
 use crate::sys::{pidfd, poll};
 
-/// Longest time for the end of one that was killed.
+/// Maximum time to wait for a killed standby to exit.
 const END: Duration = Duration::from_secs(1);
 
-/// A standby, as an older tree hands it over.
+/// A standby container in the handover state of an older `lithos_tree`.
 #[derive(Debug, Deserialize)]
 pub struct Standby {
     outer: Option<i32>,
@@ -29,14 +31,14 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// Ends it. What takes too long is reaped later, as an orphan.
+    /// Kills the standby. If it does not exit in time, it is reaped later as an orphan.
     pub fn end(self) {
         drop((claim(self.pidfd), claim(self.channel)));
         let nohang = WaitOptions {
             nohang: true,
             ..WaitOptions::default()
         };
-        // Our children: no other process has these numbers before they are reaped.
+        // These processes are our children, so their PIDs cannot be reused until we reap them.
         for pid in self.outer.into_iter().chain(self.inner) {
             let _ = process::kill(pid, libc::SIGKILL);
             if let Ok(fd) = pidfd::open(pid) {
@@ -47,19 +49,22 @@ impl Standby {
     }
 }
 
-/// Whether the first process of a container is that of a standby, which ends with its tree.
+/// Returns whether `pid` is the init process of a standby container. A standby exits together with its
+/// `lithos_tree`.
 pub fn is_standby(pid: i32) -> bool {
     running_name(pid).as_deref() == Some("lithos_standby")
 }
 
-/// `PROGRAM --fork-server --master MASTER`: a copy of it has this command line before it has that of a knot.
+/// Returns whether the command line `line` is `PROGRAM --fork-server --master MASTER`. A child of the fork
+/// server has this command line until it switches to a `lithos_knot` command line.
 pub fn is_fork_server(line: &[u8], master: &Path) -> bool {
     let mut words = line.split(|b| *b == 0).skip(1);
     let options = [words.next(), words.next()] == [Some(&b"--fork-server"[..]), Some(b"--master")];
     options && words.next() == Some(master.as_os_str().as_bytes())
 }
 
-/// Gives a container its files, if it was a standby whose turn had just come when its tree died.
+/// Renames a container's files from `NAME~` to `NAME`. This is needed if a standby had just been activated
+/// when its `lithos_tree` died.
 pub fn rename_files(state: &Path, records: &Path, name: &str) -> io::Result<()> {
     for (dir, end) in [(state, ""), (records, ".exit")] {
         let (from, to) = (
@@ -67,7 +72,7 @@ pub fn rename_files(state: &Path, records: &Path, name: &str) -> io::Result<()> 
             dir.join(format!("{name}{end}")),
         );
         if from.exists() {
-            // That of the container before it.
+            // Remove the file or directory of the previous container with this name.
             remove_tree(&to)?;
             std::fs::rename(&from, &to)?;
         }
@@ -82,7 +87,8 @@ mod tests {
     use crate::sys::fs::tests::Temp;
     use crate::sys::process::{exit_now, fork, Fork, Namespaces};
 
-    /// What a tree of the versions with standbys hands over, shortened by what others have, too.
+    /// Handover state of a `lithos_tree` version with standbys. Some fields that all versions share are
+    /// omitted.
     const STATE: &str = r#"{"pid":7,"master":"/m","master_text":"","machine":{"groups":{"app/web":{"wanted":{"is":{
         "instances":[{"name":"app/web.0","json":"{}","restart_timeout":0,"backoff":null,"waits":true,"ports":[],"standby":true}],
         "spares":[],"max_unavailable":null}},"slots":{"0":{"state":{"running":{"pid":9,"json":"{}","ready":true,"stop":false}},

@@ -1,5 +1,5 @@
-//! What the tree hands over to the program that replaces it. One that cannot read the state of another
-//! version falls back to the records.
+//! The state that `lithos_tree` passes to its replacement across an exec. If the new version cannot parse the
+//! state, it falls back to the container records.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,55 +11,59 @@ use crate::daemon::handover;
 use crate::lithos::tree::containers::sockets::Key;
 use crate::lithos::tree::lifecycle::Lifecycle;
 
-/// Variable with the number of the memory file.
+/// Environment variable that holds the file descriptor number of the memfd with the handover state.
 pub const STATE_FD: &str = "LITHOS_STATE_FD";
 
-/// Everything that goes through an exec.
+/// The state of `lithos_tree` that is preserved across an exec.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct State {
-    /// The process it is about.
+    /// PID of the process that wrote this state.
     pub pid: u32,
-    /// Absolute path of the master file.
+    /// Absolute path of the master config.
     pub master: PathBuf,
-    /// The master file as it was read last without error.
+    /// The last version of the master config that was loaded successfully.
     pub master_text: String,
-    /// What should run and what does. The key is that of released versions.
+    /// Desired and actual state of all instances. The JSON key is `machine` for compatibility with released
+    /// versions.
     #[serde(rename = "machine")]
     pub lifecycle: Lifecycle,
-    /// The running containers, as the supervisor sees them.
+    /// Processes and file descriptors of the running containers, by instance name.
     pub lives: BTreeMap<String, Life>,
-    /// Listening sockets by number.
+    /// Listening sockets and their file descriptor numbers.
     pub sockets: Vec<(Key, i32)>,
-    /// The locked pid file.
+    /// File descriptor of the locked PID file.
     pub pid_file: i32,
-    /// What tells of writes to logs.
+    /// File descriptor that reports writes to the log files.
     #[serde(default)]
     pub log_watch: Option<i32>,
-    /// Containers that waited beside others, of older versions.
+    /// Standby containers. Only older versions write this field.
     #[serde(default, skip_serializing)]
     pub standbys: BTreeMap<String, Standby>,
 }
 
-/// A container or one that is being set up.
+/// The processes and file descriptors of one container in the handover state. The container may still be in
+/// setup.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Life {
-    /// The knot that sets it up.
+    /// PID of the `lithos_knot` process that sets up the container.
     pub outer: Option<i32>,
-    /// The container's init.
+    /// PID of the container's init process.
     pub inner: Option<i32>,
-    /// It is our child.
+    /// Whether the container is a child of `lithos_tree`.
     pub ours: bool,
-    /// Its pidfd.
+    /// File descriptor number of the container's pidfd.
     pub pidfd: Option<i32>,
-    /// The start channel.
+    /// File descriptor number of the start channel.
     pub channel: Option<i32>,
-    /// It has yet to say in its record whether it is ready.
+    /// Whether the container has yet to report its readiness in its record.
     pub awaited: bool,
 }
 
-/// Reads the state that the environment names. `None`: there is none, or it is not about this process.
-/// Errors: why it cannot be read.
+/// Reads the handover state from the file descriptor in [`STATE_FD`]. Returns `None` if there is no state or
+/// it belongs to another process.
+///
+/// Returns an error message if the state cannot be read.
 pub fn receive() -> Result<Option<State>, String> {
     let state = handover::receive::<State>(STATE_FD)?;
     Ok(state.filter(|state| state.pid == std::process::id()))

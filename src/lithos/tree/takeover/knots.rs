@@ -1,38 +1,39 @@
-//! Processes that are knots, by what `/proc` says of them. Reads only.
+//! Identifies `lithos_knot` processes by reading `/proc`.
 
 use std::path::Path;
 
 use super::former;
 use crate::sys::proc;
 
-/// A process whose command line is that of a knot.
+/// A process with a `lithos_knot` command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnotLike {
-    /// Process id.
     pub pid: i32,
-    /// `--name`.
+    /// The value of the `--name` argument.
     pub name: String,
-    /// `--config`.
+    /// The value of the `--config` argument.
     pub json: String,
-    /// What it is, going by its PID namespace.
+    /// The role of the process, derived from its PID namespace.
     pub role: Role,
 }
 
-/// What a knot does.
+/// The role of a `lithos_knot` process: container setup or container init.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Sets a container up: it is in our PID namespace. Or it is a standby of an older tree.
+    /// The process is setting up a container and is still in our PID namespace, or it is a standby of an
+    /// older `lithos_tree`.
     Setup,
-    /// The first process of a PID namespace directly below ours.
+    /// The process is PID 1 of a direct child of our PID namespace.
     Init,
 }
 
-/// A process that has the command line of a knot of this master file, and runs the knot's program; or may be
-/// about to have it, without a name.
+/// Identifies `pid` as a `lithos_knot` that runs `program` with the master config `master`.
+///
+/// A process that runs `program` but has no `lithos_knot` command line yet is returned with an empty name.
 pub fn knot_like(pid: i32, master: &Path, program: &Path) -> Option<KnotLike> {
     let line = proc::command_line(pid)?;
-    // For a moment of execve(2) there is the program, but no command line. Whose knot this is comes out
-    // later.
+    // During execve(2), a process briefly has the new executable but no command line. A later scan shows
+    // which master config it belongs to.
     let is_new = line.is_empty() || former::is_fork_server(&line, master);
     let (name, json) = match is_new {
         true => (String::new(), String::new()),
@@ -43,7 +44,7 @@ pub fn knot_like(pid: i32, master: &Path, program: &Path) -> Option<KnotLike> {
         [_] => Role::Setup,
         [_, 1] if former::is_standby(pid) => Role::Setup,
         [_, 1] => Role::Init,
-        // A process of a container, or a knot in one.
+        // An ordinary process in a container, or a nested `lithos_knot`.
         _ => return None,
     };
     let like = KnotLike {
@@ -55,7 +56,8 @@ pub fn knot_like(pid: i32, master: &Path, program: &Path) -> Option<KnotLike> {
     (!is_new || role == Role::Setup).then_some(like)
 }
 
-/// `PROGRAM --name NAME --master MASTER --config JSON …`: name and JSON.
+/// Extracts the name and the JSON from the command line `PROGRAM --name NAME --master MASTER --config JSON
+/// …`.
 fn parse_command_line(line: &[u8], master: &Path) -> Option<(String, String)> {
     let words: Vec<&str> = line
         .split(|b| *b == 0)

@@ -1,5 +1,5 @@
-//! Containers that run already when a tree starts: those of the program before it, which hands them over, or
-//! those of a tree that died.
+//! Takes over the containers that are already running when `lithos_tree` starts. They are either handed over
+//! by the previous program during a reload or left behind by a supervisor that died.
 
 pub mod adoption;
 pub mod former;
@@ -16,7 +16,7 @@ use super::lifecycle::Lifecycle;
 use crate::daemon::journal::Journal;
 use crate::sys::monotonic;
 
-/// Takes the configuration that was good last.
+/// Restores the saved last good configuration into `lifecycle`.
 pub fn restore(lifecycle: &mut Lifecycle, runtime: &Path, journal: &Journal) {
     match last_good::read(runtime) {
         Ok(known) => lifecycle.restore(known),
@@ -27,8 +27,8 @@ pub fn restore(lifecycle: &mut Lifecycle, runtime: &Path, journal: &Journal) {
     }
 }
 
-/// Looks for containers of a tree with this master file, and takes them over. The result: names and inits of
-/// those without a record.
+/// Finds and adopts the running containers that use the master file `master`. Returns the name and init PID
+/// of each adopted container without a record.
 pub fn adopt(
     lifecycle: &mut Lifecycle,
     containers: &mut Containers,
@@ -61,7 +61,7 @@ pub fn adopt(
     unrecorded
 }
 
-/// `Some`: it has no record.
+/// Adopts one container. Returns its name and init PID if it still needs a record.
 fn adopt_one(
     lifecycle: &mut Lifecycle,
     containers: &mut Containers,

@@ -1,4 +1,4 @@
-//! How a process shows that it is alive, as a value.
+//! The specification of a liveness check.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,43 +7,44 @@ use std::time::Duration;
 
 use crate::lithos::config::container;
 
-/// What to look at, and how.
+/// A validated liveness check: its probe, interval and failure threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// The sign of life.
     pub vital: Vital,
-    /// Time between two looks, or the time in which the process has to speak.
+    /// Interval between probes, or the maximum interval between watchdog messages.
     pub interval: Duration,
-    /// It is ended after so many failures in a row.
+    /// Number of consecutive failures after which the process is stopped.
     pub failures: u32,
 }
 
-/// What a process does that lives.
+/// The method by which a liveness check tests a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Vital {
-    /// It accepts connections.
+    /// The process must accept TCP connections.
     Tcp {
-        /// Where.
+        /// The address to connect to.
         address: SocketAddr,
-        /// User and group of the process, inside.
+        /// User and group ID of the process inside the container.
         ids: (u32, u32),
-        /// In which time.
+        /// The connection timeout.
         timeout: Duration,
     },
-    /// It modifies a file.
+    /// The process must modify a file regularly.
     File {
-        /// Path inside.
+        /// Path of the file inside the container.
         path: PathBuf,
-        /// At least once in this time.
+        /// Maximum time between modifications.
         max_age: Duration,
     },
-    /// It says `WATCHDOG=1`, see sd_notify(3).
+    /// The process must send `WATCHDOG=1` regularly. See sd_notify(3).
     Watchdog,
 }
 
 impl Health {
-    /// What the keys of a container file say; `address` of their port, `ids` of the process. Errors: not exactly
-    /// one sign.
+    /// Builds the check from the container file's `health` section. `address` is the resolved `tcp` port and
+    /// `ids` are the process's user and group.
+    ///
+    /// Fails unless exactly one probe is configured.
     pub fn of(
         keys: &container::Health,
         address: Option<SocketAddr>,
@@ -70,7 +71,7 @@ impl Health {
         })
     }
 
-    /// What is wrong with a process without the sign.
+    /// Returns the message that describes a failed probe.
     pub fn complaint(&self) -> String {
         match &self.vital {
             Vital::Tcp { address, .. } => format!("cannot connect to {address}"),

@@ -1,13 +1,15 @@
-//! Health: whether a service that was ready still lives. A look from time to time, or a word of its own in
-//! time.
+//! Runs the liveness check of a service, either by probing it periodically or by waiting for watchdog
+//! messages.
 //!
-//! To end what is healthy is worse than to notice late, and what lies outside would end all instances at
-//! once. So:
-//! - only the monotonic clock counts. The time of a file is not compared with any clock, it has to change;
-//! - a knot that looks late was stopped, frozen or starved, and the service most likely too: all is
-//!   forgotten, and it has its time again;
-//! - a look that is impossible (no free port, no permission) says nothing about the service;
-//! - one good look makes up for all the bad ones before it.
+//! Stopping a healthy service is worse than detecting a failure late, and an external problem would stop all
+//! instances at once. The check is therefore conservative:
+//!
+//! - It uses only the monotonic clock. A file's mtime must change, but is never compared with the current
+//!   time.
+//! - If `lithos_knot` wakes up late, it was suspended or starved, and the service probably was too. The
+//!   failure count and the timers are reset.
+//! - A probe that cannot run, for example for lack of a free port or permission, is not a failure.
+//! - One successful probe resets the failure count.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -22,34 +24,35 @@ use crate::sys::fs::Time;
 use crate::sys::listeners::Holder;
 use crate::sys::path::Root;
 
-/// A knot that wakes up so much after the time was held up. Under load it is some milliseconds.
+/// A wakeup that is later than this means that `lithos_knot` was stalled. Ordinary load causes delays of only
+/// a few milliseconds.
 const HELD_UP: Duration = Duration::from_secs(1);
 
-/// What has to be said, once.
+/// A problem that a liveness check reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// Why the check is impossible.
+    /// The probe cannot run for the given reason. Reported only once.
     Unseen(String),
-    /// It is to be ended, and why.
+    /// The process is unhealthy for the given reason and must be stopped.
     Sick(String),
 }
 
-/// Looks after a process that is ready.
+/// Runs the liveness check of a process and counts consecutive failures.
 #[derive(Debug)]
 pub struct Watch {
     rules: Health,
-    /// Bad looks in a row.
+    /// Number of consecutive failed probes.
     failed: u32,
-    /// Time for the next look, or the end of the time for an answer.
+    /// Time of the next probe, or the timeout of the pending connection.
     due: Instant,
     connecting: Option<TcpStream>,
-    /// Time of the file, and when it was seen to change.
+    /// The file's last observed mtime, and the time at which that change was observed.
     modified: (Option<Time>, Instant),
     unseen: bool,
 }
 
 impl Watch {
-    /// The first look is after one interval.
+    /// Creates a checker whose first probe is due after one interval.
     pub fn begin(rules: Health, now: Instant) -> Watch {
         Watch {
             failed: 0,
@@ -61,28 +64,29 @@ impl Watch {
         }
     }
 
-    /// When to [`look`](Watch::look), if nothing happens before.
+    /// Returns the latest time at which `poll` must be called.
     pub fn deadline(&self) -> Instant {
         self.due
     }
 
-    /// Writable when there is something to look at.
+    /// Returns the socket of the pending TCP probe. It becomes writable when the connection attempt
+    /// completes.
     pub fn connecting(&self) -> Option<BorrowedFd<'_>> {
         self.connecting.as_ref().map(AsFd::as_fd)
     }
 
-    /// The process will say more or less often that it is alive.
+    /// Changes the watchdog interval and resets the failure count.
     pub fn speaks_every(&mut self, interval: Duration, now: Instant) {
         self.rules.interval = interval;
         self.forget(now);
     }
 
-    /// The process says that it is alive.
+    /// Records a `WATCHDOG=1` message from the process.
     pub fn told(&mut self, now: Instant) {
         self.judge(Ok(true), now);
     }
 
-    /// Looks, if it is time; never waits.
+    /// Runs a probe if one is due, or collects the result of a pending probe. Never blocks.
     pub fn look(&mut self, now: Instant) -> Option<Finding> {
         let seen = match self.answer() {
             Some(seen) => seen,
@@ -104,7 +108,7 @@ impl Watch {
         self.modified.1 = now;
     }
 
-    /// What became of the connection, if there is one and anything has.
+    /// Returns the result of the pending TCP probe, or `None` if no probe has completed.
     fn answer(&self) -> Option<io::Result<bool>> {
         match connect::is_connected(self.connecting.as_ref()?) {
             Ok(false) => None,
@@ -112,10 +116,10 @@ impl Watch {
         }
     }
 
-    /// `None`: the answer comes later.
+    /// Runs the probe. Returns `None` if its result is still pending.
     fn ask(&mut self, now: Instant) -> Option<io::Result<bool>> {
         match &self.rules.vital {
-            // Silence until the end of its time.
+            // No watchdog message arrived within the interval.
             Vital::Watchdog => Some(Ok(false)),
             Vital::Tcp { .. } if self.connecting.is_some() => Some(Ok(false)),
             Vital::Tcp {
@@ -137,7 +141,7 @@ impl Watch {
         }
     }
 
-    /// A file that is missing was not modified.
+    /// Returns `true` if the file's mtime changed within `max_age`. A missing file counts as unmodified.
     fn is_fresh(&mut self, time: Option<Time>, max_age: Duration, now: Instant) -> bool {
         if time.is_some() && time != self.modified.0 {
             self.modified = (time, now);
@@ -172,16 +176,18 @@ impl Watch {
     }
 }
 
-/// A process that hides what it has open may listen there, and is not to be ended for that.
+/// Returns `true` if the socket at `address` may belong to the service. An unknown owner counts, so that a
+/// process whose descriptors are unreadable is not stopped for that.
 fn may_be_it(place: SocketAddr, ids: (u32, u32)) -> bool {
     matches!(place::holder(place, ids), Holder::Ours | Holder::Unknown)
 }
 
-/// What an error of a connection says about the service: it lives or not; or nothing.
+/// Classifies a connection error as a live service (`Ok(true)`), a failed probe (`Ok(false)`), or an
+/// unrelated error.
 fn blame(e: io::Error) -> io::Result<bool> {
     match e.kind() {
         io::ErrorKind::ConnectionRefused | io::ErrorKind::TimedOut => Ok(false),
-        // It had accepted.
+        // A reset means that the service had accepted the connection.
         io::ErrorKind::ConnectionReset => Ok(true),
         _ => Err(e),
     }
@@ -240,7 +246,8 @@ mod tests {
         let mut watch = Watch::begin(rules(Vital::Watchdog), start);
         watch.look(start + seconds(10));
         watch.look(start + seconds(20));
-        // The third one would be the end; but we were stopped for a minute, and so was the service perhaps.
+        // A third failure would be fatal, but the checker was stalled for a minute, and the service may have
+        // been too.
         let back = start + seconds(90);
         assert_eq!(watch.look(back), None);
         assert_eq!(watch.deadline(), back + seconds(10));
@@ -313,7 +320,7 @@ mod tests {
         };
         let start = Instant::now();
         let mut watch = Watch::begin(rules(vital), start);
-        // The answer of the loopback device may take a moment, and is seen when the socket is writable.
+        // Even a loopback connection may complete asynchronously, so wait until the socket is writable.
         let mut look = |at: u64| {
             let found = watch.look(start + seconds(at));
             if watch.connecting().is_none() {
@@ -327,7 +334,8 @@ mod tests {
         drop(listener);
         assert_eq!((look(20), look(30)), (None, None));
         assert!(sick(look(40)));
-        // No answer comes: it waits, without blocking, to the end of the time.
+        // With a full backlog the connection never completes. The probe fails at its timeout without
+        // blocking.
         let full = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         nix::sys::socket::listen(&full, nix::sys::socket::Backlog::new(0).unwrap()).unwrap();
         let address = full.local_addr().unwrap();

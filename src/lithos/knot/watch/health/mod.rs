@@ -1,4 +1,4 @@
-//! What a service shows of itself: that it is ready, and from then on that it is alive.
+//! Health checks of a service: the readiness check, followed by the liveness check.
 
 pub mod checks;
 pub mod liveness;
@@ -18,33 +18,35 @@ use crate::lithos::knot::watch::health::liveness::{Finding, Watch};
 use crate::lithos::knot::watch::health::readiness::{Readiness, Verdict};
 use crate::lithos::knot::watch::health::sd_notify::{Notices, Said};
 
-/// Something that was noticed, and is said once.
+/// An event from a service's health checks. Each event is reported once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum News {
-    /// It is ready, or was not in its time.
+    /// The readiness check passed (`true`) or timed out (`false`).
     Ready(bool),
-    /// About its health.
+    /// A result of the liveness check.
     Health(Finding),
-    /// It was asked to end, and needs so much time for that from now on.
+    /// The stopping process requested this much additional time to exit.
     Ends(Duration),
 }
 
-/// The signs of one process. Without `ready` and `health` there is nothing to look at, and nothing is done.
+/// Runs the readiness and liveness checks of one process. Does nothing if neither is configured.
 #[derive(Debug)]
 pub struct Signs {
     rules: Supervision,
     notices: Option<Notices>,
-    /// Sockets that were at its port before it was started.
+    /// Sockets that were already listening on the readiness port before the process started.
     before: Vec<u64>,
     ready: Readiness,
     watch: Option<Watch>,
-    /// It was asked to end: how it does that says nothing about its health.
+    /// Whether the process is stopping. Liveness checks are suspended during shutdown.
     ends: bool,
 }
 
 impl Signs {
-    /// For a process that is going to be started. `name` of the container, for the notification socket.
-    /// Errors: of that.
+    /// Creates a monitor for a process that is about to start. The container `name` becomes part of the
+    /// notification socket's address.
+    ///
+    /// Fails if that socket cannot be created.
     pub fn new(rules: &Supervision, name: &str) -> io::Result<Signs> {
         let notifies = matches!(&rules.ready, Some(ready) if ready.condition == Condition::Notify);
         let speaks = notifies || rules.watchdog().is_some();
@@ -61,8 +63,8 @@ impl Signs {
         })
     }
 
-    /// The process with the variables that tell it where and how often to speak (sd_notify(3),
-    /// sd_watchdog_enabled(3)).
+    /// Returns `process` with the environment variables for sd_notify(3) and sd_watchdog_enabled(3) added, if
+    /// they are needed.
     pub fn told<'a>(&self, process: &'a Process) -> Cow<'a, Process> {
         let mut process = Cow::Borrowed(process);
         if let Some(notices) = &self.notices {
@@ -77,7 +79,8 @@ impl Signs {
         process
     }
 
-    /// The process runs: its time begins. `true`: no sign of readiness is configured.
+    /// Starts the checks once the process is running. Returns `true` if there is no readiness check, so that
+    /// the process is ready immediately.
     pub fn begin(&mut self, now: Instant) -> bool {
         self.ready = Readiness::begin(self.rules.ready.as_ref(), &self.before, now);
         let unasked = self.rules.ready.is_none();
@@ -87,36 +90,36 @@ impl Signs {
         unasked
     }
 
-    /// To be read.
+    /// Returns the notification socket, to be polled for readability.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.notices.as_ref().map(Notices::fd)
     }
 
-    /// To be written, see [`crate::sys::poll::wait_also`].
+    /// Returns the socket of a pending TCP liveness probe, to be polled for writability.
     pub fn connecting(&self) -> Option<BorrowedFd<'_>> {
         self.watch.as_ref().and_then(Watch::connecting)
     }
 
-    /// When to look next.
+    /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         let health = self.watch.as_ref().map(Watch::deadline);
         self.ready.deadline().into_iter().chain(health).min()
     }
 
-    /// The process was asked to end.
+    /// Stops the liveness check, because the process has received its stop signal.
     pub fn ends(&mut self) {
         self.ends = true;
         self.watch = None;
     }
 
-    /// The process is gone.
+    /// Stops all checks, because the process has exited.
     pub fn cancel(&mut self) {
         self.ends();
         self.ready = Readiness::default();
         self.notices = None;
     }
 
-    /// Looks at what is due.
+    /// Reads pending notifications, runs the checks that are due, and returns the resulting events.
     pub fn look(&mut self, now: Instant) -> Vec<News> {
         let said = self.notices.as_ref().map(Notices::hear).unwrap_or_default();
         let mut news = Vec::new();
@@ -127,7 +130,8 @@ impl Signs {
         let verdict = self.ready.look(now, said.ready);
         if verdict != Verdict::Pending {
             news.push(News::Ready(verdict == Verdict::Ready));
-            // Also when it was not in its time: it may hang since its start.
+            // Start the liveness check even after a readiness timeout, because the process may have hung
+            // during startup.
             self.watch_over(now);
         }
         news.extend(self.health(said, now).map(News::Health));
@@ -146,7 +150,7 @@ impl Signs {
         };
         health.interval = interval;
         match interval.is_zero() {
-            // It says nothing more of that.
+            // An interval of 0 disables the watchdog.
             true => (self.rules.health, self.watch) = (None, None),
             false => self
                 .watch

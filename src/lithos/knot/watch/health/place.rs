@@ -1,5 +1,5 @@
-//! Where a process listens on its port. In the network of the host that may be one address of the machine, or
-//! `::1`, which is `localhost` for Node.
+//! Finds the address on which a service listens on its port. In the host network, the service may bind to one
+//! specific host address, or to `::1`, which Node.js uses for `localhost`.
 
 use std::net::SocketAddr;
 
@@ -8,11 +8,11 @@ use crate::sys::capability;
 use crate::sys::listeners::Holder;
 use crate::sys::process::{self, WaitOptions};
 
-/// Whose the socket at an address is, seen by a user of the container: only the user of a process may look into
-/// it.
+/// Determines who owns the socket at `address`. The check runs as the container's user, because only that
+/// user may inspect the service's descriptors.
 pub fn holder(address: SocketAddr, (uid, gid): (u32, u32)) -> Holder {
     let look = || {
-        // The descriptors of a process are readable only with all of its capabilities, such as `net_bind_service`.
+        // Reading a process's descriptors requires all of its capabilities, such as `CAP_NET_BIND_SERVICE`.
         let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
         switched.map_or(Holder::Unknown, |()| ready::holder(&address))
     };
@@ -23,10 +23,10 @@ pub fn holder(address: SocketAddr, (uid, gid): (u32, u32)) -> Holder {
     holder.ok().flatten().unwrap_or(Holder::Unknown)
 }
 
-/// The address to ask: the usual one, unless no process listens there, and ours, as far as `is_it` can tell,
-/// listens elsewhere.
+/// Returns the address to probe. This is `default_address`, unless nothing listens there and `is_service`
+/// accepts another address with the same port.
 pub fn find(usual: SocketAddr, is_it: impl Fn(SocketAddr) -> bool) -> SocketAddr {
-    // With an address of its own it has to be reached there.
+    // A container with its own IP address must be reachable at that address.
     if !usual.ip().is_loopback() || !ready::sockets(&usual).is_empty() {
         return usual;
     }

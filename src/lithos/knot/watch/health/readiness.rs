@@ -1,5 +1,4 @@
-//! Readiness: whether a service has done what shows that it serves. Looks while it is asked for, then never
-//! again.
+//! Runs the readiness check of a service. Polling stops once the service is ready or the check times out.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,23 +8,23 @@ use crate::lithos::knot::decide::design::{Condition, Ready};
 use crate::lithos::knot::watch::health::place;
 use crate::sys::listeners::Holder;
 
-/// Pause between two looks.
+/// Interval between readiness probes.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time a connection may take.
+/// Timeout for the connection of a TCP readiness probe.
 const CONNECT: Duration = Duration::from_millis(200);
 
-/// What a look found.
+/// The result of polling a readiness check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing new.
+    /// The state has not changed.
     Pending,
-    /// It is ready; said once.
+    /// The service became ready. Returned only once.
     Ready,
-    /// It was not in its time; said once.
+    /// The service did not become ready in time. Returned only once.
     TooLate,
 }
 
-/// What is being waited for, if anything.
+/// Polls a service until it is ready. Inactive if there is no check or the check has finished.
 #[derive(Debug, Default)]
 pub struct Readiness {
     wanted: Option<Wanted>,
@@ -35,14 +34,15 @@ pub struct Readiness {
 struct Wanted {
     condition: Condition,
     ids: (u32, u32),
-    /// Sockets that were at its port before the process was started, and so are not its own.
+    /// Sockets that were listening on the port before the service started, and so cannot belong to it.
     before: Vec<u64>,
     until: Instant,
     next: Instant,
 }
 
 impl Readiness {
-    /// Its time begins `now`; `before` its start these sockets were at its port.
+    /// Starts the check, with the timeout counting from `now`. `preexisting_sockets` were listening on the
+    /// port before the service started.
     pub fn begin(ready: Option<&Ready>, before: &[u64], now: Instant) -> Readiness {
         let wanted = ready.map(|ready| Wanted {
             condition: ready.condition.clone(),
@@ -54,7 +54,7 @@ impl Readiness {
         Readiness { wanted }
     }
 
-    /// When to look next.
+    /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         let wanted = self.wanted.as_ref()?;
         Some(match wanted.condition {
@@ -63,14 +63,14 @@ impl Readiness {
         })
     }
 
-    /// It needs more time: its end is not before `at`.
+    /// Extends the timeout to at least `at`.
     pub fn extend(&mut self, at: Instant) {
         if let Some(wanted) = &mut self.wanted {
             wanted.until = wanted.until.max(at);
         }
     }
 
-    /// Looks, if it is time; `said`: it says that it is ready.
+    /// Runs a probe if one is due. `has_notified` is `true` if the service has sent `READY=1`.
     pub fn look(&mut self, now: Instant, said: bool) -> Verdict {
         let Some(wanted) = &mut self.wanted else {
             return Verdict::Pending;
@@ -96,8 +96,11 @@ impl Readiness {
     }
 }
 
-/// True when it is a process of the container that listens there, and no other program of the machine. Where
-/// a process of the container hides what it has open, the sockets from `before` its start are not its own.
+/// Returns `true` if a process in the container, rather than another program on the host, listens on
+/// `address`.
+///
+/// If the socket's owner cannot be determined, the socket must accept connections and must not be one of
+/// `preexisting_sockets`.
 fn serves(address: SocketAddr, ids: (u32, u32), before: &[u64]) -> bool {
     let address = place::find(address, |other| place::holder(other, ids) == Holder::Ours);
     if ready::holder(&address) == Holder::Nobody {

@@ -1,4 +1,4 @@
-//! What a service says of itself on the socket of sd_notify(3).
+//! Receives a service's status notifications over the sd_notify(3) protocol.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -9,33 +9,33 @@ use std::time::Duration;
 use nix::sys::socket::{recvmsg, setsockopt, sockopt, ControlMessageOwned, MsgFlags, UnixCredentials};
 use nix::unistd::close;
 
-/// Longest notification that is read, bytes.
+/// Maximum size of a notification message.
 const LONGEST: usize = 4096;
-/// Most of the name of a container that is in the address, bytes.
+/// Maximum length of the container name within the socket address.
 const LONGEST_NAME: usize = 70;
-/// Most descriptors that come with a message, `SCM_MAX_FD` of the kernel.
+/// Maximum number of descriptors in one message (the kernel's `SCM_MAX_FD`).
 const MOST_DESCRIPTORS: usize = 253;
-/// Longest time that a service can ask for: that of the longest `kill-timeout`.
+/// Maximum duration that a service can request. Equals the upper limit of `kill-timeout`.
 pub const LONGEST_TIME: Duration = Duration::from_secs(86_400);
-/// Most notifications that are read between two looks at other things.
+/// Maximum number of notifications to read per event loop iteration.
 const AT_ONCE: usize = 64;
 
-/// What the messages said that were read together.
+/// The combined contents of a batch of sd_notify(3) messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Said {
-    /// `READY=1`.
+    /// The service sent `READY=1`.
     pub ready: bool,
-    /// `WATCHDOG=1`.
+    /// The service sent `WATCHDOG=1`.
     pub alive: bool,
-    /// `WATCHDOG=trigger`: it wants to be treated as dead.
+    /// The service sent `WATCHDOG=trigger` to report itself as unhealthy.
     pub sick: bool,
-    /// `WATCHDOG_USEC=…`: how often it will say that it is alive from now on; 0 = no more.
+    /// The new watchdog interval from `WATCHDOG_USEC`. Zero disables the watchdog.
     pub interval: Option<Duration>,
-    /// `EXTEND_TIMEOUT_USEC=…`: it needs so much more time to start, or to end.
+    /// The additional time to start or stop that the service requested with `EXTEND_TIMEOUT_USEC`.
     pub more: Option<Duration>,
 }
 
-/// The socket.
+/// The socket that receives a service's sd_notify(3) messages.
 #[derive(Debug)]
 pub struct Notices {
     socket: UnixDatagram,
@@ -43,13 +43,14 @@ pub struct Notices {
 }
 
 impl Notices {
-    /// Opens it for the container `name`, in the abstract namespace: it needs no writable directory, and the
-    /// sender is checked anyway.
+    /// Opens the socket for the container `name`. It uses the abstract namespace, which needs no writable
+    /// directory. `receive` verifies each sender.
     pub fn listen(name: &str) -> io::Result<Notices> {
         let nanos = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .map_or(0, |d| d.as_nanos());
-        // An address has 107 bytes (unix(7)), and a name may be longer. The time makes it the only one.
+        // Truncate the name, because an address is limited to 107 bytes (see unix(7)). The timestamp keeps
+        // the address unique.
         let mut length = name.len().min(LONGEST_NAME);
         while !name.is_char_boundary(length) {
             length -= 1;
@@ -62,19 +63,19 @@ impl Notices {
         Ok(Notices { socket, address })
     }
 
-    /// Value of `NOTIFY_SOCKET`.
+    /// Returns the value for `NOTIFY_SOCKET`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Readable when something was said. It is read as long as the process runs: a queue that is full would
-    /// stop the process at its next message.
+    /// Returns the socket's descriptor. It must be drained for as long as the service runs, because a full
+    /// queue would block the service's next message.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
-    /// Reads the waiting messages (the first [`AT_ONCE`]). Those that come from no process of this container
-    /// say nothing: others have no number in its PID namespace.
+    /// Reads up to `MAX_MESSAGES_PER_POLL` pending messages. Messages from outside the container are ignored.
+    /// Their senders have no PID in its namespace.
     #[inline(never)]
     pub fn hear(&self) -> Said {
         let mut said = Said::default();
@@ -94,7 +95,8 @@ impl Notices {
             for more in got.cmsgs().into_iter().flatten() {
                 match more {
                     ControlMessageOwned::ScmCredentials(sender) => ours |= sender.pid() > 0,
-                    // Nothing is kept here for the next process.
+                    // The file descriptor store (`FDSTORE=1`) is not supported, so close any passed
+                    // descriptors.
                     ControlMessageOwned::ScmRights(all) => all.into_iter().for_each(|fd| {
                         let _ = close(fd);
                     }),
@@ -125,7 +127,8 @@ impl Said {
     }
 }
 
-/// The microseconds behind a name. Nothing lasts longer than [`LONGEST_TIME`].
+/// Parses the microseconds that follow the prefix `name` in `line`. The result is capped at
+/// `MAX_REQUESTED_TIMEOUT`.
 fn time(line: &[u8], name: &str) -> Option<Duration> {
     let number = std::str::from_utf8(line.strip_prefix(name.as_bytes())?).ok()?;
     Some(Duration::from_micros(number.parse().ok()?).min(LONGEST_TIME))
@@ -135,7 +138,7 @@ fn time(line: &[u8], name: &str) -> Option<Duration> {
 pub mod tests {
     use super::*;
 
-    /// Says something as a service does.
+    /// Sends the notification `text` to `address`, as a service would.
     pub fn say(address: &str, text: &str) {
         let name = address.strip_prefix('@').unwrap();
         let to = SocketAddr::from_abstract_name(name.as_bytes()).unwrap();
@@ -180,7 +183,7 @@ pub mod tests {
         sendmsg(sender.as_raw_fd(), &text, &with, MsgFlags::empty(), Some(&to)).unwrap();
         drop(write);
         assert!(notices.hear().ready);
-        // No process has the other end any more.
+        // The pipe reports EOF only if every copy of its write end was closed.
         let soon = std::time::Instant::now() + Duration::from_secs(5);
         assert_eq!(
             crate::sys::poll::wait(&[read.as_fd()], Some(soon)).unwrap(),

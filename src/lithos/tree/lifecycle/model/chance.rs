@@ -1,4 +1,4 @@
-//! What is done to the simulated world at random, and that it ends as the model says.
+//! Applies random operations to the simulation and checks that its final state matches the reference model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
