@@ -1,33 +1,33 @@
-//! Users of an image, as `USER` of a Dockerfile and the configuration of an OCI image name them.
+//! Resolves the user named by a Dockerfile's `USER` instruction or by an OCI image configuration.
 
 use std::io::Read;
 
 use crate::sys::path::Root;
 use crate::sys::user::{parse_group, parse_passwd, Group, User};
 
-/// Largest file of users or groups, bytes.
+/// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX: u64 = 1 << 20;
 
-/// Ids and home directory.
+/// The IDs and home directory of a user in an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Account {
-    /// User id.
     pub uid: u32,
-    /// Its group.
+    /// ID of the primary group.
     pub gid: u32,
-    /// Further groups.
+    /// IDs of the supplementary groups.
     pub groups: Vec<u32>,
-    /// Home directory; `None`: the image does not know the user.
+    /// The home directory, or `None` if `/etc/passwd` does not list one for the user.
     pub home: Option<String>,
 }
 
 impl Account {
-    /// Finds `USER[:GROUP]`, by names or numbers; an empty text is root.
+    /// Looks up `USER[:GROUP]` in the image `root`. Each part is a name or a numeric ID, and an empty string
+    /// means root.
     ///
-    /// Errors: say what the image does not have.
+    /// Returns an error message if the user or group does not exist.
     pub fn find(root: &Root, text: &str) -> Result<Account, String> {
         let text = if text.is_empty() { "0" } else { text };
-        // A missing file has nobody in it: then only numbers are users.
+        // A missing file is treated as empty, so only numeric IDs resolve.
         let read = |path: &str| {
             let mut text = Vec::new();
             let file = root.open_read(path);
@@ -44,7 +44,8 @@ impl Account {
     }
 }
 
-/// A user without group is in its own groups; a number that is nobody's has group 0.
+/// Resolves `USER[:GROUP]` against the given users and groups. Without `GROUP`, the user gets its primary and
+/// supplementary groups. An unknown numeric UID gets group 0.
 fn account(text: &str, users: &[User], groups: &[Group]) -> Result<Account, String> {
     let (name, group) = match text.split_once(':') {
         Some((name, group)) => (name, Some(group)),

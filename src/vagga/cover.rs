@@ -1,9 +1,9 @@
-//! What programs of containers see of the directories that only vagga changes: `.vagga`, and the directories
-//! of the settings when they are in the project. A program that writes there would change images, downloads
-//! and the clones in which git of the host works.
+//! Masks the directories that only vagga may modify: `.vagga`, and the storage and cache directories if they
+//! are inside the project. A container that could write there could alter images, downloads and the Git
+//! clones that are used on the host.
 //!
-//! Files and directories that people keep in `.vagga` are part of the project. All other names there begin
-//! with a dot or are links to images.
+//! Files and directories that users keep in `.vagga` count as part of the project and stay visible. Every
+//! other entry there starts with a dot or is a symlink to an image.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -15,24 +15,25 @@ use super::storage::{shared, IGNORE_FILES};
 use crate::container::plan::Owner;
 use crate::container::{Op, Source};
 
-/// Caches whose files vagga itself believes in later builds.
+/// Cache directories whose contents vagga trusts in later builds.
 const BELIEVED: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
-/// The same, with the name of a release behind it.
+/// Name prefix of the trusted apt list caches. The release name follows it.
 const BELIEVED_LISTS: &str = "apt-lists-";
-/// Data that containers write anyway.
+/// Directory of the persistent volumes, which containers are allowed to write.
 const VOLUMES: &str = ".volumes";
 
-/// The directories of one project that are covered.
+/// The directories of a project that are hidden from containers or mounted read-only.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cover {
-    /// `PROJECT/.vagga`; `None`: nothing is covered.
+    /// Path of `PROJECT/.vagga`, or `None` if nothing is masked.
     vagga_dir: Option<PathBuf>,
-    /// Others of the host, which hold nothing of people.
+    /// Storage and cache directories inside the project. They contain no user files.
     others: Vec<PathBuf>,
-    /// What people keep in `.vagga`.
+    /// Entries that the user keeps in `.vagga`.
     own: Vec<Own>,
 }
 
+/// A file, directory or symlink that the user keeps in `.vagga`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Own {
     name: PathBuf,
@@ -41,7 +42,7 @@ struct Own {
 }
 
 impl Cover {
-    /// Looks into `.vagga`. What cannot be read is covered.
+    /// Determines the directories to mask and scans `.vagga` for user files. Unreadable entries are masked.
     pub fn of(project: &Project) -> Cover {
         let vagga_dir = project.root.join(".vagga");
         let settings = &project.settings;
@@ -57,7 +58,7 @@ impl Cover {
         };
         let entries = fs::read_dir(&vagga_dir).into_iter().flatten().flatten();
         let mut own: Vec<Own> = entries.filter_map(|entry| own(&entry, &is_image)).collect();
-        // Those for git and for searches are needed where something of the project is.
+        // The ignore files for Git and search tools are needed only if `.vagga` also contains user files.
         if own
             .iter()
             .all(|own| IGNORE_FILES.iter().any(|sign| own.name == Path::new(sign)))
@@ -71,8 +72,10 @@ impl Cover {
         }
     }
 
-    /// Covers what is below `target`, where the directory `source` of the host has been mounted writable. With
-    /// `read` images, layers and caches can be read there.
+    /// Returns the mount operations that mask vagga's directories after the host directory `source` has been
+    /// mounted writable at `target`.
+    ///
+    /// If `readable` is set, images, layers and caches are read-only instead of hidden.
     pub fn ops(&self, source: &Path, target: &Path, read: bool) -> Vec<Op> {
         let mut ops = Vec::new();
         let others = self.others.iter().map(|dir| (dir, [].as_slice()));
@@ -100,12 +103,12 @@ impl Cover {
         ops
     }
 
-    /// Whether programs may write to a directory or a file of the host, as far as it is up to vagga.
+    /// Returns `true` if vagga allows containers to write to the host path `source`.
     pub fn allows(&self, source: &Path) -> bool {
         let others = self.others.iter().any(|dir| source.starts_with(dir));
         let own = |below: &Path| {
             let first = below.components().next().map(Component::as_os_str);
-            // The whole of `.vagga` is mounted with its cover.
+            // Mounting all of `.vagga` is allowed, because the mask is applied to that mount.
             first.is_none_or(|first| first == VOLUMES || self.own.iter().any(|own| own.name == first))
         };
         let below = self
@@ -116,14 +119,14 @@ impl Cover {
     }
 }
 
-/// Whether vagga believes what is in this directory of the cache.
+/// Returns `true` if vagga trusts the contents of this cache directory in later builds.
 pub fn is_believed(cache: &Path) -> bool {
     let first = cache.components().next().map(Component::as_os_str);
     let first = first.map(OsStr::to_string_lossy).unwrap_or_default();
     BELIEVED.contains(&first.as_ref()) || first.starts_with(BELIEVED_LISTS)
 }
 
-/// Whether a text, as that of a command, is about `.vagga`.
+/// Returns `true` if `text`, such as a command line, contains `.vagga`.
 pub fn is_named(text: &OsStr) -> bool {
     let name = b".vagga";
     text.as_bytes().windows(name.len()).any(|part| part == name)
@@ -151,8 +154,8 @@ fn own(entry: &fs::DirEntry, is_image: &dyn Fn(&OsStr) -> bool) -> Option<Own> {
     })
 }
 
-/// A directory with nothing but places for what people have there. It is read-only: files written there would
-/// be lost.
+/// Returns the mount operations for a directory that contains only mount points and symlinks for
+/// `user_entries`. The directory is read-only, because files written to it would be lost.
 fn empty(at: &Path, own: &[Own]) -> Vec<Op> {
     let target = at.to_path_buf();
     if own.is_empty() {

@@ -16,7 +16,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// Accounts for `bytes` more. Fails once the total exceeds the limit.
+    /// Adds `bytes` to the total. Fails once the total exceeds the limit.
     pub fn spend(&self, bytes: usize) -> Result<(), String> {
         self.spent.set(self.spent.get().saturating_add(bytes));
         match self.spent.get() > MAX_EXPANDED_BYTES {

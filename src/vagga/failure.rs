@@ -1,4 +1,4 @@
-//! Errors of vagga as values: a message for the user and the documented exit code.
+//! vagga's error type, which carries a message for the user and a documented exit code.
 
 use std::fmt;
 use std::io;
@@ -6,39 +6,44 @@ use std::path::Path;
 
 use crate::config::problem::shown;
 
-/// Exit codes that vagga itself produces (the program's own status is passed through).
+/// Exit codes of vagga's own errors. The exit status of the user's program is passed through unchanged.
 pub mod exit {
-    /// The version hash cannot be known before the build, or the container is outdated with `--no-build`.
+    /// The version hash cannot be computed before the build, or the container is outdated and `--no-build`
+    /// was given.
     pub const NOT_READY: u8 = 29;
-    /// `_network` failed.
+    /// `vagga _network` failed.
     pub const NETWORK: u8 = 1;
-    /// `_network` does not understand its command line.
+    /// `vagga _network` was given invalid arguments.
     pub const NETWORK_USAGE: u8 = 2;
-    /// Launcher error: unknown command or container, failed build, id maps, sockets, docopt mismatch.
+    /// General launcher error: an unknown command or container, a failed build, an ID map or socket error, or
+    /// arguments that do not match the docopt usage.
     pub const LAUNCHER: u8 = 121;
-    /// The command line could not be parsed; root on another user's project.
+    /// The command line is invalid, or root ran vagga in another user's project.
     pub const USAGE: u8 = 122;
-    /// Set-up of the container failed: mounts, volumes, working directory, program not found, user ids.
+    /// Container setup failed because of a mount, a volume, the working directory, a missing program or a
+    /// user ID.
     pub const SETUP: u8 = 124;
-    /// No configuration, or an invalid one; bad `-e`.
+    /// The configuration is missing or invalid, or an `-e` option is invalid.
     pub const CONFIG: u8 = 126;
-    /// Bare `vagga`; unknown symlink name; supervise group without children.
+    /// No command was given, the symlink name is unknown, or a `!Supervise` group has no services.
     pub const NO_COMMAND: u8 = 127;
 }
 
-/// What went wrong and what to do about it. It ends vagga, unless the caller knows a way on.
+/// An error with a message, an optional hint and an exit code. Unless a caller recovers, vagga prints the
+/// error and exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// One line `what: why` (several only where the format is documented so); no trailing newline.
+    /// Message of the form `context: reason`, without a trailing newline. It is a single line unless a
+    /// multi-line format is documented.
     pub message: String,
-    /// What to do about it, printed as `hint: …` on a line of its own.
+    /// Suggested fix, printed on its own line as `hint: …`.
     pub hint: Option<String>,
-    /// Exit code, see [`exit`].
+    /// Exit code, one of the constants in [`exit`].
     pub exit: u8,
 }
 
 impl Failure {
-    /// A failure without a hint that ends vagga with [`exit::LAUNCHER`].
+    /// Creates an error with exit code [`exit::LAUNCHER`] and no hint.
     pub fn new(message: impl Into<String>) -> Failure {
         Failure {
             message: message.into(),
@@ -47,7 +52,7 @@ impl Failure {
         }
     }
 
-    /// An operation on a path failed: `cannot VERB "PATH": why`.
+    /// Creates an error for a failed operation on a path, formatted as `cannot VERB "PATH": reason`.
     pub fn io(verb: &str, path: impl AsRef<Path>, error: &io::Error) -> Failure {
         Failure {
             hint: hint_for(error),
@@ -55,19 +60,19 @@ impl Failure {
         }
     }
 
-    /// The same failure with another exit code.
+    /// Sets the exit code.
     pub fn with_exit(mut self, exit: u8) -> Failure {
         self.exit = exit;
         self
     }
 
-    /// The same failure with a remedy for the user.
+    /// Sets the hint.
     pub fn with_hint(mut self, hint: impl Into<String>) -> Failure {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The same failure with a remedy, unless it has a better one.
+    /// Sets the hint, unless the error already has one.
     pub fn or_hint(self, hint: &str) -> Failure {
         match self.hint {
             Some(_) => self,
@@ -75,15 +80,15 @@ impl Failure {
         }
     }
 
-    /// The same failure with what it is about before the message: `WHAT: MESSAGE`.
+    /// Prefixes the message with `context`, as in `CONTEXT: MESSAGE`.
     pub fn about(mut self, what: impl fmt::Display) -> Failure {
         self.message = format!("{what}: {}", self.message);
         self
     }
 
-    /// All that the user is told: the message, and the hint on a line of its own.
+    /// Formats the error for the user: the message, followed by the hint on its own line.
     pub fn report(&self) -> String {
-        // Both may quote what a project says.
+        // The message and the hint may quote untrusted project content, so sanitize both.
         match &self.hint {
             Some(hint) => shown(&format!("{}\nhint: {hint}", self.message)),
             None => shown(&self.message),
@@ -91,7 +96,7 @@ impl Failure {
     }
 }
 
-/// The message alone, for a place in another one.
+/// Formats only the message, so that it can be embedded in another error.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
@@ -109,7 +114,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Remedies for errors of the system that have one.
+/// Returns a hint for I/O errors that have a known fix.
 fn hint_for(error: &io::Error) -> Option<String> {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
@@ -119,9 +124,9 @@ fn hint_for(error: &io::Error) -> Option<String> {
     }
 }
 
-/// Adds to the result of an operation what was being done to which path.
+/// Extension trait that adds the operation and the path to an I/O error.
 pub trait IoContext<T> {
-    /// `cannot VERB "PATH": why`
+    /// Converts an error to the form `cannot VERB "PATH": reason`.
     fn at(self, verb: &str, path: impl AsRef<Path>) -> Result<T, Failure>;
 }
 

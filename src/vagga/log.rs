@@ -1,4 +1,4 @@
-//! The log: lines `vagga: warning: …` on standard error, filtered by `RUST_LOG`.
+//! vagga's logger. Writes lines such as `vagga: warning: …` to standard error, filtered by `RUST_LOG`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,14 +9,15 @@ use crate::cli::output::complain_in_colour;
 use crate::config::problem::shown;
 use crate::sys::tty;
 
-/// Name of this crate in log targets; users may leave it out of `RUST_LOG`.
+/// The crate's prefix in log targets. Users may omit it in `RUST_LOG`.
 const CRATE: &str = "orchestration::";
 
-/// Which records are printed, read from `RUST_LOG`: `LEVEL`, `TARGET`, `TARGET=LEVEL`, separated by commas.
+/// A log filter parsed from `RUST_LOG`, which is a comma-separated list of `LEVEL`, `TARGET` or
+/// `TARGET=LEVEL`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Filter {
     default: LevelFilter,
-    /// Prefixes of targets, the longest first.
+    /// Target prefixes with their levels, longest prefix first.
     targets: Vec<(String, LevelFilter)>,
 }
 
@@ -26,7 +27,7 @@ impl Filter {
             default: LevelFilter::Warn,
             targets: Vec::new(),
         };
-        // What follows a slash is a filter on the message in other programs; it is ignored here.
+        // Other programs treat the text after a slash as a message filter. vagga ignores it.
         let directives = text.split('/').next().unwrap_or_default();
         for part in directives.split(',').map(str::trim).filter(|p| !p.is_empty()) {
             match (part.split_once('='), part.parse()) {
@@ -72,10 +73,11 @@ struct Writer {
     style: Style,
 }
 
-/// When the name of the level is coloured.
+/// Controls whether the level name in a log line is coloured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Style {
-    /// On a terminal; asked for each line, so that silent runs need no system call.
+    /// Use colour if standard error is a terminal. This is checked per line, so a run that logs nothing needs
+    /// no system call.
     Auto,
     Always,
     Never,
@@ -106,7 +108,8 @@ impl Log for Writer {
     fn flush(&self) {}
 }
 
-/// One write for each record, so that lines of several processes do not mix.
+/// Formats a complete log line. Each record is written with one call, so that lines from several processes do
+/// not interleave.
 fn format_line(level: Level, message: &str, colour: bool) -> String {
     let message = shown(message);
     let (name, code) = match level {
@@ -123,7 +126,7 @@ fn format_line(level: Level, message: &str, colour: bool) -> String {
     }
 }
 
-/// Starts logging; later calls have no effect. `env` gives `RUST_LOG` and `RUST_LOG_STYLE`.
+/// Installs the logger. Later calls have no effect. `env` looks up `RUST_LOG` and `RUST_LOG_STYLE`.
 pub fn start(env: &dyn Fn(&str) -> Option<String>) {
     let filter = Filter::parse(&env("RUST_LOG").unwrap_or_default());
     let highest = filter.highest();

@@ -1,11 +1,11 @@
-//! vagga: containers for development.
+//! vagga runs rootless containers for development.
 //!
-//! | to follow | begin with |
+//! | Topic | Where to start reading |
 //! |---|---|
-//! | `vagga NAME` | [`cli`] finds the command in [`config`], [`build`] brings its container up to date, [`run`] starts it |
-//! | a build | `build/lifecycle`: [`version`] names the image, [`layers`] has the steps that need not run, [`build::step`] the others |
-//! | a file on the disk | [`storage`] |
-//! | a message | [`failure`] |
+//! | `vagga NAME` | [`cli`] looks up the command in [`config`], [`build`] updates its container, and [`run`] starts it |
+//! | Builds | `build/lifecycle`; [`version`] computes the image version, [`layers`] provides cached steps, and [`build::step`] runs the others |
+//! | Files on disk | [`storage`] |
+//! | Error messages | [`failure`] |
 
 pub mod account;
 pub mod archive;

@@ -1,36 +1,36 @@
-//! Options of the whole program, which stand before the command.
+//! vagga's global options, which precede the command name on the command line.
 
-/// How far vagga may go to bring a container up to date. The last option given wins.
+/// Limits the work that vagga may do to bring a container up to date. The last option on the command line
+/// wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BuildMode {
-    /// Build or pull whatever is missing.
+    /// Build or download any missing image.
     #[default]
     Normal,
-    /// `--no-image-download`: never consult `image-cache-url`.
+    /// `--no-image-download`: never download images from `image-cache-url`.
     NoImageDownload,
-    /// `--no-build`: compute the hash; exit 29 when the image is missing.
+    /// `--no-build`: compute the version hash, and exit with code 29 if the image is missing.
     NoBuild,
-    /// `--no-version-check`: take what `.vagga/NAME` points to, hash and build nothing.
+    /// `--no-version-check`: use the image that `.vagga/NAME` points to, without hashing or building.
     NoVersionCheck,
 }
 
-/// Resolved global options.
+/// The parsed global command-line options of vagga.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Globals {
-    /// `-E NAME=VALUE` (`Some`) and `-E NAME` (`None`), in the order given.
+    /// Environment variables from `-E NAME=VALUE` (`Some`) and `-E NAME` (`None`), in command-line order.
     pub environ: Vec<(String, Option<String>)>,
-    /// `-e NAME`.
+    /// Names of the host's environment variables to pass on, from `-e NAME`.
     pub use_env: Vec<String>,
     /// Skip the check of the project's owner.
     pub ignore_owner_check: bool,
-    /// Run only the named commands.
+    /// Run only the named commands, without their prerequisites.
     pub no_prerequisites: bool,
-    /// Build what is needed, run nothing.
+    /// Build the required containers without running any command.
     pub containers_only: bool,
-    /// Run everything with only a loopback interface.
+    /// Run all commands in a network namespace that has only a loopback interface.
     pub isolate_network: bool,
     /// Show the output of builds.
     pub verbose: bool,
-    /// How far to go for up-to-date containers.
     pub build_mode: BuildMode,
 }

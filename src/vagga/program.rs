@@ -1,4 +1,4 @@
-//! Finding and executing the program of a command inside the container.
+//! Finds and executes a command's program inside the container.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -11,29 +11,30 @@ use crate::sys::process;
 use crate::vagga::config::Run;
 use crate::vagga::failure::{exit, Failure};
 
-/// Variables by name.
+/// Environment variables, keyed by name.
 pub type Variables = BTreeMap<OsString, OsString>;
 
-/// `default-shell` of containers that set none; `$cmdline` stands for the text of `run`.
+/// The `default-shell` for containers that do not set one. `$cmdline` is replaced by the text of `run`.
 const DEFAULT_SHELL: [&str; 4] = ["/bin/sh", "-c", CMDLINE, "--"];
-/// Shells that read the language of `/bin/sh`.
+/// Shells that understand POSIX `sh` syntax.
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "busybox", "ksh", "mksh", "zsh"];
-/// Element of `default-shell` that is replaced.
+/// The placeholder in `default-shell` that is replaced by the text of `run`.
 pub const CMDLINE: &str = "$cmdline";
 
-/// What is executed. The first word is the program: searched in `PATH` only if `search`.
+/// A command line to execute in a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Program {
-    /// All words.
+    /// The program, followed by its arguments.
     pub argv: Vec<OsString>,
-    /// Look the program up in `PATH`.
+    /// Whether to look the program up in `PATH`.
     pub search: bool,
-    /// Which word is text for a shell.
+    /// The index of the argument in `argv` that holds a shell script, if any.
     pub script: Option<usize>,
 }
 
 impl Program {
-    /// The words of `run` with the arguments of the command line. `shell` is `default-shell`.
+    /// Builds the command line from `run` and the user's `arguments`. `shell` is the container's
+    /// `default-shell`.
     pub fn new(run: &Run, shell: &[String], arguments: &[String]) -> Program {
         let default = DEFAULT_SHELL.map(String::from);
         let shell = if shell.is_empty() { &default } else { shell };
@@ -43,7 +44,7 @@ impl Program {
                 search: words.first().is_some_and(|w| !w.contains('/')),
                 script: None,
             },
-            // What the image says is known before: see `run::decide::of_image`.
+            // The image's own command line is resolved earlier, while the run is planned.
             Run::Image(_) => Program {
                 argv: Vec::new(),
                 search: false,
@@ -59,7 +60,8 @@ impl Program {
         program
     }
 
-    /// The same, after its shell has read a file of assignments; `None` where there is no such shell.
+    /// Returns a copy whose shell script first sources `file`, a list of variable assignments. Returns `None`
+    /// unless the program is a script for a POSIX shell.
     pub fn after_reading(&self, file: &Path) -> Option<Program> {
         let shell = Path::new(self.argv.first()?).file_name()?;
         let mut program = self.clone();
@@ -70,7 +72,7 @@ impl Program {
         SHELLS.iter().any(|name| shell == *name).then_some(program)
     }
 
-    /// Becomes the program. Returns only on failure: exit 124 with the reason.
+    /// Replaces the current process with the program. Returns only on failure, with exit code 124.
     pub fn exec(&self, environ: &Variables) -> Failure {
         let Some(name) = self.argv.first() else {
             return Failure::new("the command is empty; specify a program to run").with_exit(exit::SETUP);
@@ -99,7 +101,7 @@ impl Program {
                 _ => return explain(&candidate, &e),
             }
         }
-        // A file that is there and still "not found" lacks its interpreter.
+        // If the file exists but `execve` reports that it was not found, its interpreter is missing.
         match failed.iter().find(|(candidate, _)| candidate.exists()) {
             Some((candidate, e)) => explain(candidate, e),
             None => {
@@ -124,7 +126,8 @@ fn in_shell(shell: &[String], text: &str) -> Vec<OsString> {
     shell.iter().map(word).collect()
 }
 
-/// Absolute directories of `PATH`, and the relative ones, which would depend on the working directory.
+/// Splits `PATH` into absolute and relative directories. Relative ones are not searched, because they depend
+/// on the working directory.
 fn search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
     path.as_bytes()
         .split(|&c| c == b':')
@@ -132,7 +135,7 @@ fn search_path(path: &OsStr) -> (Vec<PathBuf>, Vec<PathBuf>) {
         .partition(|dir| dir.is_absolute())
 }
 
-/// Why execve(2) failed, in words.
+/// Converts an execve(2) error into a failure, with a hint about the likely cause.
 fn explain(path: &Path, e: &io::Error) -> Failure {
     let failure = Failure::new(format!("cannot execute {path:?}: {e}")).with_exit(exit::SETUP);
     match e.raw_os_error() {
@@ -159,7 +162,7 @@ fn explain(path: &Path, e: &io::Error) -> Failure {
     }
 }
 
-/// True for a script whose first line ends with a carriage return.
+/// Returns `true` for a script whose `#!` line ends with a carriage return.
 fn is_of_windows(path: &Path) -> bool {
     let mut begin = Vec::new();
     let read = File::open(path).and_then(|file| file.take(256).read_to_end(&mut begin));
@@ -167,8 +170,8 @@ fn is_of_windows(path: &Path) -> bool {
     read.is_ok() && line.starts_with(b"#!") && line.ends_with(b"\r")
 }
 
-/// Where installers put programs that no usual `PATH` leads to: below the home directory, and in directories of
-/// their own.
+/// Looks for the program `name` in common install locations that are usually not in `PATH`, both in home
+/// directories and in per-package directories.
 fn elsewhere(name: &OsStr, home: Option<&OsString>) -> Option<PathBuf> {
     let homes = [Some(OsStr::new("/root")), home.map(OsString::as_os_str)];
     let of_user = homes.into_iter().flatten().flat_map(|home| {
@@ -182,7 +185,7 @@ fn elsewhere(name: &OsStr, home: Option<&OsString>) -> Option<PathBuf> {
     of_user.chain(own).find(|dir| dir.join(name).is_file())
 }
 
-/// True when programs cannot be started from the file system of `path`.
+/// Returns `true` if `path` is on a file system mounted with `noexec`.
 fn is_noexec(path: &Path) -> bool {
     nix::sys::statvfs::statvfs(path)
         .is_ok_and(|fs| fs.flags().contains(nix::sys::statvfs::FsFlags::ST_NOEXEC))

@@ -1,17 +1,15 @@
-//! The proxies that the caller's environment names: the one list of these variables, for downloads, builds
-//! and commands.
+//! Reads the proxy environment variables of the caller. Downloads, builds and commands all use this list.
 //!
-//! Some programs know them in small letters, some in capitals, people set either. What vagga passes on has
-//! small letters, which all programs read.
+//! Programs and users spell these variables in either lower or upper case. vagga passes them on in lower
+//! case, which all programs read.
 
-/// The variables, in small letters.
+/// Names of the proxy environment variables, in lower case.
 pub const NAMES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"];
 
-/// Value of one of [`NAMES`], else of its form in capitals; an empty one counts as none. `get` reads the
-/// environment.
+/// Returns the value of the proxy variable `name`, falling back to its upper-case form. An empty value counts
+/// as unset. `get` reads the environment.
 ///
-/// In the environment of a CGI program `HTTP_PROXY` is a header of the request (httpoxy): it does not count
-/// there.
+/// `HTTP_PROXY` is ignored in a CGI environment, where it comes from a request header (httpoxy).
 pub fn value(name: &str, get: &dyn Fn(&str) -> Option<String>) -> Option<String> {
     let get = |name: &str| get(name).filter(|value| !value.is_empty());
     let capitals = || match name {
@@ -21,7 +19,7 @@ pub fn value(name: &str, get: &dyn Fn(&str) -> Option<String>) -> Option<String>
     get(name).or_else(capitals)
 }
 
-/// All that are set.
+/// Returns all proxy variables that are set, with their lower-case names.
 pub fn all(get: &dyn Fn(&str) -> Option<String>) -> Vec<(&'static str, String)> {
     let set = |name: &'static str| Some((name, value(name, get)?));
     NAMES.into_iter().filter_map(set).collect()

@@ -1,16 +1,16 @@
-//! What every process in a container knows of the host, by whichever door it came in: build steps, commands, children of
-//! groups, `_run`, capsules and `_build_shell`. (`_exec` takes over what the process beside it has.) Exports to lithos
-//! have none of it: production is another machine.
+//! Host settings that are passed to every process in a container: build steps, commands, services, `_run`,
+//! capsules and `_build_shell`. `_exec` inherits them from the process that it joins. Exports to lithos
+//! contain none of them, because production runs on other hosts.
 //!
-//! | what | how | unless |
+//! | Setting | Passed as | Not passed if |
 //! |---|---|---|
-//! | proxies | variables in small letters, see [`proxies`] | `proxy-env-vars: false` |
-//! | trusted certificates | a file, and the variables of programs that read it | somebody else sets one of them, or the image has certificates of its own |
-//! | agent with the user's keys | its socket | nobody passes `SSH_AUTH_SOCK` on: programs could sign in the user's name |
-//! | groups of the caller | as they are, see [`ids`](super::ids) | |
-//! | where git has the rest of the project's repository | mounts, see [`repository`](super::repository) | |
+//! | proxies | lower-case environment variables, see [`proxies`] | `proxy-env-vars: false` |
+//! | trusted CA certificates | a file, and the environment variables that point to it | one of these variables is set otherwise, or the image has added certificates |
+//! | SSH agent | its socket | `SSH_AUTH_SOCK` is not passed on explicitly (programs could sign as the user) |
+//! | the caller's groups | unchanged, see [`ids`](super::ids) | |
+//! | Git directories outside the project | mounts, see [`repository`](super::repository) | |
 //!
-//! The time zone is none of it: in all containers it is UTC, whoever looks at the clock, unless `TZ` is passed on.
+//! The host's time zone is not passed. Containers use UTC unless `TZ` is passed on.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -25,13 +25,14 @@ use crate::container::dev::MADE;
 use crate::container::plan::Owner;
 use crate::container::{Op, Source};
 
-/// Path of the host's certificates inside: a place that no image keeps.
+/// Path of the host's CA bundle inside a container. It is under `/dev`, so it never ends up in an image.
 pub const CERTIFICATES: &str = "/dev/.ca-certificates.crt";
-/// Path of the agent's socket inside.
+/// Path of the SSH agent's socket inside a container.
 const AGENT: &str = "/dev/.vagga/ssh-agent";
-/// Variable that leads to the agent.
+/// The environment variable that holds the path of the SSH agent's socket.
 const AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
-/// What OpenSSL, curl, requests, pip, node, git and cargo read.
+/// Environment variables from which OpenSSL, curl, Requests, pip, Node.js, Git and Cargo read the path of the
+/// CA bundle.
 const CERTIFICATE_VARIABLES: [&str; 7] = [
     "SSL_CERT_FILE",
     "CURL_CA_BUNDLE",
@@ -41,14 +42,14 @@ const CERTIFICATE_VARIABLES: [&str; 7] = [
     "GIT_SSL_CAINFO",
     "CARGO_HTTP_CAINFO",
 ];
-/// Where distributions take certificates from that somebody has added.
+/// Directories in which distributions expect locally added CA certificates.
 const ADDED: [&str; 2] = [
     "/usr/local/share/ca-certificates",
     "/etc/pki/ca-trust/source/anchors",
 ];
 
-/// Variables that every process has. `get` reads the environment of the caller; `certificates`: there are some at this
-/// path inside.
+/// Returns the environment variables that every process in a container gets. `get` reads the caller's
+/// environment. `certificates` is the container path of the CA bundle, if there is one.
 pub fn variables(
     with_proxies: bool,
     certificates: Option<&str>,
@@ -63,12 +64,13 @@ pub fn variables(
     all
 }
 
-/// Adds the file of certificates that the host trusts to a plan with a `/dev`, where the host has one.
+/// Adds the host's CA bundle, if it has one, to a mount plan that already contains `/dev`.
 pub fn add_certificates(ops: &mut Vec<Op>) {
     let Some((bundle, file)) = fetch::ca_file() else {
         return;
     };
-    // A file in the home directory of the user may be closed to other users, whom a container has, too.
+    // Copy a bundle that is not world-readable, such as one in the user's home directory. Otherwise other
+    // users in the container could not read it.
     let text = match file.mode() & 0o004 {
         0 => fs::read(&bundle).ok(),
         _ => None,
@@ -85,13 +87,14 @@ pub fn add_certificates(ops: &mut Vec<Op>) {
             optional: true,
         },
     };
-    // Beside the links of `/dev`: entries of one directory come together.
+    // Insert next to the symlinks of `/dev`, so that the entries of one directory stay together.
     let place = ops.iter().position(|op| matches!(op, Op::Symlink { .. }));
     ops.insert(place.unwrap_or(ops.len()), op);
 }
 
-/// Takes the variables for certificates back where another one is set: who sets one of them knows about them all. So
-/// does an image to which somebody has added certificates; it is the root directory by now.
+/// Removes vagga's CA bundle variables if one of them is set to another value, or if the image has locally
+/// added certificates. In both cases the user manages certificates. The image must already be the root
+/// directory.
 pub fn defer(all: &mut Variables) {
     let ours = |value: &OsString| value == CERTIFICATES;
     let mut set = CERTIFICATE_VARIABLES
@@ -112,8 +115,8 @@ pub fn defer(all: &mut Variables) {
     }
 }
 
-/// Mounts the agent if its variable is one of `passed`, with the value that the caller has, and lets the variable lead
-/// there.
+/// Returns the operations that mount the SSH agent's socket, if `passed` contains `SSH_AUTH_SOCK` with the
+/// caller's value. The variable is then changed to point to the mounted socket.
 pub fn agent(passed: &mut Variables, caller: Option<&OsStr>) -> Vec<Op> {
     let socket = passed.get_mut(OsStr::new(AGENT_VARIABLE));
     let Some(socket) = socket.filter(|socket| Some(socket.as_os_str()) == caller) else {
@@ -127,7 +130,7 @@ pub fn agent(passed: &mut Variables, caller: Option<&OsStr>) -> Vec<Op> {
     vec![made(), bind(path, AGENT)]
 }
 
-/// The same for a build step: who passes the variable on to commands means builds, too.
+/// Forwards the SSH agent to a build step if the settings pass `SSH_AUTH_SOCK` on to commands.
 pub fn agent_for_builds(settings: &Settings, variables: &mut Variables) -> Vec<Op> {
     let name = OsStr::new(AGENT_VARIABLE);
     let caller = std::env::var_os(name).filter(|_| settings.propagates(name));
@@ -137,7 +140,7 @@ pub fn agent_for_builds(settings: &Settings, variables: &mut Variables) -> Vec<O
     agent(variables, caller.as_deref())
 }
 
-/// The value of the caller that [`agent`] compares.
+/// Returns the value of `SSH_AUTH_SOCK` in the caller's environment, for use with `forward_ssh_agent`.
 pub fn agent_of(caller: &[(OsString, OsString)]) -> Option<&OsStr> {
     let entry = caller.iter().find(|(name, _)| name == AGENT_VARIABLE);
     entry.map(|(_, value)| value.as_os_str())
@@ -194,7 +197,7 @@ mod tests {
         let ops = agent(&mut variables, Some(path.as_os_str()));
         assert_eq!(ops.last().map(Op::target), Some(Path::new(AGENT)));
         assert_eq!(variables, passed(Path::new(AGENT)));
-        // Somebody has mounted one himself, or means a file.
+        // The variable is left alone if it points to a socket that the user mounted, or to a regular file.
         for (value, caller) in [
             ("/run/agent", Some(path.as_os_str())),
             ("/etc/passwd", Some("/etc/passwd".as_ref())),

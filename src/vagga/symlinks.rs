@@ -1,5 +1,7 @@
-//! `_update_symlinks`: links named after `symlink-name` of commands, so that a tool of a container can be
-//! called by its own name. The names come from the project and must stay names.
+//! Implements `_update_symlinks`, which creates a symlink for each command with a `symlink-name`.
+//!
+//! The symlinks let users run a containerized tool by its own name. The names come from the project and are
+//! validated so that they cannot be paths.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,18 +12,20 @@ use super::failure::Failure;
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// Where links are made.
+/// The directories in which to create command symlinks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Places {
-    /// `PROJECT/.vagga/.cmd`; links of commands that are gone are removed there.
+    /// Whether to update `PROJECT/.vagga/.cmd`. Stale symlinks in this directory are removed.
     pub project: bool,
-    /// `$HOME/.vagga/cmd`, which all projects share: nothing is removed.
+    /// Whether to update `$HOME/.vagga/cmd`. All projects share this directory, so nothing is removed from
+    /// it.
     pub home: bool,
 }
 
-/// Makes the links of all commands.
+/// Creates the symlinks for all commands that have a `symlink-name`.
 ///
-/// Errors: exit 121: a name that is not a plain file name, no `HOME`, directories that cannot be written to.
+/// Fails with exit code 121 if a name is not a plain file name, `HOME` is not set, or a directory is not
+/// writable.
 pub fn update(project: &Project, places: Places, home: Option<&str>) -> Result<(), Failure> {
     if !project.settings.run_symlinks_as_commands {
         log::warn!(
@@ -50,7 +54,7 @@ pub fn update(project: &Project, places: Places, home: Option<&str>) -> Result<(
     Ok(())
 }
 
-/// All names, checked before anything is made.
+/// Returns the `symlink-name` of every command. Validates all names before any symlink is created.
 fn names(project: &Project) -> Result<BTreeSet<&str>, Failure> {
     let mut names = BTreeSet::new();
     for (command, info) in &project.config.commands {
@@ -71,7 +75,7 @@ fn names(project: &Project) -> Result<BTreeSet<&str>, Failure> {
     Ok(names)
 }
 
-/// Why a link cannot have this name.
+/// Returns the reason why `name` is not a valid symlink name, or `None` if it is valid.
 fn fault(name: &str) -> Option<&'static str> {
     let plain = !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
     match plain {
@@ -88,7 +92,7 @@ fn binary() -> Result<PathBuf, Failure> {
         .map_err(|e| Failure::new(format!("cannot locate the vagga executable through /proc: {e}")))
 }
 
-/// Opens a directory below `base`, making it if it is missing.
+/// Opens the directory `relative` under `base`, creating it if necessary.
 fn open(base: &Path, relative: &Path, dir: &Path) -> Result<Root, Failure> {
     let root = Root::open(base).map_err(|e| fail(base, &e))?;
     root.mkdir_all(relative, 0o755).map_err(|e| fail(dir, &e))?;
@@ -102,7 +106,8 @@ fn link(root: &Root, names: &BTreeSet<&str>, binary: &Path, dir: &Path) -> Resul
     Ok(())
 }
 
-/// Beneath the open directory, whatever its path means by now.
+/// Atomically replaces the symlink `name`. Works relative to the open directory `root`, even if its path has
+/// changed.
 fn replace(root: &Root, name: &str, binary: &Path) -> io::Result<()> {
     let temporary = format!(".tmp.{}.{name}", std::process::id());
     match root.unlink(&temporary) {
@@ -113,7 +118,7 @@ fn replace(root: &Root, name: &str, binary: &Path) -> io::Result<()> {
     root.rename(&temporary, name)
 }
 
-/// Removes symbolic links, and nothing else, that belong to no command any more.
+/// Removes symlinks that no longer belong to a command. Leaves other files alone.
 fn remove_stale(root: &Root, names: &BTreeSet<&str>, dir: &Path) -> Result<(), Failure> {
     for entry in root.read_dir(".").map_err(|e| fail(dir, &e))? {
         let wanted = entry.name.to_str().is_some_and(|name| names.contains(name));

@@ -1,29 +1,30 @@
-//! Decompression in a thread of its own, a few chunks ahead of the writer, as `tar --zstd` has it in a
-//! process.
+//! Decompresses in a background thread that stays a few chunks ahead of the writer, as `tar --zstd` does with
+//! a separate process.
 //!
-//! The one thread of the toolkit, because it is measured to be needed: 1 GB of zstd into memory, two cores
-//! with nothing else to do, takes 0.96 s without it, 0.60 s with it, `tar --zstd -x` 0.82 s (medians of 9;
-//! `benches/bulk`). It reads from one stream and passes chunks; it forks nothing, and it ends before the
-//! [`Ahead`] that started it is gone, so that the process is single-threaded again when it forks later.
-//! Nothing may fork while an `Ahead` lives.
+//! This is the only thread that the tools spawn, and measurements justify it. Unpacking 1 GB of zstd into
+//! memory on two idle cores takes 0.96 s without the thread, 0.60 s with it, and 0.82 s with `tar --zstd -x`
+//! (medians of 9 runs, see `benches/bulk`).
+//!
+//! The thread only reads one stream and never forks. It is joined when the [`ReadAheadReader`] is dropped, so
+//! the process is single-threaded again for later forks. The process must not fork while a `ReadAheadReader`
+//! exists.
 
 use std::io::{self, ErrorKind, Read};
 use std::sync::mpsc::{channel, sync_channel, Receiver, Sender, SyncSender};
 use std::thread::{Builder, JoinHandle};
 
-/// Bytes of a chunk.
 const CHUNK: usize = 256 * 1024;
-/// Chunks that wait for the reader at most: with the one being filled and the one being read, 1.5 MiB.
+/// Maximum number of queued chunks. Together with the chunks being filled and read, they use 1.5 MiB.
 const WAITING: usize = 4;
 
-/// What the thread says: a chunk and how much of it is filled (nothing at the end), or why it cannot go on.
+/// A message from the decompression thread: a buffer and its filled length (0 at EOF), or an error.
 type Message = io::Result<(Vec<u8>, usize)>;
 
-/// Reads what a thread decodes.
+/// A reader that receives its data from a background decompression thread.
 pub struct Ahead {
-    /// `None` once the stream has ended, well or not.
+    /// The channel from the thread, or `None` after EOF or an error.
     messages: Option<Receiver<Message>>,
-    /// Where chunks that were read go back.
+    /// Returns consumed buffers to the thread for reuse.
     used: Sender<Vec<u8>>,
     chunk: Vec<u8>,
     at: usize,
@@ -32,7 +33,7 @@ pub struct Ahead {
 }
 
 impl Ahead {
-    /// Starts to read `stream`. Errors: no further thread is allowed.
+    /// Starts a thread that reads `stream`. Fails if the thread cannot be spawned.
     pub fn new(stream: impl Read + Send + 'static) -> io::Result<Ahead> {
         let (sender, messages) = sync_channel(WAITING);
         let (used, empty) = channel();
@@ -55,7 +56,7 @@ impl Ahead {
         };
         let chunk = std::mem::take(&mut self.chunk);
         if !chunk.is_empty() {
-            // It is not received when the thread is at its end.
+            // Sending fails if the thread has already finished, which is harmless.
             let _ = self.used.send(chunk);
         }
         let message = messages.recv().unwrap_or_else(|_| {
@@ -86,7 +87,7 @@ impl Read for Ahead {
 
 impl Drop for Ahead {
     fn drop(&mut self) {
-        // This tells a thread that waits to send that the receiver is gone.
+        // Dropping the receiver unblocks the thread if it is waiting to send.
         self.messages = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -94,7 +95,7 @@ impl Drop for Ahead {
     }
 }
 
-/// The thread: chunks until the end, an error, or the loss of the receiver.
+/// Runs in the background thread. Sends chunks until EOF, an error, or until the receiver is dropped.
 fn pass(mut stream: impl Read, sender: &SyncSender<Message>, empty: &Receiver<Vec<u8>>) {
     loop {
         let mut chunk = empty.try_recv().unwrap_or_else(|_| vec![0; CHUNK]);
@@ -106,7 +107,7 @@ fn pass(mut stream: impl Read, sender: &SyncSender<Message>, empty: &Receiver<Ve
     }
 }
 
-/// Fills the chunk as far as the stream goes.
+/// Reads until `chunk` is full or the stream ends. Returns the number of bytes read.
 fn fill(stream: &mut impl Read, chunk: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while let Some(rest) = chunk.get_mut(filled..).filter(|rest| !rest.is_empty()) {
@@ -124,7 +125,7 @@ fn fill(stream: &mut impl Read, chunk: &mut [u8]) -> io::Result<usize> {
 mod tests {
     use super::*;
 
-    /// Gives `n` bytes in odd pieces, then an error.
+    /// A reader that yields the given number of bytes in odd-sized pieces and then fails.
     struct Broken(usize);
 
     impl Read for Broken {

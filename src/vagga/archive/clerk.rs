@@ -1,4 +1,4 @@
-//! Who decides entry by entry: a package manager that keeps books of the files it unpacks.
+//! A per-entry hook for unpacking, intended for package managers that track the files they install.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -6,29 +6,30 @@ use std::path::PathBuf;
 use super::writer::Meta;
 use super::ArchiveError;
 
-/// Decides on every entry before it is written, and sees what is written.
+/// A hook that can redirect or skip each archive entry and observe the contents of files.
 pub trait Clerk {
-    /// Where the entry that would go to `path` (relative to the destination) is to go; `None` leaves it out.
+    /// Returns the path to write the entry to, or `None` to skip it. `path` is the default, relative to the
+    /// destination.
     fn place(&mut self, path: PathBuf, what: &What, meta: &Meta) -> Result<Option<PathBuf>, ArchiveError>;
 
-    /// The next bytes of the file placed last.
+    /// Receives the next bytes of the file that was last passed to `target_path`.
     fn content(&mut self, bytes: &[u8]);
 }
 
-/// What kind of thing an entry makes.
+/// The kind of file that an archive entry creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum What {
     Dir,
     File,
-    /// With its text.
+    /// A symbolic link with this target.
     Symlink(PathBuf),
-    /// With the entry's name of the file it is another name of.
+    /// A hard link to the entry with this name.
     HardLink(PathBuf),
-    /// A pipe or a device.
+    /// A FIFO or a device node.
     Special,
 }
 
-/// Everything goes where the archive says.
+/// A hook that writes every entry to its default path.
 pub struct Everywhere;
 
 impl Clerk for Everywhere {
@@ -39,7 +40,7 @@ impl Clerk for Everywhere {
     fn content(&mut self, _: &[u8]) {}
 }
 
-/// Shows a clerk what is read.
+/// A reader that passes all data that it reads to an [`ArchiveEntryHook`].
 pub struct Seen<'a, R> {
     pub inner: R,
     pub clerk: &'a mut dyn Clerk,

@@ -1,4 +1,4 @@
-//! Decompression, recognised by the first bytes of a stream.
+//! Decompresses streams, detecting the format from their magic bytes.
 
 use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 
@@ -9,19 +9,21 @@ use liblzma::stream::{Stream, CONCATENATED};
 
 use super::ahead::Ahead;
 
-/// Bytes read from the compressed file at once.
+/// Size of the read buffer for compressed input.
 const BUFFER: usize = 128 * 1024;
-/// Most memory that an xz stream may ask for: enough for `xz -9` (65 MiB), not for a hostile dictionary.
+/// Memory limit of the xz decoder. It is enough for `xz -9` (65 MiB), but rejects maliciously large
+/// dictionaries.
 const XZ_MEMORY: u64 = 256 << 20;
-/// Largest window of a zstd stream, as a power of two: what `zstd --long=27` and thus Debian and Arch use.
+/// Base-2 logarithm of the maximum zstd window size. It matches `zstd --long=27`, which Debian and Arch use.
 const ZSTD_WINDOW: u32 = 27;
 
 type Input<R> = Chain<Cursor<Vec<u8>>, BufReader<R>>;
 
-/// The plain content of `file`: gzip, xz, bzip2 and zstd are recognised by their magic bytes, streams of
-/// several members are read to the end, anything else is passed on as it is.
+/// Returns a reader for the decompressed contents of `file`.
 ///
-/// Errors: those of reading the first bytes, or of starting a decoder.
+/// gzip, xz, bzip2 and zstd are detected by their magic bytes, and multi-member streams are read completely.
+/// Any other data is passed through unchanged. Fails if the magic bytes cannot be read or the decoder cannot
+/// be created.
 pub fn decompress<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn Read>> {
     Ok(match decoder(file)? {
         Decoder::Plain(input) => Box::new(input),
@@ -29,8 +31,8 @@ pub fn decompress<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn Read>
     })
 }
 
-/// [`decompress`] by a thread that is a little ahead of the reader, for large archives. Nothing may fork
-/// before the stream is dropped.
+/// Like [`decompress`], but decompresses in a background thread, which is faster for large archives. The
+/// process must not fork until the reader is dropped.
 pub fn decompress_ahead<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn Read>> {
     Ok(match decoder(file)? {
         Decoder::Plain(input) => Box::new(input),
@@ -38,9 +40,9 @@ pub fn decompress_ahead<R: Read + Send + 'static>(file: R) -> io::Result<Box<dyn
     })
 }
 
-/// What the first bytes ask for.
+/// An input stream after detecting its compression format.
 enum Decoder<R> {
-    /// Nothing to decode.
+    /// The input is not compressed.
     Plain(Input<R>),
     Of(Box<dyn Read + Send>),
 }
@@ -56,7 +58,7 @@ fn decoder<R: Read + Send + 'static>(file: R) -> io::Result<Decoder<R>> {
         [0x42, 0x5a, 0x68, ..] => Box::new(MultiBzDecoder::new(input)),
         [0xfd, 0x37, 0x7a, 0x58, 0x5a, 0x00] => Box::new(XzDecoder::new_stream(input, xz()?)),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd(input)?),
-        // A frame to be skipped, with which pzstd(1) begins (RFC 8878 §3.1.2).
+        // A skippable frame, which pzstd(1) writes first (RFC 8878 §3.1.2).
         [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Box::new(zstd(input)?),
         _ => return Ok(Decoder::Plain(input)),
     }))
@@ -72,10 +74,12 @@ fn zstd<R: Read + Send + 'static>(input: R) -> io::Result<impl Read + Send> {
     Ok(decoder)
 }
 
-/// A gzip stream of one or more members. Zeros after the last one are padding, as of tapes; anything else is
-/// an error, since it is unknown what was lost. (gzip(1) warns and fails with status 2.)
+/// A decoder for gzip streams with one or more members.
+///
+/// Zeros after the last member are accepted as tape padding. Any other trailing data is an error, because
+/// data may have been lost. gzip(1) also warns and exits with code 2 in that case.
 struct Gzip<R> {
-    /// `None` at the end.
+    /// The decoder of the current member, or `None` at EOF.
     member: Option<GzDecoder<R>>,
 }
 
@@ -86,7 +90,7 @@ impl<R: BufRead> Gzip<R> {
         }
     }
 
-    /// What follows a member.
+    /// Returns a decoder for the next member, or `None` if only padding remains.
     fn next_member(mut input: R) -> io::Result<Option<GzDecoder<R>>> {
         if input.fill_buf()?.first() == Some(&0x1f) {
             return Ok(Some(GzDecoder::new(input)));

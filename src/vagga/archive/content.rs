@@ -1,19 +1,20 @@
-//! The content of a file as it is written: large ones with holes where they are zero.
+//! Writes the contents of unpacked files. Large files are written as sparse files.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 
 use nix::sys::statvfs::fstatvfs;
 
-/// Bytes copied at once.
+/// Size of the buffer used for copying file contents.
 pub const CHUNK: usize = 128 * 1024;
-/// Files from this size on are written with holes where they are zero.
+/// Minimum file size at which all-zero chunks are written as holes.
 const SPARSE_FROM: u64 = 1 << 20;
 
-/// Copies `data`, which announced `size` bytes, through `buffer`; large files get holes where they are zero,
-/// so that zeros cost no disk. At most `limit` bytes are written; returns how many were.
+/// Copies `data` to `file` through `buffer`, and returns the number of bytes written. `size` is the size
+/// declared by the archive. In large files, all-zero chunks become holes, which use no disk space and are not
+/// counted.
 ///
-/// Errors: `QuotaExceeded` when there would be more.
+/// Fails with `QuotaExceeded` if more than `limit` bytes would be written.
 pub fn copy(
     data: &mut dyn Read,
     file: &mut File,
@@ -49,7 +50,7 @@ pub fn copy(
     Ok(written)
 }
 
-/// What is unpacked has no end in sight, or none that we should wait for.
+/// Returns the error for an archive that exceeds `max-unpacked-size`.
 fn too_much() -> io::Error {
     io::Error::new(
         ErrorKind::QuotaExceeded,
@@ -57,8 +58,10 @@ fn too_much() -> io::Error {
     )
 }
 
-/// Refuses a file that its file system can never hold, at once and not after years of zeros: holes take no
-/// space in an archive, and not every file system has a limit of its own that stops them (tmpfs has none).
+/// Rejects a file that is larger than its whole file system, before any data is read.
+///
+/// Holes take no space in an archive, so a tiny archive can declare a file whose zeros would take years to
+/// process. Some file systems, such as tmpfs, have no file size limit that would prevent this.
 fn fits(file: &mut File, size: u64) -> io::Result<()> {
     file.set_len(size)?;
     file.set_len(0)?;
@@ -76,7 +79,7 @@ fn fits(file: &mut File, size: u64) -> io::Result<()> {
     ))
 }
 
-/// Fills the buffer as far as the data goes.
+/// Reads until `buffer` is full or the data ends. Returns the number of bytes read.
 fn read_full(data: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {

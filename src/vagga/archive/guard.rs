@@ -1,41 +1,42 @@
-//! A reader of tar streams that refuses oversized extension headers before they are read into memory.
+//! A reader for tar streams that rejects oversized extension headers before they are loaded into memory.
 //!
-//! The tar crate reads long names and pax records whole; an archive of a few kilobytes can announce gigabytes
-//! of them. The guard follows the stream block by block (POSIX pax, GNU tar) and ends it with an error in
-//! that case.
+//! The `tar` crate reads long names and pax records completely, and an archive of a few kilobytes can declare
+//! gigabytes of them. This reader parses the stream block by block (POSIX pax and GNU tar) and returns an
+//! error for such headers.
 
 use std::io::{self, Read};
 
 const BLOCK: usize = 512;
-/// Largest long name or set of pax records accepted.
+/// Maximum size of a long name or a set of pax records.
 const LIMIT: u64 = 1 << 20;
-/// Most blocks of a sparse map accepted: 21 pieces of a file each.
+/// Maximum number of blocks in a GNU sparse map. Each block describes 21 segments of a file.
 const MAP_LIMIT: u32 = 1 << 14;
 
-/// What the next bytes of the stream are.
+/// The part of a tar stream that the next bytes belong to.
 enum At {
-    /// A header block, so far collected.
+    /// A header block, which may be partly read.
     Header,
-    /// A further block of a GNU sparse map, the n-th.
+    /// The GNU sparse map extension block with this index.
     SparseMap(u32),
-    /// Content and padding; `pax` when it is kept because a size may be among the records.
+    /// Entry contents and padding. If `pax` is true, the contents are pax records, which are buffered because
+    /// they may set the next file's size.
     Data { left: u64, pax: bool },
 }
 
-/// Passes a tar stream through.
+/// A reader that passes a tar stream through and fails on oversized extension headers.
 pub struct Guard<R> {
     inner: R,
     at: At,
     block: Vec<u8>,
     pax: Vec<u8>,
-    /// Size that a pax record gives to the next file.
+    /// The size of the next file, if a pax record has set it.
     size: Option<u64>,
-    /// Content that follows the sparse map.
+    /// Size of the contents that follow the current sparse map.
     after_map: u64,
 }
 
 impl<R: Read> Guard<R> {
-    /// Watches `inner` from its first byte.
+    /// Wraps `inner`, which must be positioned at the start of the tar stream.
     pub fn new(inner: R) -> Guard<R> {
         Guard {
             inner,
@@ -128,7 +129,7 @@ fn too_large(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
-/// Content of `size` bytes with its padding.
+/// Returns the parser state for `size` bytes of contents plus padding.
 fn data(size: u64, pax: bool) -> At {
     match size.checked_next_multiple_of(BLOCK as u64) {
         Some(0) => At::Header,
@@ -140,7 +141,7 @@ fn data(size: u64, pax: bool) -> At {
     }
 }
 
-/// A size field: octal digits, or base 256 when the first bit is set (GNU tar).
+/// Parses a size field, which is octal, or base 256 if the high bit is set (GNU tar).
 fn number(field: &[u8]) -> u64 {
     match field.first() {
         Some(first) if first & 0x80 != 0 => field
@@ -155,8 +156,8 @@ fn number(field: &[u8]) -> u64 {
     }
 }
 
-/// The `size` among pax records (`LENGTH KEY=VALUE\n`) as the tar crate sees it: the first one counts, and
-/// nothing after a broken record.
+/// Returns the `size` from pax records (`LENGTH KEY=VALUE\n`). As in the `tar` crate, the first occurrence is
+/// used and parsing stops at a malformed record.
 fn pax_size(records: &[u8]) -> Option<u64> {
     let mut records = ::tar::PaxExtensions::new(records).map_while(Result::ok);
     let size = records.find(|r| r.key_bytes() == b"size")?;

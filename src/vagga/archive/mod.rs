@@ -1,8 +1,8 @@
-//! Archives: tar and zip read into a root by one confined writer.
+//! Extracts tar and zip archives through a writer that is confined to the destination directory.
 //!
-//! Nothing an archive says can write outside of the directory it is unpacked to: names with `..` are refused,
-//! absolute names and links are taken relative to that directory, and links planted by earlier entries are
-//! resolved inside it.
+//! An archive cannot write outside of the destination. Names that contain `..` are rejected. Absolute names
+//! and links are treated as relative to the destination, and symlinks created by earlier entries are resolved
+//! inside it.
 
 mod ahead;
 mod clerk;
@@ -30,13 +30,13 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why an archive could not be unpacked: one line that names the entry, if there is one, and the kind of the
-/// system's error behind it.
+/// An error from unpacking an archive. It contains a one-line message, which names the entry if there is one,
+/// and the kind of the underlying I/O error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveError(pub String, pub io::ErrorKind);
 
 impl ArchiveError {
-    /// An error of the archive itself.
+    /// Creates an error for an invalid archive.
     pub fn new(text: impl Into<String>) -> ArchiveError {
         ArchiveError(text.into(), io::ErrorKind::InvalidData)
     }
@@ -64,17 +64,18 @@ impl From<io::Error> for ArchiveError {
     }
 }
 
-/// What an unpacking did and left out.
+/// Statistics and file lists collected while unpacking an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Entries written.
+    /// Number of entries written.
     pub entries: u64,
-    /// Bytes of content written, without holes.
+    /// Number of content bytes written, excluding holes.
     pub bytes: u64,
-    /// Device nodes left out: an unprivileged user cannot make them.
+    /// Number of device nodes that were skipped, because an unprivileged user cannot create them.
     pub devices: u64,
-    /// Every name of a package, in its order and as dpkg lists it: a line each, beginning with `/`.
+    /// All paths of a Debian package in archive order, in dpkg's list format: one per line, each starting
+    /// with `/`.
     pub list: String,
-    /// Names at the top of what was unpacked, sorted, at most 64.
+    /// The top-level names that were unpacked, sorted and limited to 64.
     pub top: Vec<PathBuf>,
 }

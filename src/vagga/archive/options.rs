@@ -1,41 +1,44 @@
-//! How to unpack: owners, the part that is wanted, the rules of packages.
+//! Options for unpacking archives: file ownership, path selection and Debian package rules.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
 
-/// The owners of unpacked files.
+/// Determines the owner of unpacked files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owners {
-    /// Everything belongs to root.
+    /// All files are owned by root.
     Root,
-    /// The ids of the archive.
+    /// Files keep the UID and GID from the archive.
     Keep,
-    /// The ids of the archive where they are mapped, root otherwise (single-id mode).
+    /// Files keep the UID and GID from the archive if those are mapped, and are owned by root otherwise. Used
+    /// in single-ID mode.
     KeepWherePossible,
 }
 
-/// How to unpack.
+/// Options for unpacking an archive.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Who owns the entries.
     pub owners: Owners,
-    /// Only this sub-tree, its contents placed directly in the destination; empty or `.` = everything.
+    /// The subdirectory of the archive whose contents are unpacked directly into the destination. An empty
+    /// path or `.` selects everything.
     pub subdir: PathBuf,
-    /// Paths (as in the archive) that are left out together with everything below them.
+    /// Archive paths to skip, including everything below them.
     pub skip: Vec<PathBuf>,
-    /// The archive is a Debian package.
+    /// Set if the archive is a Debian package.
     pub package: Option<Package>,
-    /// The archive is a layer over what is there: it replaces directories by other things and the other way
-    /// round, says what mode and owner directories have, and its whiteouts are no files.
+    /// Whether the archive is an image layer applied over existing files. A layer can replace directories
+    /// with other file types and vice versa, and sets the mode and owner of existing directories. Its
+    /// whiteouts are not unpacked as files.
     pub layer: bool,
-    /// What the archive says of its top is said of the destination: mode, owner, time, attributes.
+    /// Whether to apply the mode, owner, time and attributes of the archive's root entry to the destination
+    /// directory.
     pub top: bool,
-    /// Most bytes of content that are written; what becomes holes does not count. More are an error: an
-    /// archive of a few megabytes can unpack to a full disk.
+    /// Maximum number of content bytes to write, excluding holes. Exceeding it is an error, because an
+    /// archive of a few megabytes can fill a disk.
     pub limit: u64,
 }
 
-/// Default of [`Options::limit`] and of the setting `max-unpacked-size`: 64 GiB.
+/// Default value of [`UnpackOptions::max_bytes`] and of the `max-unpacked-size` setting: 64 GiB.
 pub const UNPACKED_LIMIT: u64 = 64 << 30;
 
 impl Default for Options {
@@ -52,12 +55,13 @@ impl Default for Options {
     }
 }
 
-/// The files of a package go where dpkg puts them when a system is new: a directory in the place of a link
-/// stays, a configuration file gets the suffix `.dpkg-new` until it is configured, directories have no time
-/// of their own. There are no devices and pipes in packages. All names are listed in
-/// [`super::Summary::list`].
+/// Options for unpacking a Debian package in the same way as dpkg does on a new system.
+///
+/// An existing directory is not replaced by a symlink. Configuration files get the suffix `.dpkg-new` until
+/// the package is configured. Directory timestamps are not restored, and packages cannot contain devices or
+/// FIFOs. All paths are listed in the `package_file_list` of the summary.
 #[derive(Debug, Clone, Default)]
 pub struct Package {
-    /// Configuration files, relative to the destination.
+    /// Paths of the package's configuration files, relative to the destination.
     pub conffiles: HashSet<PathBuf>,
 }

@@ -1,7 +1,8 @@
-//! Sparse files in pax archives, as GNU tar (version 1.0 of the format) and bsdtar write them.
+//! Reads sparse files in pax archives, as written by GNU tar (sparse format 1.0) and bsdtar.
 //!
-//! Records tell the true name and size. The content begins with a map in decimal lines: the number of pieces,
-//! then offset and length of each, padded to a block of 512 bytes; then follow the pieces.
+//! Pax records hold the real name and size. The contents start with a map of decimal lines, padded to a
+//! 512-byte block: the number of segments, then the offset and length of each. The segment data follows the
+//! map.
 
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -9,21 +10,21 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 const BLOCK: usize = 512;
-/// Most pieces accepted.
+/// Maximum number of segments in a sparse file.
 const PIECES: u64 = 1 << 18;
-/// Most digits of a number of 64 bits.
+/// Maximum number of decimal digits in a `u64`.
 const DIGITS: usize = 20;
 
-/// What the records say of a sparse file.
+/// The real name and size of a sparse file, from its pax records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sparse {
-    /// Name in the archive.
+    /// Path of the file within the archive.
     pub name: PathBuf,
-    /// Length in bytes with the holes.
+    /// Size in bytes, including holes.
     pub size: u64,
 }
 
-/// Collects records named `GNU.sparse.*`.
+/// Collects the `GNU.sparse.*` pax records of one entry.
 #[derive(Debug, Default)]
 pub struct SparseRecords {
     any: bool,
@@ -33,7 +34,7 @@ pub struct SparseRecords {
 }
 
 impl SparseRecords {
-    /// One record; `key` without the prefix.
+    /// Adds one record. `key` excludes the `GNU.sparse.` prefix.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         let number = || std::str::from_utf8(value).ok()?.parse().ok();
         self.any = true;
@@ -45,7 +46,8 @@ impl SparseRecords {
         }
     }
 
-    /// `None` when there were none. Errors: other versions of the format.
+    /// Returns the sparse file's name and size, or `None` if there were no records. Fails for format versions
+    /// other than 1.0.
     pub fn finish(self) -> io::Result<Option<Sparse>> {
         match (self.major, self.name, self.size) {
             (Some(1), Some(name), Some(size)) => Ok(Some(Sparse { name, size })),
@@ -57,17 +59,17 @@ impl SparseRecords {
     }
 }
 
-/// The content of a sparse file, holes as zeros.
+/// A reader for the contents of a sparse file that fills holes with zeros.
 pub struct Expanded<R> {
     inner: R,
-    /// Offset and end of the pieces to come, the next one last.
+    /// Start and end offsets of the remaining segments, in reverse order.
     pieces: Vec<(u64, u64)>,
     at: u64,
     size: u64,
 }
 
 impl<R: Read> Expanded<R> {
-    /// Reads the map. Errors: pieces that overlap or lie outside of the file.
+    /// Reads the sparse map from `inner`. Fails if segments overlap or extend past `size`.
     pub fn new(mut inner: R, size: u64) -> io::Result<Expanded<R>> {
         let mut map = Map {
             inner: &mut inner,
@@ -131,7 +133,7 @@ impl<R: Read> Read for Expanded<R> {
     }
 }
 
-/// The map at the beginning, read by blocks.
+/// A block-wise parser for the sparse map at the start of an entry's contents.
 struct Map<'a, R> {
     inner: &'a mut R,
     block: Vec<u8>,
@@ -139,7 +141,7 @@ struct Map<'a, R> {
 }
 
 impl<R: Read> Map<'_, R> {
-    /// The number on the next line.
+    /// Parses the next line as a decimal number.
     fn number(&mut self) -> io::Result<u64> {
         let mut digits = String::new();
         loop {

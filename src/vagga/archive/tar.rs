@@ -1,4 +1,4 @@
-//! Tar streams.
+//! Unpacks and lists tar streams.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
@@ -14,20 +14,20 @@ use super::sparse::{Expanded, Sparse, SparseRecords};
 use super::writer::{normalize, Meta, Writer};
 use super::{ArchiveError, Summary};
 
-/// Bytes of a header, and unit of everything in an archive.
+/// Size of a tar block. Headers are one block, and contents are padded to whole blocks.
 const BLOCK: usize = 512;
-/// Pax records that carry extended attributes (star, GNU tar, bsdtar).
+/// Prefix of the pax records that hold extended attributes (star, GNU tar, bsdtar).
 const ATTRIBUTE: &[u8] = b"SCHILY.xattr.";
 
-/// Unpacks a plain tar stream (ustar, GNU or pax) through `writer`.
+/// Unpacks an uncompressed tar stream (ustar, GNU or pax) through `writer`.
 ///
-/// Errors: broken archives, names that leave the destination, and whatever the file system answers, with the
-/// entry.
+/// Fails if the archive is corrupt, a name escapes the destination, or a file system operation fails. The
+/// error names the entry.
 pub fn unpack_tar(stream: impl Read, writer: Writer) -> Result<Summary, ArchiveError> {
     unpack_tar_with(stream, writer, &mut Everywhere)
 }
 
-/// The same, entry by entry as `clerk` decides.
+/// Like [`unpack_tar`], but lets `hook` redirect or skip each entry.
 pub fn unpack_tar_with(
     stream: impl Read,
     mut writer: Writer,
@@ -37,14 +37,14 @@ pub fn unpack_tar_with(
     for entry in archive.entries()? {
         one(entry?, &mut writer, clerk)?;
     }
-    // What follows the end marker is read, so that the checksum of the compressed stream is verified.
+    // Read past the end marker, so that the checksum of the compressed stream is verified.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
     writer.finish()
 }
 
-/// Calls `see` with every name of the archive, without its leading `/` and `./`.
+/// Calls `visit` with the name of each entry, without any leading `/` or `./`.
 ///
-/// Errors: broken archives, names with `..`, and what `see` answers.
+/// Fails if the archive is corrupt, a name contains `..`, or `visit` fails.
 pub fn names(
     stream: impl Read,
     mut see: impl FnMut(&Path) -> Result<(), ArchiveError>,
@@ -55,7 +55,7 @@ pub fn names(
     Ok(())
 }
 
-/// Checks the first header and puts the guard in front of the reader.
+/// Validates the first header and opens the archive with a limit on the size of extension headers.
 fn open<R: Read>(mut stream: R) -> Result<Archive<impl Read>, ArchiveError> {
     let mut first = Vec::with_capacity(BLOCK);
     (&mut stream).take(BLOCK as u64).read_to_end(&mut first)?;
@@ -63,7 +63,8 @@ fn open<R: Read>(mut stream: R) -> Result<Archive<impl Read>, ArchiveError> {
     Ok(Archive::new(Guard::new(Cursor::new(first).chain(stream))))
 }
 
-/// Refuses what is not a tar archive by the checksum of its first header. Nothing at all is an empty archive.
+/// Verifies the checksum of the first header, to reject data that is not a tar archive. Empty or all-zero
+/// input counts as an empty archive.
 fn check_header(block: &[u8]) -> Result<(), ArchiveError> {
     if block.iter().all(|byte| *byte == 0) {
         return Ok(());
@@ -156,7 +157,7 @@ fn one(mut entry: Entry<impl Read>, writer: &mut Writer, clerk: &mut dyn Clerk) 
     Ok(())
 }
 
-/// `dir_like`: an empty entry whose name ends in a slash.
+/// Classifies a tar entry. `dir_like` is true for an empty entry whose name ends with a slash.
 fn what(kind: EntryType, link: Option<&Path>, dir_like: bool) -> What {
     let link = link.unwrap_or(Path::new("")).to_owned();
     match kind {
@@ -169,14 +170,14 @@ fn what(kind: EntryType, link: Option<&Path>, dir_like: bool) -> What {
     }
 }
 
-/// GNU tar: the name of the archive, no file.
+/// GNU tar entry type for the archive's label, which is not a file.
 const VOLUME_LABEL: u8 = b'V';
-/// GNU tar: a directory, its content a list of names.
+/// GNU tar entry type for a directory whose contents are a list of names.
 const DUMPED_DIR: u8 = b'D';
-/// GNU tar: the rest of a file whose beginning is on another tape.
+/// GNU tar entry type for the continuation of a file from a previous volume.
 const CONTINUED: u8 = b'M';
 
-/// What pax records say beyond that which the tar crate applies.
+/// The pax records of an entry that the `tar` crate does not apply itself.
 #[derive(Default)]
 struct Records {
     sparse: Option<Sparse>,
@@ -190,7 +191,7 @@ fn records(entry: &mut Entry<impl Read>) -> io::Result<Records> {
         let record = record?;
         let (key, value) = (record.key_bytes(), record.value_bytes());
         if let Some(name) = key.strip_prefix(ATTRIBUTE) {
-            // Others belong to the machine where the archive was made.
+            // Other extended attributes are specific to the host that created the archive.
             if name == b"security.capability" || name.starts_with(b"user.") {
                 let name = OsStr::from_bytes(name).to_owned();
                 found.attributes.push((name, value.to_owned()));
@@ -207,7 +208,8 @@ fn path(bytes: Cow<'_, [u8]>) -> PathBuf {
     Path::new(OsStr::from_bytes(&bytes)).to_owned()
 }
 
-/// Fields that old archives leave blank count as 0, as in GNU tar.
+/// Reads the mode, owner and modification time of an entry. As in GNU tar, owner fields that old archives
+/// leave blank count as 0.
 fn meta(entry: &Entry<impl Read>) -> std::io::Result<Meta> {
     let header = entry.header();
     let id = |id: u64| {

@@ -1,4 +1,5 @@
-//! Whiteouts of OCI layers: entries whose names say that something of a lower layer is gone.
+//! Handles whiteouts in OCI layers. A whiteout is an entry whose name marks a file of a lower layer as
+//! deleted.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -10,20 +11,19 @@ use super::{tar, ArchiveError};
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
 
-/// Beginning of the names of whiteouts.
 const PREFIX: &[u8] = b".wh.";
-/// Name of the whiteout that hides everything in its directory.
+/// File name of an opaque whiteout, which hides all lower-layer contents of its directory.
 const OPAQUE: &[u8] = b".wh..wh..opq";
-/// Most whiteouts of a layer.
+/// Maximum number of whiteouts in one layer.
 const MAX: usize = 1 << 20;
 
-/// True for names that are not files: whiteouts, and what AUFS kept for itself (`.wh..wh.plnk`…).
+/// Returns whether `path` is a whiteout or AUFS metadata (such as `.wh..wh.plnk`) instead of a real file.
 pub fn is_whiteout(path: &Path) -> bool {
     path.components()
         .any(|part| part.as_os_str().as_bytes().starts_with(PREFIX))
 }
 
-/// What a layer hides of the layers below it.
+/// The paths that an OCI layer deletes from the layers below it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Whiteouts {
     gone: HashSet<PathBuf>,
@@ -31,7 +31,7 @@ pub struct Whiteouts {
 }
 
 impl Whiteouts {
-    /// Reads a tar stream to its end for the names alone.
+    /// Collects the whiteouts from the entry names of a tar stream. Reads the stream to its end.
     pub fn read(stream: impl Read) -> Result<Whiteouts, ArchiveError> {
         let mut found = Whiteouts::default();
         tar::names(stream, |name| found.add(name))?;
@@ -51,7 +51,7 @@ impl Whiteouts {
                              the image layer is malformed, so rebuild the image or use another tag"
                     )))
                 }
-                // AUFS's own.
+                // Ignore AUFS metadata.
                 hidden if hidden.starts_with(PREFIX) => {}
                 hidden => drop(self.gone.insert(dir.join(OsStr::from_bytes(hidden)))),
             }
@@ -65,8 +65,10 @@ impl Whiteouts {
         }
     }
 
-    /// Removes what is hidden. What is not there is fine, links are not followed at the end of a path and not
-    /// out of the root before it. Other file systems that are mounted in the root are out of reach.
+    /// Deletes the whited-out paths from `root`, ignoring paths that do not exist.
+    ///
+    /// A symlink in the last path component is not followed, and other symlinks are resolved inside `root`.
+    /// Filesystems mounted below `root` are not affected.
     pub fn apply(&self, root: &Root) -> Result<(), ArchiveError> {
         let root = super::writer::without_mounts(root).map_err(|e| ArchiveError::io(root.path(), &e))?;
         for path in &self.gone {
@@ -89,7 +91,8 @@ fn empty(root: &Root, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A parent that is missing, or is not a directory, holds nothing that could be hidden.
+/// Ignores errors caused by a parent that is missing or is not a directory, because there is nothing to
+/// delete in that case.
 fn tolerant(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),

@@ -1,4 +1,5 @@
-//! The confined writer: every entry of every archive format ends here.
+//! Writes archive entries to disk, confined to the destination directory. All archive formats use this
+//! writer.
 
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
@@ -17,31 +18,33 @@ use crate::sys::fs::{Kind, Time};
 use crate::sys::mount::clone_tree;
 use crate::sys::path::Root;
 
-/// Most names kept in [`Summary::top`].
+/// Maximum number of top-level names recorded in the unpack summary.
 const TOP: usize = 64;
 
-/// Metadata of an entry.
+/// The permissions, owner and modification time of an archive entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Meta {
-    /// Permission bits, all twelve.
+    /// Permission bits, including setuid, setgid and sticky.
     pub mode: u32,
-    /// User and group id.
+    /// User ID and group ID.
     pub owner: (u32, u32),
-    /// Modification time in seconds since the epoch; `None` leaves the time of writing.
+    /// Modification time in seconds since the Unix epoch. With `None`, the file keeps the time at which it
+    /// was written.
     pub mtime: Option<i64>,
 }
 
-/// A directory that entries are written to.
+/// An open directory into which archive entries are written.
 struct Parent {
     path: PathBuf,
     root: Root,
-    /// What is made in it belongs to its group, not to ours.
+    /// Whether the directory has the setgid bit, so that new files inherit its group instead of the process's
+    /// group.
     setgid: bool,
 }
 
 impl Parent {
-    /// Gives an entry to its owner as the policy says. New files belong to root already, unless the directory
-    /// has the set-group-id bit.
+    /// Sets the owner of an entry according to the `owners` policy. Skips `chown` for root-owned entries,
+    /// because new files already belong to root unless the directory has the setgid bit.
     fn set_owner(
         &self,
         owners: Owners,
@@ -61,13 +64,14 @@ impl Parent {
     }
 }
 
-/// Writes entries beneath a directory. Call [`Writer::finish`] at the end.
+/// Writes archive entries below a destination directory. Call `finish` after the last entry.
 pub struct Writer<'a> {
     dest: Root,
     options: &'a Options,
-    /// Directory of the last entries, since archives list files of a directory together.
+    /// The parent directory of the previous entry. It stays open because archives list the files of a
+    /// directory together.
     parent: Option<Parent>,
-    /// Directories that did not exist before.
+    /// Directories that this writer created.
     made: HashSet<PathBuf>,
     hard_links: Vec<(PathBuf, PathBuf)>,
     dir_times: Vec<(PathBuf, i64)>,
@@ -77,7 +81,8 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer into `path` of `root`, which is created if missing (parents with mode 755).
+    /// Creates a writer that unpacks into `path` inside `root`. Missing directories are created with mode
+    /// 755.
     pub fn new(root: &Root, path: &Path, options: &'a Options) -> Result<Writer<'a>, ArchiveError> {
         let open = || -> io::Result<Root> {
             root.mkdir_all(path, 0o755)?;
@@ -96,10 +101,10 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Where the entry `name` of the archive goes, relative to the destination; `None` when it is not wanted
-    /// or is the destination itself.
+    /// Returns the path of the archive entry `name` relative to the destination, or `None` if the entry is
+    /// skipped.
     ///
-    /// Errors: a name with `..`.
+    /// Fails if `name` contains `..`.
     pub fn locate(&mut self, name: &Path) -> Result<Option<PathBuf>, ArchiveError> {
         let path = normalize(name)?;
         if self.options.package.is_some() {
@@ -108,7 +113,8 @@ impl<'a> Writer<'a> {
         self.place(path)
     }
 
-    /// Adds a line to dpkg's list of the package's files, which is text.
+    /// Appends `path` to the package's dpkg file list. The list is line-based text, so the path must be UTF-8
+    /// without newlines.
     fn list(&mut self, path: &Path) -> Result<(), ArchiveError> {
         let line =
             match path.to_str() {
@@ -145,7 +151,7 @@ impl<'a> Writer<'a> {
     fn count(&mut self, path: &Path) {
         self.summary.entries += 1;
         if self.options.layer && self.parent.as_ref().is_some_and(|p| p.path.starts_with(path)) {
-            // It may be replaced now.
+            // This entry may replace the cached parent directory.
             self.parent = None;
         }
         if let Some(Component::Normal(first)) = path.components().next() {
@@ -155,7 +161,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The directory that holds `path`, and the last component of `path`.
+    /// Opens the parent directory of `path`, and returns it with the last component of `path`.
     fn parent_of<'p>(&mut self, path: &'p Path) -> io::Result<(&Parent, &'p OsStr)> {
         let name = path
             .file_name()
@@ -193,8 +199,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A directory. One that existed before keeps its mode and owner; a link to a directory counts as one.
-    /// Anything else that has the name is replaced.
+    /// Creates a directory. An existing directory, or a symlink to one, keeps its mode and owner. Any other
+    /// file at `path` is replaced.
     pub fn dir(&mut self, path: &Path, meta: Meta) -> Result<(), ArchiveError> {
         self.count(path);
         if path.as_os_str().is_empty() {
@@ -210,7 +216,7 @@ impl<'a> Writer<'a> {
         let parent = Parent {
             path: PathBuf::new(),
             root: self.dest.try_clone()?,
-            // Whatever it is, the owner is set.
+            // Force `chown`, because the current owner of the destination is unknown.
             setgid: true,
         };
         parent.set_owner(self.options.owners, meta.owner, |uid, gid| {
@@ -242,15 +248,16 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Sees to it that a name which is taken is a directory; true when it was none before.
+    /// Replaces the existing file at `path` with a directory if necessary. Returns whether the entry's
+    /// metadata should be applied to it.
     fn existing_dir(&mut self, path: &Path, meta: Meta) -> io::Result<bool> {
         let layer = self.options.layer;
         let (parent, name) = self.parent_of(path)?;
         let is_dir = match parent.root.lstat(name)?.kind() {
-            // A layer says what becomes of the directories below it.
+            // An OCI layer overrides the metadata of directories in lower layers.
             Kind::Dir if layer => return Ok(true),
             Kind::Dir => true,
-            // The link may lead above its own directory.
+            // Resolve from the destination root, because the symlink may point above its own directory.
             Kind::Symlink if !layer => self.dest.stat(path).is_ok_and(|stat| stat.kind() == Kind::Dir),
             _ => false,
         };
@@ -262,8 +269,8 @@ impl<'a> Writer<'a> {
         Ok(!is_dir)
     }
 
-    /// A regular file with the content of `data`. Whatever had the name before, but for a directory, is
-    /// replaced.
+    /// Writes a regular file with the content of `data`. Replaces any existing file at `path` except a
+    /// non-empty directory, which only an OCI layer may replace.
     pub fn file(
         &mut self,
         path: &Path,
@@ -297,8 +304,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// A symbolic link with the text `target`, which is never followed outside of the destination by this
-    /// writer.
+    /// Creates a symlink to `target`. This writer never follows the symlink outside the destination.
     pub fn symlink(&mut self, path: &Path, target: &Path, meta: Meta) -> Result<(), ArchiveError> {
         self.count(path);
         self.try_symlink(path, target, meta)
@@ -321,8 +327,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Gives an entry, already written, an extended attribute. One that the file system or our rights do not
-    /// allow is left out, as by other unpackers.
+    /// Sets an extended attribute on an entry that has already been written. Like other extractors, skips
+    /// attributes that the filesystem does not support or that the process may not set.
     pub fn attribute(&mut self, path: &Path, name: &OsStr, value: &[u8]) -> Result<(), ArchiveError> {
         let mut set = || {
             if path.as_os_str().is_empty() {
@@ -342,7 +348,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Another name of the entry `target` of the archive; made at the end, when everything else is there.
+    /// Records a hard link to the archive entry `target`. The link is created by `finish`, when all other
+    /// entries exist.
     pub fn hard_link(&mut self, path: &Path, target: &Path) -> Result<(), ArchiveError> {
         self.count(path);
         match self.place(normalize(target)?)? {
@@ -360,7 +367,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A named pipe.
+    /// Creates a named pipe.
     pub fn fifo(&mut self, path: &Path, meta: Meta) -> Result<(), ArchiveError> {
         self.count(path);
         self.refuse_in_package(path)?;
@@ -377,7 +384,7 @@ impl<'a> Writer<'a> {
         make().map_err(|e| ArchiveError::io(path, &e))
     }
 
-    /// Counts a device node, which is left out.
+    /// Skips a device node and counts it in the summary.
     pub fn device(&mut self, path: &Path) -> Result<(), ArchiveError> {
         self.refuse_in_package(path)?;
         self.summary.devices += 1;
@@ -395,9 +402,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Makes the hard links and sets the times of directories.
+    /// Creates the hard links and sets the modification times of directories.
     ///
-    /// Errors: also when a `subdir` was asked for that the archive does not have.
+    /// Also fails if the requested `subdir` is not in the archive.
     pub fn finish(mut self) -> Result<Summary, ArchiveError> {
         let subdir = &self.options.subdir;
         if self.summary.entries == 0 && !normalize(subdir)?.as_os_str().is_empty() {
@@ -428,7 +435,7 @@ impl<'a> Writer<'a> {
             })?;
         }
         for (path, mtime) in self.dir_times.iter().rev() {
-            // A later entry may have replaced the directory: its time does not matter then.
+            // Ignore errors, because a later entry may have replaced the directory.
             let time = Time { sec: *mtime, nsec: 0 };
             let _ = self.dest.set_times(path, time, time);
         }
@@ -438,7 +445,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The components of a name without `.` and the leading `/`. Errors: `..`.
+/// Removes `.` components and the leading `/` from `name`. Fails if `name` contains `..`.
 pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
     let mut path = PathBuf::new();
     for component in name.components() {
@@ -457,28 +464,28 @@ pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
     Ok(path)
 }
 
-/// dpkg's name of a configuration file that is not configured yet.
+/// Appends `.dpkg-new`, which dpkg uses for the configuration files of a package that is not configured yet.
 fn with_suffix(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_os_string();
     name.push(".dpkg-new");
     PathBuf::from(name)
 }
 
-/// The directory without what is mounted below it: nothing that is written through it ends in the project or
-/// in a cache.
+/// Returns a view of `dir` without its submounts, so that writes cannot reach the project directory or a
+/// cache.
 pub(super) fn without_mounts(dir: &Root) -> io::Result<Root> {
     match clone_tree(dir.as_fd()) {
         Ok(Some(fd)) => Ok(Root::from_fd(fd, dir.path().to_owned())),
-        // We may not mount, so we have not mounted anything there either.
+        // This process lacks permission to mount, so it cannot have mounted anything below `dir`.
         Ok(None) => dir.try_clone(),
-        // Mounts that came from outside of our user namespace cannot be taken away.
+        // Mounts inherited from outside the user namespace are locked and cannot be detached.
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => dir.try_clone(),
         Err(e) => Err(e),
     }
 }
 
-/// Does `make`; when the name is taken by anything but a non-empty directory, removes that and does it again.
-/// `whole`: directories are removed with what is in them.
+/// Calls `create`. If `name` already exists, removes it and calls `create` again. A non-empty directory is
+/// removed only if `recursive` is set.
 fn replacing<T>(parent: &Root, name: &OsStr, whole: bool, make: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match make() {
         Err(e) if e.kind() == ErrorKind::AlreadyExists => {
@@ -500,7 +507,8 @@ fn replacing<T>(parent: &Root, name: &OsStr, whole: bool, make: impl Fn() -> io:
     }
 }
 
-/// chown(2) to an id outside of the user namespace, or without the right to.
+/// Returns whether chown(2) failed because the ID is not mapped in the user namespace or the process lacks
+/// permission.
 fn is_unmapped(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EPERM))
 }

@@ -1,4 +1,4 @@
-//! Zip files.
+//! Extracts zip archives.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -15,16 +15,18 @@ use super::writer::{Meta, Writer};
 use super::{ArchiveError, Summary};
 use crate::sys::calendar::Date;
 
-/// Longest text of a symbolic link, PATH_MAX.
+/// Maximum length of a symlink target (`PATH_MAX`).
 const LINK_MAX: u64 = 4096;
 const S_IFMT: u32 = 0o170000;
 const S_IFLNK: u32 = 0o120000;
-/// The system of an entry that was made under Windows, see "version made by" in the specification of zip files.
+/// The host system code of entries created on Windows. See "version made by" in the zip specification.
 const FAT: u8 = 0;
 
-/// Unpacks a zip file through `writer`. `subdir` of the writer's options is compared with the literal names.
+/// Unpacks a zip file through `writer`. The writer's `subdir` option is compared literally with the entry
+/// names.
 ///
-/// Errors: broken or encrypted archives, unknown compression, names that leave the destination.
+/// Fails if the archive is corrupt or encrypted, uses an unsupported compression method, or has paths that
+/// escape the destination.
 pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveError> {
     let mut archive = ZipArchive::new(Window::new(file)?).map_err(|e| {
         ArchiveError::new(format!(
@@ -56,10 +58,9 @@ pub fn unpack_zip(file: File, mut writer: Writer) -> Result<Summary, ArchiveErro
     writer.finish()
 }
 
-/// Bytes read at once.
 const WINDOW: usize = 64 * 1024;
 
-/// A file read by position through a window that small jumps stay in: the reader of zip files seeks a lot.
+/// A buffered file reader that keeps its buffer across short seeks, because the zip reader seeks often.
 struct Window {
     file: File,
     size: u64,
@@ -79,7 +80,7 @@ impl Window {
         })
     }
 
-    /// What the window has from the current position on.
+    /// Returns the buffered bytes from the current position onwards.
     fn here(&self) -> &[u8] {
         let skip = self
             .at
@@ -116,8 +117,11 @@ impl Seek for Window {
     }
 }
 
-/// The name as it is when it is UTF-8, whatever the flag of the entry says; else decoded from the old code
-/// page. Some programs of Windows write `\` between directories (PowerShell 5, .NET before 4.6.1).
+/// Returns the path of a zip entry. A name that is valid UTF-8 is used as is, regardless of the entry's
+/// encoding flag. Other names are decoded from the legacy code page.
+///
+/// Backslashes are converted because some Windows programs (PowerShell 5, .NET before 4.6.1) use them as path
+/// separators.
 fn name<R: Read>(entry: &ZipFile<'_, R>) -> PathBuf {
     let is_of_windows = entry.get_metadata().system as u8 == FAT;
     match std::str::from_utf8(entry.name_raw()) {
@@ -134,7 +138,7 @@ fn one<R: Read>(
     writer: &mut Writer,
 ) -> Result<(), ArchiveError> {
     let is_link = entry.unix_mode().is_some_and(|mode| mode & S_IFMT == S_IFLNK);
-    // Programs that know no modes leave zeros.
+    // Archivers that do not support Unix modes store zero.
     let mode = entry.unix_mode().filter(|mode| mode & 0o777 != 0);
     let mtime = mtime(&entry);
     let meta = |default| Meta {
@@ -161,7 +165,8 @@ fn one<R: Read>(
     writer.file(&target, meta(0o644), size, &mut entry)
 }
 
-/// Seconds since the epoch: of the extended timestamp, else the time of MS-DOS, which has no zone, as UTC.
+/// Returns the modification time in seconds since the Unix epoch. Uses the extended timestamp if present,
+/// otherwise the MS-DOS time, which has no time zone and is read as UTC.
 fn mtime<R: Read>(entry: &ZipFile<'_, R>) -> Option<i64> {
     let exact = entry.extra_data_fields().find_map(|field| match field {
         ExtraField::ExtendedTimestamp(times) => times.mod_time(),
@@ -173,7 +178,7 @@ fn mtime<R: Read>(entry: &ZipFile<'_, R>) -> Option<i64> {
     }
 }
 
-/// Seconds since the epoch of a time in UTC.
+/// Converts `time`, read as UTC, to seconds since the Unix epoch.
 fn seconds(time: &DateTime) -> i64 {
     let date = Date {
         year: time.year().into(),

@@ -1,6 +1,8 @@
-//! What an image is made of: files of the project as they were when the steps read them. They may change during
-//! a build (somebody switches to another branch), and then the image must not count as what was wanted: it gets
-//! the version that it has, or none that a configuration can have.
+//! Tracks whether the project files that determine an image's version change during the build.
+//!
+//! Files can change at any time, for example when the user switches branches. The image is then labelled with
+//! the version of the files that the steps actually read. If that version is unknown, the image gets no
+//! version that a configuration could match.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -13,26 +15,28 @@ use crate::vagga::config::Step;
 use crate::vagga::ids::IdMaps;
 use crate::vagga::version::{self, Digest, Version};
 
-/// What the builder has seen of the files that the version depends on.
+/// Describes which state of the project's input files a build actually read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Basis {
-    /// They were as before the build.
+    /// The steps read the files as they were before the build.
     #[default]
     Planned,
-    /// Some were others before a step read them, or were not there before the build.
+    /// Some files were changed or created before a step read them.
     Other,
-    /// They are as after the build.
+    /// The steps read the files as they are after the build.
     Present,
-    /// They had this version, which is neither that before nor that after the build.
+    /// The files that the steps read had this version, which differs from the versions before and after the
+    /// build.
     Past(Version),
-    /// They changed while a step read them.
+    /// The files changed while a step was reading them.
     Mixed,
-    /// It cannot be told from within.
+    /// The builder process cannot determine which state of the files was read.
     Unknown,
 }
 
 impl Basis {
-    /// The version of the image, by those that were computed before and after the build. `None`: it has none.
+    /// Returns the version of the built image, given the versions computed `before` and `after` the build.
+    /// Returns `None` if no version describes the image.
     pub fn version(self, before: Option<Version>, after: Option<Version>) -> Option<Version> {
         match self {
             Basis::Planned => before.or(after),
@@ -46,7 +50,7 @@ impl Basis {
         }
     }
 
-    /// Tells the process that waits for the builder.
+    /// Sends this state over a pipe to the parent process, which waits for the builder.
     pub fn send(self, to: OwnedFd) -> std::io::Result<()> {
         let mut bytes = vec![match self {
             Basis::Planned => b'=',
@@ -61,7 +65,7 @@ impl Basis {
         File::from(to).write_all(&bytes)
     }
 
-    /// What [`Basis::send`] has sent.
+    /// Reads a state written by `send`. Returns `Unknown` if the data is missing or invalid.
     pub fn receive(from: OwnedFd) -> Basis {
         let mut bytes = Vec::new();
         let _ = File::from(from).read_to_end(&mut bytes);
@@ -78,15 +82,15 @@ impl Basis {
 }
 
 impl Builder<'_> {
-    /// Before a step, and after one that makes what it depends on: learns the version up to the step `n` as the
-    /// files are now. Layers from here on are named by that.
+    /// Computes the version digest up to step `n` from the current files, and uses it to key the layers from
+    /// that step on. Called before each step, and also after a step that generates its own inputs.
     pub(super) fn foresee(&mut self, n: usize, step: &Step) {
         let Some(after) = self.version_after(n, step) else {
             return;
         };
         match self.boundaries.get(n + 1) {
             Some(planned) if is_same(planned, &after) => return,
-            // The image of another container is there already, made of files that may have been others.
+            // The other container's image is already built, possibly from different files.
             Some(_) if step.container().is_some() => self.basis = Basis::Unknown,
             Some(_) => self.basis = Basis::Other,
             None => {}
@@ -100,7 +104,7 @@ impl Builder<'_> {
         self.boundaries.push(after);
     }
 
-    /// After a step: whether the files that it depends on are those that the version was computed from.
+    /// Returns whether the inputs of step `n` still match the digest computed before the step ran.
     pub(super) fn is_as_foreseen(&mut self, n: usize, step: &Step) -> bool {
         if self.boundaries.len() <= n + 1 {
             self.foresee(n, step);
@@ -122,7 +126,8 @@ impl Builder<'_> {
         }
     }
 
-    /// The digest after one more step, as its files are now; `None` when that is not known, or of no use any more.
+    /// Extends the version digest by step `n`, using the current files. Returns `None` if the digest cannot
+    /// be computed or the input state is already unreliable.
     fn version_after(&self, n: usize, step: &Step) -> Option<Digest> {
         let before = self.boundaries.get(n)?;
         match self.basis {
@@ -131,7 +136,7 @@ impl Builder<'_> {
         }
     }
 
-    /// After the last step.
+    /// Returns the input state of the whole build. Call this after the last step.
     pub(super) fn basis(&self, job: &Job) -> Basis {
         let all = job.config.setup.len() + 1;
         match self.basis {
@@ -157,7 +162,8 @@ fn is_same(a: &Digest, b: &Digest) -> bool {
     a.whole() == b.whole()
 }
 
-/// Inside of the container's user namespace owners of files are ids of the container already.
+/// Returns identity ID maps. Inside the container's user namespace, file owners already appear as container
+/// IDs.
 fn identity() -> IdMaps {
     let map = IdMap(vec![IdMapping {
         inside: 0,
@@ -184,12 +190,12 @@ mod tests {
     fn an_image_has_the_version_of_what_it_is_made_of() {
         for (basis, before, after, version) in [
             (Basis::Planned, Some(A), Some(A), Some(A)),
-            // Changed behind the step that read it.
+            // The files changed after the step read them.
             (Basis::Planned, Some(A), Some(B), Some(A)),
             (Basis::Planned, Some(A), None, Some(A)),
             (Basis::Present, Some(A), Some(B), Some(B)),
             (Basis::Present, None, Some(B), Some(B)),
-            // Changed, and back again.
+            // The files changed and were then reverted.
             (Basis::Past(C), Some(A), Some(A), Some(C)),
             (Basis::Mixed, Some(A), Some(A), None),
             (Basis::Unknown, Some(A), Some(A), Some(A)),

@@ -1,10 +1,12 @@
-//! The builder: what a build step has in its hands.
+//! Defines `ImageBuilder`, the context in which build steps run.
 //!
-//! It runs as user 0 of the container's user namespace, in mount, PID and IPC namespaces of its own. The
-//! host's file system is visible at its own paths, so the project, the cache and host programs are used by
-//! their normal paths. Steps write into the new root only through [`Builder::root`], which resolves every
-//! path beneath it; `/work`, the caches and the kernel's file systems are mounted there. Programs of the new
-//! root run only through [`Builder::run`], which confines them to it.
+//! The builder runs as UID 0 of the container's user namespace, with its own mount, PID and IPC namespaces.
+//! The host filesystem stays visible, so the project, the cache and host programs are available at their
+//! usual paths.
+//!
+//! Steps write to the new root filesystem only through the `root` field, which confines every path to it.
+//! `/work`, the caches and the kernel filesystems are mounted there. Programs from the new root filesystem
+//! run only through the `run` method, which confines them to it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,54 +31,54 @@ use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::{Image, Storage};
 use crate::vagga::version::Digest;
 
-/// The build of one container.
+/// The state of one container build, which is passed to every build step.
 pub struct Builder<'a> {
-    /// The project; its files are at their host paths.
+    /// The project being built. Its files are accessed by their host paths.
     pub project: &'a Project,
-    /// Images and caches, at their host paths.
+    /// The image store and caches, accessed by their host paths.
     pub storage: &'a Storage,
-    /// The id maps of this container.
+    /// The container's UID and GID maps.
     pub ids: &'a IdMaps,
-    /// Container name.
+    /// Name of the container.
     pub name: String,
-    /// The file system being built.
+    /// The root filesystem being built.
     pub root: Root,
-    /// The directory around it; lists of packages go here.
+    /// The image directory that contains the root filesystem. Package lists are written here.
     pub image_dir: PathBuf,
-    /// Environment of guest commands.
+    /// Environment variables for commands that run in the container.
     pub environ: BTreeMap<String, String>,
-    /// What steps leave to later ones.
+    /// State that build steps pass on to later steps.
     pub state: State,
-    /// Display.
+    /// The progress display.
     pub progress: Progress,
-    /// Images of the containers this one is built from.
+    /// Images of the containers that this container is built from, by container name.
     pub(super) images: BTreeMap<String, Image>,
-    /// Caches and temporary mounts in the root, in the order of mounting.
+    /// Caches and temporary mounts in the root filesystem, in mount order.
     pub(super) mounted: Vec<Mounted>,
-    /// The same as it was where [`Builder::undo`] goes back to.
+    /// The value of `mounted` at the checkpoint that `Builder::undo` restores.
     pub(super) undone: Option<Vec<Mounted>>,
-    /// Directories that are there only to be mounted on.
+    /// Directories that were created only to serve as mount points.
     pub(super) made: Vec<PathBuf>,
-    /// The environment before the first step.
+    /// The environment variables as they were before the first step.
     pub(super) initial_environ: BTreeMap<String, String>,
-    /// The root is an overlay of layers, not a directory of its own.
+    /// The overlay layers that form the root filesystem, or `None` if it is a plain directory.
     pub(super) stack: Option<Stack>,
-    /// The version's digest before every step and after the last one, as far as it is known.
+    /// The version digest before each step and after the last one. Contains only the digests known so far.
     pub(super) boundaries: Vec<Digest>,
-    /// What is known of the files that they were computed from.
+    /// Whether the files from which `step_digests` were computed have changed during the build.
     pub(super) basis: Basis,
-    /// A step after the present one runs programs, see [`super::step::BuildStep::runs_programs`].
+    /// Whether any later step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) programs_follow: bool,
-    /// Nothing of earlier builds may be used.
+    /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     anew: bool,
-    /// Network namespace of isolated commands, made when first needed.
+    /// Network namespace for commands with network isolation, created on first use.
     pub(super) network: Option<OwnedFd>,
-    /// Connections for downloads, made when first needed.
+    /// HTTP client for downloads, created on first use.
     client: Option<fetch::Client>,
 }
 
 impl<'a> Builder<'a> {
-    /// Opens the prepared root, mounts what belongs in it, sets the environment.
+    /// Opens the root filesystem, sets up its mounts and initializes the environment variables.
     pub(super) fn start(job: &Job<'a>) -> Result<Builder<'a>, Failure> {
         let (stack, state, root) = match job.keeps_layers().then(|| on_layers(job)) {
             Some(Ok((stack, state, root))) => (Some(stack), state, root),
@@ -123,8 +125,7 @@ impl<'a> Builder<'a> {
             snapshot::restore(&mut b, state)?;
         }
         if job.ids.is_single() {
-            // From here on changes of ownership, of this process and of every command, succeed without
-            // effect.
+            // From now on, `chown` calls by this process and its children succeed without any effect.
             seccomp::fake_ownership().map_err(|e| {
                 Failure::new(format!(
                     "cannot install the seccomp filter: {e}; vagga needs it to emulate file \
@@ -135,7 +136,7 @@ impl<'a> Builder<'a> {
         Ok(b)
     }
 
-    /// Does something while a directory is hidden by an empty one, which is in memory and vanishes afterwards.
+    /// Runs `call` while the directory `hidden` is covered by an empty temporary in-memory directory.
     pub fn without<T>(
         &mut self,
         hidden: &Path,
@@ -158,9 +159,11 @@ impl<'a> Builder<'a> {
         result
     }
 
-    /// Makes a file available: a local source (`./x`, `/volumes/NAME/x`) as it is, a download in the cache.
-    /// Returns its path on the host. The addresses are tried in order. A forced build fetches again what has no
-    /// digest; where that fails, the file in the cache serves.
+    /// Returns the host path of a source file. A local source (`./x`, `/volumes/NAME/x`) is used in place,
+    /// and a remote one is downloaded to the cache. The `urls` are tried in order.
+    ///
+    /// A forced rebuild downloads files without a checksum again, and falls back to the cached file if that
+    /// fails.
     pub fn fetch(&mut self, urls: &[String], sha256: Option<&str>) -> Result<PathBuf, Failure> {
         let request = fetch::Request {
             urls,
@@ -186,7 +189,8 @@ impl<'a> Builder<'a> {
         fetch::fetch(&mut self.client, &request, client, &mut show).map_err(failed)
     }
 
-    /// The directory of the host that a local source (`./x`, `/volumes/NAME/x`) names, if it is one.
+    /// Returns the host directory that a local source (`./x`, `/volumes/NAME/x`) refers to, or `None` if
+    /// `url` is not a local directory.
     pub fn directory_at(&self, address: &str) -> Result<Option<PathBuf>, Failure> {
         let volumes = &self.project.settings.external_volumes;
         match fetch::local_path(address, &self.project.root, volumes) {
@@ -198,13 +202,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// The host directory of a named cache, created if missing.
+    /// Returns the host directory of a named cache, creating it if necessary.
     pub fn cache_dir(&self, name: &Path) -> Result<PathBuf, Failure> {
         self.storage.make_cache_dir(name)
     }
 
-    /// Mounts a named cache at a directory of the root until the end of the build. Whatever the image has
-    /// there is deleted; a second mount at the same place does nothing.
+    /// Mounts a named cache at `mount_point` for the rest of the build, deleting any existing contents of
+    /// that directory. Does nothing if something is already mounted there.
     pub fn mount_cache(&mut self, at: &Path, name: &Path) -> Result<(), Failure> {
         if self.mounted.iter().any(|m| m.at == at) {
             return Ok(());
@@ -215,7 +219,7 @@ impl<'a> Builder<'a> {
         self.mount_dir(at, &dir, false)
     }
 
-    /// Mounts a host directory over an existing directory of the root until the end of the build.
+    /// Mounts a host directory over an existing directory in the root filesystem for the rest of the build.
     pub fn mount_dir(&mut self, at: &Path, host: &Path, read_only: bool) -> Result<(), Failure> {
         let cached = host.strip_prefix(&self.storage.cache).ok().filter(|_| !read_only);
         let source = match cached {
@@ -231,8 +235,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Mounts a host directory at its own path in the root, read-only, until the end of the build.
-    /// Directories made for that go with it.
+    /// Mounts a host directory read-only at the same path in the root filesystem for the rest of the build.
+    /// Directories created for the mount point are removed when it is unmounted.
     pub fn show_dir(&mut self, host: &Path) -> Result<(), Failure> {
         if self.mounted.iter().any(|m| m.at == host) {
             return Ok(());
@@ -248,7 +252,7 @@ impl<'a> Builder<'a> {
         self.mount_dir(host, host, true)
     }
 
-    /// Calls the active base system, or fails when there is none.
+    /// Runs `call` with the active distribution. Fails if the container has no base system yet.
     pub fn with_distribution<T>(
         &mut self,
         call: impl FnOnce(&mut dyn Distribution, &mut Self) -> Result<T, Failure>,
@@ -262,7 +266,7 @@ impl<'a> Builder<'a> {
         result
     }
 
-    /// The image of a container that this one is built from.
+    /// Returns the image of a container that this build depends on.
     pub fn image(&self, container: &str) -> Result<Image, Failure> {
         self.images
             .get(container)
@@ -275,17 +279,17 @@ impl<'a> Builder<'a> {
             })
     }
 
-    /// The root of such an image.
+    /// Returns the root directory of the image of `container`.
     pub fn image_root(&self, container: &str) -> Result<PathBuf, Failure> {
         self.image(container).map(|image| image.root())
     }
 
-    /// Detaches everything that was mounted in the root.
+    /// Unmounts everything in the root filesystem and removes the temporary mount points.
     pub(super) fn unmount_all(&mut self) -> Result<(), Failure> {
         mounts::detach(&self.root, &std::mem::take(&mut self.mounted))?;
         for dir in std::mem::take(&mut self.made).iter().rev() {
             match self.root.rmdir(dir) {
-                // A step may have put something there, or removed it.
+                // A step may have added files to the directory or removed it.
                 Err(e)
                     if e.kind() != io::ErrorKind::NotFound
                         && e.kind() != io::ErrorKind::DirectoryNotEmpty =>
@@ -299,7 +303,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// A root of its own: the prepared directory.
+/// Sets up the root filesystem as a plain directory, without layers.
 fn plain(job: &Job) -> Result<Root, Failure> {
     let path = job.dir.join("root");
     let root = Root::open(&path).at("open", &path)?;
@@ -308,7 +312,8 @@ fn plain(job: &Job) -> Result<Root, Failure> {
     Ok(root)
 }
 
-/// A root made of layers: those of the steps that were done in an earlier build, with what it knew then.
+/// Sets up the root filesystem as an overlay of the layers cached by earlier builds. Also returns the builder
+/// state saved with those layers.
 fn on_layers(job: &Job) -> Result<(Stack, Option<Snapshot>, Root), Failure> {
     let (mut stack, state) = Stack::begin(job)?;
     let mounted = stack
@@ -326,5 +331,5 @@ fn on_layers(job: &Job) -> Result<(Stack, Option<Snapshot>, Root), Failure> {
     }
 }
 
-/// What to do where a shell or a package manager is missing.
+/// Hint shown when the container has no shell or package manager.
 pub(super) const NO_BASE: &str = "start `setup` with a base system, for example `- !Debian bookworm`";

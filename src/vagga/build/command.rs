@@ -1,4 +1,4 @@
-//! Guest commands: programs that run inside the root being built.
+//! Runs guest commands, which are programs executed inside the root filesystem being built.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,40 +12,40 @@ use crate::config::logins::without_logins;
 use crate::vagga::failure::Failure;
 use crate::vagga::session;
 
-/// The variable of the caller that, when it is not empty, puts environments into messages about failed
-/// commands.
+/// If this environment variable is set and not empty, error messages for failed commands include the
+/// command's environment.
 pub const SHOW_ENVIRON: &str = "VAGGA_DEBUG_CMDENV";
 
-/// One program to run inside the container root.
+/// A program to run inside the root filesystem being built.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestCommand {
-    /// The program and its arguments. A name without slash is searched in the build's `PATH`.
+    /// The program and its arguments. A program name without a slash is looked up in the build's `PATH`.
     pub argv: Vec<OsString>,
-    /// Working directory inside; `/work` by default.
+    /// Working directory inside the container. Defaults to `/work`.
     pub work_dir: PathBuf,
-    /// Variables added to the builder's.
+    /// Environment variables added to the builder's environment.
     pub environ: BTreeMap<String, String>,
-    /// User id inside.
+    /// UID inside the container.
     pub user_id: u32,
-    /// Group id inside.
+    /// GID inside the container.
     pub group_id: u32,
-    /// Further groups.
     pub supplementary_gids: Vec<u32>,
-    /// Run in a nested user namespace where [`GuestCommand::user_id`] stands for this id of the container.
+    /// If set, the command runs in a nested user namespace in which `user_id` maps to this container UID.
     pub external_user_id: Option<u32>,
-    /// Run in the build's network namespace that has only `lo`.
+    /// Whether to run in the build's isolated network namespace, which has only a loopback interface.
     pub isolate_network: bool,
-    /// The project is not there, see [`alone`](super::dockerfile::alone): nothing of it has to be covered.
+    /// Whether the project directory is unmounted, as it is for Dockerfile commands. No project paths need to
+    /// be masked in that case.
     pub alone: bool,
-    /// `fsync` and the like do nothing: a package manager need not wait for the disk when an interrupted
-    /// build is thrown away anyway.
+    /// Whether `fsync` and related calls are turned into no-ops. An interrupted build is discarded anyway, so
+    /// package managers need not wait for the disk.
     pub skip_sync: bool,
-    /// Where its output is captured, what it writes to stderr is, too.
+    /// Whether stderr is also captured when stdout is captured.
     pub capture_errors: bool,
 }
 
 impl GuestCommand {
-    /// A command with the defaults: user 0, directory `/work`, the host's network.
+    /// Creates a command that runs as UID 0 in `/work` with the host's network.
     pub fn new<I>(argv: I) -> GuestCommand
     where
         I: IntoIterator,
@@ -66,12 +66,12 @@ impl GuestCommand {
         }
     }
 
-    /// `/bin/sh -exc SCRIPT`
+    /// Creates the command `/bin/sh -exc SCRIPT`.
     pub fn shell(script: &str) -> GuestCommand {
         GuestCommand::new(["/bin/sh", "-exc", script])
     }
 
-    /// The command line for messages: words quoted when needed, cut when long.
+    /// Formats the command line for messages. Quotes arguments where necessary and truncates long output.
     pub fn display(&self) -> String {
         const MAX: usize = 300;
         let mut text = String::new();
@@ -99,23 +99,24 @@ impl GuestCommand {
 }
 
 impl Builder<'_> {
-    /// Runs a program inside the root; its output goes to stderr. Fails unless it exits with 0.
+    /// Runs a command in the root filesystem and forwards its output to stderr. Fails if the exit code is not
+    /// 0.
     pub fn run(&mut self, c: &GuestCommand) -> Result<(), Failure> {
         self.guest(c, false).map(|_| ())
     }
 
-    /// The same, returning what the program wrote to its stdout.
+    /// Runs a command in the root filesystem and returns its stdout. Fails if the exit code is not 0.
     pub fn output_of(&mut self, c: &GuestCommand) -> Result<Vec<u8>, Failure> {
         self.guest(c, true)
     }
 
-    /// What the program wrote to its stdout, and whether it exited with 0.
+    /// Runs a command and returns its stdout and whether it exited with code 0.
     pub fn answer_of(&mut self, c: &GuestCommand) -> Result<(Vec<u8>, bool), Failure> {
         let outcome = self.outcome(c, true)?;
         Ok((outcome.output, outcome.code == 0))
     }
 
-    /// As [`Builder::run`], but false when the program has exited with `code`.
+    /// Runs a command like `run`, but returns `false` instead of failing if the command exits with `code`.
     pub fn run_unless(&mut self, c: &GuestCommand, code: u8) -> Result<bool, Failure> {
         match self.outcome(c, false)?.code {
             0 => Ok(true),
@@ -177,7 +178,7 @@ impl Builder<'_> {
         }
         .run(capture, &mut self.progress);
         guest::make_blocking();
-        // A typo in the name of another program needs no base system.
+        // Suggest a base system only if the shell is missing. Another missing program may just be a typo.
         let has_shell = || self.root.stat(SHELL).is_ok();
         outcome.map_err(|e| {
             let failure = Failure::new(format!("{}{}", e.message, self.environ_note(c)));
@@ -189,7 +190,7 @@ impl Builder<'_> {
     }
 }
 
-/// How a program ended, for messages.
+/// Describes an exit code for error messages.
 fn ended(code: u8) -> String {
     match code.checked_sub(128) {
         Some(signal @ 1..=64) => format!("exited with code {code} (killed by signal {signal})"),
@@ -197,11 +198,12 @@ fn ended(code: u8) -> String {
     }
 }
 
-/// What scripts are run with.
+/// The shell that runs build scripts.
 const SHELL: &str = "/bin/sh";
 
-/// What a message about a failed command says of its environment: nothing, unless [`SHOW_ENVIRON`] asks for
-/// it, since values may be secrets (proxies carry passwords).
+/// Formats a command's environment for an error message. Returns an empty string unless `debug_flag` (the
+/// value of `VAGGA_DEBUG_CMDENV`) is non-empty, because variables may contain secrets such as proxy
+/// passwords.
 pub fn environ_note(environ: &BTreeMap<String, String>, wanted: Option<OsString>) -> String {
     match wanted.filter(|value| !value.is_empty()) {
         Some(_) => {

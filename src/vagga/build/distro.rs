@@ -1,4 +1,4 @@
-//! What a base system must be able to do for the steps that are the same everywhere.
+//! Defines the interface that each base system implements for distribution-independent build steps.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -7,49 +7,50 @@ use crate::vagga::build::alpine::system::{AlpineSystem, SavedAlpine};
 use crate::vagga::build::debian::system::AptSystem;
 use crate::vagga::failure::Failure;
 
-/// What a language step needs from the base system, whatever the packages are called there.
+/// A tool or runtime that a language build step needs from the base system, independent of the distribution's
+/// package names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Feature {
-    /// Compiler, make, headers of the C library; for the build only.
+    /// A C compiler, make and the C library headers. Build-time only.
     BuildTools,
-    /// Certificates, for the build only.
+    /// CA certificates. Build-time only.
     Https,
-    /// Python 2 or 3: kept.
+    /// The Python 2 interpreter, which stays in the image.
     Python2,
-    /// See [`Feature::Python2`].
+    /// The Python 3 interpreter, which stays in the image.
     Python3,
-    /// Headers, for the build only.
+    /// Python 2 headers. Build-time only.
     Python2Dev,
-    /// See [`Feature::Python2Dev`].
+    /// Python 3 headers. Build-time only.
     Python3Dev,
-    /// pip for Python 3, for the build only.
+    /// pip for Python 3. Build-time only.
     Pip3,
-    /// Node.js and npm: kept.
+    /// Node.js and npm, which stay in the image.
     Node,
-    /// Headers, for the build only.
+    /// Node.js headers. Build-time only.
     NodeDev,
-    /// PHP: kept.
+    /// The PHP interpreter, which stays in the image.
     Php,
-    /// Headers, for the build only.
+    /// PHP headers. Build-time only.
     PhpDev,
-    /// composer, for the build only.
+    /// Composer. Build-time only.
     Composer,
-    /// composer, kept.
+    /// Composer, installed so that it stays in the image.
     ComposerToKeep,
-    /// Ruby: kept.
+    /// The Ruby interpreter, which stays in the image.
     Ruby,
-    /// Headers, for the build only.
+    /// Ruby headers. Build-time only.
     RubyDev,
-    /// bundler: kept, programs of gems load it.
+    /// Bundler. It stays in the image because gem executables load it.
     Bundler,
-    /// For the build only.
+    /// The Git client. Build-time only.
     Git,
-    /// For the build only.
+    /// The Mercurial client. Build-time only.
     Mercurial,
 }
 
 impl Feature {
-    /// Nothing of it stays in the image.
+    /// Returns whether the feature's packages are removed at the end of the build.
     pub fn is_for_build(self) -> bool {
         use Feature::*;
         matches!(
@@ -69,61 +70,63 @@ impl Feature {
     }
 }
 
-/// An active base system (Debian, Ubuntu, Alpine).
+/// The package management operations of a base system (Debian, Ubuntu or Alpine).
 ///
-/// While a method runs the distribution is out of [`super::state::State::distribution`]; use
-/// [`Builder::with_distribution`] to call one.
+/// Call these methods through `Builder::with_distribution`, which moves the distribution out of the build
+/// state for the duration of the call.
 pub trait Distribution {
-    /// For messages, e.g. `Debian bookworm`.
+    /// Returns a name for messages, such as `Debian bookworm`.
     fn name(&self) -> String;
-    /// One transaction of the package manager, packages to keep, in the given order.
+    /// Installs `packages` permanently, in the given order and in a single package manager transaction.
     fn install(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure>;
-    /// Packages for the build only; removed by [`Distribution::finish`] unless also installed to stay.
+    /// Installs `packages` for the build only. `finish` removes them unless they were also installed
+    /// permanently.
     fn build_deps(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure>;
-    /// `!Repo`: `[suite-or-branch/]component`.
+    /// Implements `!Repo`. `repo` has the form `[suite-or-branch/]component`.
     fn add_repo(&mut self, b: &mut Builder, repo: &str) -> Result<(), Failure>;
-    /// Makes sure that the packages behind a feature are there.
+    /// Installs the packages that provide `feature`.
     fn ensure_feature(&mut self, b: &mut Builder, feature: Feature) -> Result<(), Failure>;
-    /// True where npm does not work, so that yarn has to do without.
+    /// Returns whether npm is unusable on this system, so that yarn must be installed without it.
     fn lacks_npm(&self) -> bool {
         false
     }
-    /// Packages that came for the build only, with those that they needed; as far as it is known.
+    /// Returns the packages that are known to be installed only for the build, including their dependencies.
     fn leaving(&self) -> Vec<String> {
         Vec::new()
     }
-    /// End of the build: remove build dependencies, write the package list, clean up.
+    /// Finishes the build by removing build dependencies, writing the package list and cleaning up.
     fn finish(&mut self, b: &mut Builder) -> Result<(), Failure>;
-    /// Bookkeeping of `!Install` when a derived container replays it: nothing is installed.
+    /// Records the packages of an `!Install` step that a derived container inherits, without installing
+    /// anything.
     fn replay_install(&mut self, _packages: &[String]) {}
-    /// What a build that begins behind the steps so far must know of the system, see [`Saved::restore`];
-    /// `None` = no build can begin behind them.
+    /// Returns the state that a later build needs to resume after the current step, or `None` if resuming is
+    /// not possible.
     fn save(&self) -> Option<Saved> {
         None
     }
-    /// The system as one managed by apt, for steps that only exist there.
+    /// Returns this system as an `AptSystem`, for steps that exist only on Debian and Ubuntu.
     fn as_apt(&mut self) -> Option<&mut AptSystem> {
         None
     }
-    /// The system as Alpine, for steps that only exist there.
+    /// Returns this system as an `AlpineSystem`, for steps that exist only on Alpine.
     fn as_alpine(&mut self) -> Option<&mut AlpineSystem> {
         None
     }
 }
 
-/// A base system as it is kept with a layer.
+/// The state of a base system that is stored with a cached layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Saved {
     /// Debian or Ubuntu.
     Apt(AptSystem),
-    /// Alpine.
     Alpine(SavedAlpine),
 }
 
 impl Saved {
-    /// Makes the system active again: the root has everything that it did there, and its caches are mounted,
-    /// but `/run` is empty, directories of the host are not mounted, and what the system read from the
-    /// network may be old.
+    /// Reactivates the saved base system.
+    ///
+    /// At this point the root filesystem has all of the system's files and its caches are mounted. However,
+    /// `/run` is empty, host directories are not mounted, and previously downloaded data may be stale.
     pub fn restore(self, b: &mut Builder) -> Result<Box<dyn Distribution>, Failure> {
         match self {
             Saved::Apt(system) => Ok(Box::new(system.resume(b)?)),

@@ -1,4 +1,5 @@
-//! The end of a build: what must be gone from the image, what must be in it.
+//! Finalizes an image after the last build step. Removes temporary files and creates the required
+//! directories.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,13 +11,13 @@ use crate::sys::path::Root;
 use crate::vagga::config::Container;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Directories that every container has.
+/// Directories that must exist in every image.
 pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "/work"];
 
-/// Directories whose contents never stay.
+/// Directories that are emptied at the end of a build.
 const EMPTY_DIRS: [&str; 2] = ["/tmp", "/var/tmp"];
 
-/// Everything between the last step and the finished image, in the documented order.
+/// Runs all finalization tasks after the last step, in the documented order.
 pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
     step::finish(b)?;
     if b.state.distribution.is_some() {
@@ -27,7 +28,7 @@ pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
     for path in &b.state.remove {
         b.root.remove_all(path).at("remove", path)?;
     }
-    // Other stages take files from there, and images keep them.
+    // Dockerfile builds keep their temporary files, as Docker does, because other stages may copy from them.
     let passing = match b.state.docker {
         Some(_) => &[][..],
         None => &EMPTY_DIRS[..],
@@ -46,7 +47,8 @@ pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
     {
         ensure_dir(&b.root, path)?;
     }
-    // Mount points cannot be created later, when the root is read-only. A path that is a file gets no volume.
+    // Create the mount points now, because the root filesystem is read-only later. A `VOLUME` path that is a
+    // file is skipped.
     for path in &b.state.startup.volumes {
         if let Err(e) = ensure_dir(&b.root, path) {
             log::info!("cannot create the mount point of VOLUME {path:?}: {e}");
@@ -59,7 +61,7 @@ pub fn finish(b: &mut Builder, config: &Container) -> Result<(), Failure> {
     settle::forget(&b.root, &b.name)
 }
 
-/// Deletes what is in a directory; a missing one is fine, anything else than a directory is left alone.
+/// Deletes the contents of `dir`. Does nothing if `dir` is missing or is not a directory.
 pub fn empty_dir(root: &Root, dir: &Path) -> Result<(), Failure> {
     let entries = match root.lstat(dir) {
         Ok(stat) if stat.kind() == Kind::Dir => root.read_dir(dir).at("read", dir)?,
@@ -74,11 +76,13 @@ pub fn empty_dir(root: &Root, dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Links followed to find the place of a missing directory, as by the kernel.
+/// Maximum number of symlinks to follow, which matches the kernel's limit.
 const MAX_LINKS: u32 = 40;
 
-/// Creates a directory and its parents, mode 0755; fails when the path, or a parent, is something else. Where
-/// a link leads to nothing the directory is made that it leads to (`/tmp` is emptied at the end of a build).
+/// Creates `dir` and its parents with mode 0755. Fails if a path component exists and is not a directory.
+///
+/// If a component is a dangling symlink, its target is created. This happens with links into `/tmp`, which is
+/// emptied at the end of a build.
 pub fn ensure_dir(root: &Root, dir: &Path) -> Result<(), Failure> {
     ensure(root, dir, MAX_LINKS)
 }
@@ -106,8 +110,8 @@ fn ensure(root: &Root, dir: &Path, links: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `resolv.conf` and `hosts` stay as empty files (created if missing, left alone if they are not regular
-/// files).
+/// Truncates or creates `resolv.conf` and `hosts` as empty files. Paths that are not regular files are left
+/// unchanged.
 fn empty_resolver_files(root: &Root, config: &Container) -> Result<(), Failure> {
     let standard = ["/etc/resolv.conf", "/etc/hosts"].map(PathBuf::from);
     let configured = [&config.resolv_conf_path, &config.hosts_file_path];
@@ -137,7 +141,7 @@ fn warn_nested(b: &mut Builder, keep: &[PathBuf]) {
     }
 }
 
-/// Removes everything that is neither in `keep`, nor below, nor a parent of something in it.
+/// Removes everything except the paths in `keep`, their contents and their parent directories.
 fn keep_only(root: &Root, keep: &[PathBuf]) -> Result<(), Failure> {
     prune(root, Path::new("/"), keep)
 }

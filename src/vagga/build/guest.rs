@@ -1,9 +1,11 @@
-//! Running one program inside the root being built.
+//! Runs one command inside the root filesystem being built.
 //!
-//! The builder forks *init*, PID 1 of a PID and a mount namespace of its own: it enters the root, forks the
-//! *command* and waits for it. When the command ends, init ends, and the kernel kills whatever is left over.
-//! Nothing of the host can be reached from inside: the root is pivoted into, init keeps no descriptor and its
-//! memory cannot be read.
+//! The builder forks an init process, which is PID 1 in new PID and mount namespaces. Init enters the root
+//! filesystem, forks the command and waits for it. When the command exits, init exits too, and the kernel
+//! kills any remaining processes.
+//!
+//! The command cannot reach the host: init uses `pivot_root`, holds no host file descriptors, and its memory
+//! is not readable.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -31,14 +33,14 @@ use crate::vagga::repository::Repository;
 use crate::vagga::sandbox;
 use crate::vagga::session;
 
-/// Exit code of init when the command could not be started; the reason comes through a pipe.
+/// Exit code of init if the command could not be started. The error message is sent through a pipe.
 const NOT_STARTED: i32 = 127;
 
-/// Exit codes after HUP, INT, QUIT and TERM: when a build is interrupted the command may have ended before init
-/// has the signal, too.
+/// Exit codes caused by SIGHUP, SIGINT, SIGQUIT and SIGTERM. When a build is interrupted, the command may
+/// exit before init receives the signal itself.
 const ENDED_BY_REQUEST: [i32; 4] = [129, 130, 131, 143];
 
-/// What [`GuestCommand::skip_sync`] makes succeed at once.
+/// System calls that `GuestCommand::skip_sync` turns into successful no-ops.
 const SYNC_CALLS: [i64; 5] = [
     libc::SYS_fsync,
     libc::SYS_fdatasync,
@@ -47,31 +49,32 @@ const SYNC_CALLS: [i64; 5] = [
     libc::SYS_sync_file_range,
 ];
 
-/// A command with everything it needs.
+/// A build command together with the environment and mounts needed to start it.
 pub(super) struct Guest<'a> {
     pub command: &'a GuestCommand,
-    /// Path of the program inside.
+    /// Path of the program inside the container.
     pub program: PathBuf,
-    /// The complete environment.
+    /// The command's complete set of environment variables.
     pub environ: Vec<(OsString, OsString)>,
-    /// The root.
+    /// The mount plan for the command's root filesystem.
     pub plan: Plan,
-    /// The project, whose repository may be elsewhere.
+    /// The project being built. Its version control repository may be outside the project directory.
     pub project: &'a Project,
-    /// Id maps of the container.
+    /// The container's UID and GID maps.
     pub ids: &'a IdMaps,
-    /// Network namespace to move to.
+    /// The network namespace to join, if the command's network is isolated.
     pub network: Option<BorrowedFd<'a>>,
 }
 
-/// How the command ended and what it wrote to its stdout, if that was asked for.
+/// The exit code of a build command, and its stdout if that was captured.
 pub(super) struct Outcome {
     pub code: u8,
     pub output: Vec<u8>,
 }
 
 impl Guest<'_> {
-    /// Runs the command to its end; `capture` collects its stdout, and `progress` hears the rest.
+    /// Runs the command to completion. Collects its stdout if `capture` is set, and passes all other output
+    /// to `progress`.
     pub(super) fn run(&self, capture: bool, progress: &mut Progress) -> Result<Outcome, Failure> {
         let (errors, error_end) = process::pipe()?;
         let pipe_if = |wanted: bool| match wanted {
@@ -105,12 +108,12 @@ impl Guest<'_> {
         }
     }
 
-    /// PID 1: enters the root, starts the command, ends with its status. Returns only the reason of a
-    /// failure.
+    /// Runs as PID 1. Enters the root filesystem, starts the command and exits with the command's exit code.
+    /// Returns only on failure, with the error message.
     fn init(&self, streams: Streams, errors: &OwnedFd) -> String {
         match self.enter_and_start(streams, errors) {
             Ok(command) => {
-                // From here on only waiting is done, so the descriptors (which lead to the host) can go.
+                // Close the file descriptors, which give access to the host. Init only waits from here on.
                 let _ = process::close_from(3);
                 let code = wait_for(command);
                 if sandbox::is_interrupted() || ENDED_BY_REQUEST.contains(&code) {
@@ -134,7 +137,7 @@ impl Guest<'_> {
             ))?;
         }
         let mut plan = self.plan.clone();
-        // The descriptors of the repository are mounted: it has to live until then.
+        // `repository` must stay alive until its file descriptors have been mounted.
         let (ops, repository) = match self.command.alone {
             true => {
                 session::add_certificates(&mut plan.ops);
@@ -161,7 +164,7 @@ impl Guest<'_> {
         }
     }
 
-    /// What the command must not see of the project.
+    /// Returns the mount operations that hide protected parts of the project from the command.
     fn cover(&self) -> Vec<Op> {
         let (command, work) = (self.command, Path::new("/work"));
         let read = command.argv.iter().any(|word| cover::is_named(word))
@@ -169,7 +172,7 @@ impl Guest<'_> {
         Cover::of(self.project).ops(&self.project.root, work, read)
     }
 
-    /// The command's process up to exec. Returns only the reason of a failure.
+    /// Sets up the command's process and calls `exec`. Returns only on failure, with the error message.
     fn exec(&self, streams: Streams) -> String {
         if let Err(reason) = self.become_command(streams) {
             return reason;
@@ -210,7 +213,8 @@ impl Guest<'_> {
     }
 }
 
-/// Whether there is a terminal that a shell outside may read: standard streams may be others.
+/// Returns whether there is a controlling terminal, which a shell on the host may read from. This checks
+/// `/dev/tty` because the standard streams may be redirected.
 fn has_terminal() -> bool {
     let mut options = File::options();
     let terminal = options
@@ -220,7 +224,8 @@ fn has_terminal() -> bool {
     !terminal.is_err_and(|e| e.raw_os_error() == Some(libc::ENXIO))
 }
 
-/// Reaps everything until the command ends; its exit code, 128 + n for signal n.
+/// Reaps child processes until `command` exits. Returns its exit code, or 128 + n if it was killed by signal
+/// n.
 fn wait_for(command: i32) -> i32 {
     loop {
         match process::wait(None, WaitOptions::default()) {
@@ -232,8 +237,8 @@ fn wait_for(command: i32) -> i32 {
     }
 }
 
-/// All processes of an interrupted build are asked to end, and a shell does so before what it has started: that
-/// may still have a lock to remove, or a file in a cache that is half written.
+/// Gives the remaining processes of an interrupted build a grace period to exit. A shell exits before its
+/// children, which may still need to remove a lock or finish writing a cache file.
 fn let_others_end() {
     let deadline = Instant::now() + sandbox::GRACE;
     let nohang = || WaitOptions {
@@ -249,14 +254,16 @@ fn let_others_end() {
     }
 }
 
-/// Where the command writes to; `None`: where the builder does.
+/// The stdout and stderr of a build command. `None` means that the stream is not redirected to a pipe of its
+/// own.
 #[derive(Clone, Copy)]
 struct Streams<'a> {
     output: Option<BorrowedFd<'a>>,
     errors: Option<BorrowedFd<'a>>,
 }
 
-/// Collects `output`, and lets `progress` hear what else is said, until both have ended.
+/// Reads both pipes until EOF. Returns the data from `output`, and forwards the data from `log_pipe` to
+/// `progress`.
 fn listen(output: Option<OwnedFd>, said: Option<OwnedFd>, progress: &mut Progress) -> io::Result<Vec<u8>> {
     let (mut output, mut said) = (output.map(File::from), said.map(File::from));
     let (mut collected, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
@@ -284,8 +291,8 @@ fn listen(output: Option<OwnedFd>, said: Option<OwnedFd>, progress: &mut Progres
     Ok(collected)
 }
 
-/// The root of a guest: the tree being built with everything mounted in it, writable, and the kernel's file
-/// systems.
+/// Returns the mount plan for a build command: the writable root filesystem with its submounts, plus `/dev`,
+/// `/proc` and `/sys`.
 pub(super) fn plan(root: &Path) -> Plan {
     let mut ops = dev::minimal();
     ops.push(Op::Proc {
@@ -302,8 +309,8 @@ pub(super) fn plan(root: &Path) -> Plan {
     }
 }
 
-/// Clears O_NONBLOCK of stdout and stderr: they are shared with the caller's shell, and programs leave it
-/// set.
+/// Clears `O_NONBLOCK` on stdout and stderr. Some programs leave the flag set, which affects the user's shell
+/// because it shares these streams.
 pub(super) fn make_blocking() {
     for fd in [io::stdout().as_fd(), io::stderr().as_fd()] {
         if let Ok(flags) = fcntl(fd, FcntlArg::F_GETFL) {
@@ -315,7 +322,8 @@ pub(super) fn make_blocking() {
     }
 }
 
-/// Finds a program like execvp(3) would, but in the root: a path as it is, a bare name in `PATH`.
+/// Finds a program in `root` like execvp(3) does. A name with a slash is used as is, and any other name is
+/// looked up in `search_path`.
 pub(super) fn find_program(
     root: &crate::sys::path::Root,
     name: &Path,

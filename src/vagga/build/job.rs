@@ -1,5 +1,5 @@
-//! One build: prepares an empty root, runs the steps, finishes the image. Everything but [`Job::run`] happens
-//! in the builder's process.
+//! Runs one container build: prepares an empty root filesystem, runs the steps and finalizes the image. The
+//! `run` method forks the builder process, which does the rest.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,10 +23,10 @@ use crate::vagga::sandbox;
 use crate::vagga::storage::{metadata, Image, Storage};
 use crate::vagga::version::Digest;
 
-/// Exit code of the builder when a step failed.
+/// Exit code of the builder process if a step fails.
 const FAILED: u8 = 1;
 
-/// What is built where, under whose lock we are.
+/// The inputs and build directory of one container build. The caller holds the build lock.
 pub(super) struct Job<'a> {
     pub project: &'a Project,
     pub storage: &'a Storage,
@@ -35,18 +35,18 @@ pub(super) struct Job<'a> {
     pub config: &'a Container,
     /// The build directory, `.roots/.tmp.NAME`.
     pub dir: &'a Path,
-    /// Images of the containers this one is built from.
+    /// Images of the containers that this container is built from, by container name.
     pub images: BTreeMap<String, Image>,
-    /// The version's digest before every step and after the last one; before the first steps only while the
-    /// version is not known.
+    /// The version digest before each step and after the last one. If the full version is not known yet, only
+    /// the digests of the leading steps are present.
     pub boundaries: Vec<Digest>,
-    /// Nothing of earlier builds may be used.
+    /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
 }
 
 impl Job<'_> {
-    /// Builds in a process of its own; returns what the image is made of. On failure the directory stays as it
-    /// is.
+    /// Runs the build in a child process and returns the state of the inputs that it read. On failure, the
+    /// build directory is left in place for inspection.
     pub(super) fn run(&self) -> Result<Basis, Failure> {
         let (told, tell) = process::pipe().map_err(|e| {
             Failure::new(format!(
@@ -81,7 +81,7 @@ impl Job<'_> {
         }
     }
 
-    /// The builder's process; returns its exit code.
+    /// Runs in the builder process and returns its exit code.
     fn work(&self, tell: &OwnedFd) -> u8 {
         let built = self.build().and_then(|basis| {
             let told = tell.try_clone().and_then(|tell| basis.send(tell));
@@ -120,7 +120,7 @@ impl Job<'_> {
         built
     }
 
-    /// Runs the steps that are not done yet and finishes the image.
+    /// Runs the steps that are not cached, then finalizes the image.
     fn steps(
         &self,
         b: &mut Builder,
@@ -140,7 +140,8 @@ impl Job<'_> {
             b.programs_follow = self.config.setup.iter().skip(n + 1).any(|s| s.runs_programs());
             s.carry_out(b)
                 .and_then(|()| match sandbox::is_interrupted() {
-                    // Its program may have ended well because it was asked to end.
+                    // The step's program may have exited successfully only because it received the interrupt
+                    // signal.
                     true => Err(Failure::new("interrupted")),
                     false => b.keep_layer(n, s, &title),
                 })
@@ -162,7 +163,7 @@ impl Job<'_> {
         Ok(basis)
     }
 
-    /// Makes the index of the finished root, if the settings want one.
+    /// Writes the file index of the finished root filesystem if the `index-all-images` setting is enabled.
     pub(super) fn index(&self, timings: &mut Timings) -> Result<(), Failure> {
         if !self.project.settings.index_all_images {
             return Ok(());
@@ -175,7 +176,7 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// Wipes what a failed build left and makes an empty directory for the root.
+    /// Removes the leftovers of a failed build and creates an empty root directory.
     pub(super) fn prepare(&self) -> Result<Timings, Failure> {
         match crate::sys::fs::remove_tree(self.dir) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Failure::io("remove", self.dir, &e)),
@@ -189,13 +190,14 @@ impl Job<'_> {
         Timings::start(&log).at("write", &log)
     }
 
-    /// True when layers may be kept: not when the configuration forbids it, nor when it is not known what
-    /// even the first one would depend on.
+    /// Returns whether this build can cache layers. This requires that layers are enabled in the settings and
+    /// that at least the initial version digest is known.
     pub(super) fn keeps_layers(&self) -> bool {
         self.project.settings.layers && !self.boundaries.is_empty()
     }
 
-    /// Notes when the image was made; its modification time is the last use. And whether it has files of several users.
+    /// Creates the `last_use` file, whose modification time tracks when the image was last used. Also records
+    /// whether the image has files with several owners.
     pub(super) fn last_use(&self) -> Result<(), Failure> {
         metadata::write_owner(self.dir, self.ids).at("record the file owner in", self.dir)?;
         let path = self.dir.join("last_use");

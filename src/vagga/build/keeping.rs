@@ -1,9 +1,12 @@
-//! Programs that keep what they make from build to build, in `!CacheDirs` or `RUN --mount=type=cache`.
+//! Makes incremental build tools work with persistent caches (`!CacheDirs` and `RUN --mount=type=cache`).
 //!
-//! make, cargo, ninja and many others make a file again only when one of its sources is newer. Copies of the
-//! project's files have one fixed time, long ago: what an earlier build has kept would count as up to date for
-//! ever, and the image would get it in place of what has changed. Commits of a repository have old times, too.
-//! So all sources are new while such a program runs, and have their time again afterwards.
+//! Tools such as make, cargo and ninja rebuild a file only if one of its sources is newer. Files copied from
+//! the project all have one fixed modification time in the past, and files checked out from a repository also
+//! have old times. Cached outputs would therefore always look up to date, and the image would contain stale
+//! results.
+//!
+//! To prevent this, all sources get the current time while such a command runs. Their original times are
+//! restored afterwards.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -20,10 +23,10 @@ use crate::sys::fs::{walk, Kind, Moment, Time};
 use crate::sys::path::Root;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// What of the root belongs to the host.
+/// Top-level directories that are mounted from outside the image and must not be modified.
 const OF_HOST: [&str; 2] = ["work", "run"];
 
-/// Caches with downloads of package managers, which do not depend on files of the image.
+/// Names of the caches that hold package manager downloads, which do not depend on the image's files.
 const OF_PACKAGES: [&str; 6] = [
     "alpine-cache",
     "apt-cache",
@@ -33,7 +36,8 @@ const OF_PACKAGES: [&str; 6] = [
     "yarn-cache",
 ];
 
-/// Runs a program of the project.
+/// Runs a command of the project. If a build output cache is mounted, source timestamps are refreshed while
+/// the command runs.
 pub fn run(b: &mut Builder, command: &GuestCommand) -> Result<(), Failure> {
     match b.mounted.iter().any(keeps_products) {
         true => with_new_copies(b, |b| b.run(command)),
@@ -41,7 +45,7 @@ pub fn run(b: &mut Builder, command: &GuestCommand) -> Result<(), Failure> {
     }
 }
 
-/// Runs a program where sources lie only for it.
+/// Runs a command like `run`, and also treats the directory `sources` as source files for that command only.
 pub fn run_in(b: &mut Builder, sources: &Path, command: &GuestCommand) -> Result<(), Failure> {
     b.state.sources.insert(sources.to_path_buf());
     let result = run(b, command);
@@ -49,7 +53,7 @@ pub fn run_in(b: &mut Builder, sources: &Path, command: &GuestCommand) -> Result
     result
 }
 
-/// Does something while all sources in the root are as new as this moment.
+/// Runs `call` while all source files in the root filesystem have the current modification time.
 pub fn with_new_copies(
     b: &mut Builder,
     call: impl FnOnce(&mut Builder) -> Result<(), Failure>,
@@ -63,8 +67,8 @@ pub fn with_new_copies(
     result.and(back.at("set timestamps in", "/"))
 }
 
-/// Gives sources that are no copies a new time; returns those that they had. Python looks for another time, not
-/// for a newer one, and its compiled code has to go on fitting.
+/// Sets the modification time of the files under `sources` to `now`, and returns their previous times. Python
+/// files are skipped, because Python invalidates its bytecode on any change of the timestamp.
 fn renew(root: &Root, sources: &BTreeSet<PathBuf>, now: Time) -> io::Result<Vec<(PathBuf, Time)>> {
     let mut old = Vec::new();
     for top in sources.iter().filter(|path| path.parent().is_some()) {
@@ -89,7 +93,7 @@ fn renew(root: &Root, sources: &BTreeSet<PathBuf>, now: Time) -> io::Result<Vec<
     Ok(old)
 }
 
-/// Undoes [`renew`] for files that nobody has changed.
+/// Restores the times saved by `touch_sources`, except on files that were modified in the meantime.
 fn restore(root: &Root, old: &[(PathBuf, Time)], now: Time) -> io::Result<()> {
     for (path, time) in old {
         if root.lstat(path).is_ok_and(|stat| stat.mtime == now) {
@@ -99,7 +103,8 @@ fn restore(root: &Root, old: &[(PathBuf, Time)], now: Time) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a mount is a cache that the project has named.
+/// Returns whether `mounted` is a project-defined cache, which may hold build outputs, and not a package
+/// manager cache.
 fn keeps_products(mounted: &Mounted) -> bool {
     let MountSource::Cache(name) = &mounted.source else {
         return false;
@@ -108,7 +113,7 @@ fn keeps_products(mounted: &Mounted) -> bool {
     !OF_PACKAGES.contains(&name.as_ref()) && !name.starts_with("pip-cache-")
 }
 
-/// Gives everything in the root that has the time `from` the time `to`.
+/// Changes the modification time of every file in `root` that has the time `from` to the time `to`.
 fn exchange(root: &Root, from: Time, to: Time) -> io::Result<()> {
     let new = |time: Time| (time == from).then_some(to);
     for entry in root.read_dir("/")? {

@@ -1,5 +1,5 @@
-//! What a builder does with layers: beginning on them, keeping one after every step, making the image of
-//! them.
+//! The builder's layer operations: starting from cached layers, committing a layer after each step, and
+//! flattening the layers into the final image.
 
 use std::path::Path;
 
@@ -16,12 +16,12 @@ use crate::vagga::layers::{of_image, Key};
 use crate::vagga::storage::Image;
 
 impl Builder<'_> {
-    /// Steps that need not be done, since the root begins behind them.
+    /// Returns the number of completed steps, including steps restored from cached layers.
     pub(super) fn steps_done(&self) -> usize {
         self.stack.as_ref().map_or(0, |stack| stack.done)
     }
 
-    /// A step has been done: what it changed becomes a layer, and the next one begins on top of it.
+    /// Commits the changes of step `n` as a layer, on top of which the next step runs.
     pub(super) fn keep_layer(&mut self, n: usize, step: &Step, title: &str) -> Result<(), Failure> {
         let as_foreseen = self.is_as_foreseen(n, step);
         if !self.stack.as_ref().is_some_and(|stack| stack.keyed) {
@@ -63,22 +63,24 @@ impl Builder<'_> {
         })
     }
 
-    /// Sees that the base system has what a step needs, before anything else of the step; see [`tools`].
+    /// Installs the base system `features` that a step needs. Call this before the step does anything else.
+    /// See the `tools` module.
     pub(super) fn provide(&mut self, features: &[Feature]) -> Result<(), Failure> {
         tools::provide(self, features)
     }
 
-    /// Sees that the base system has these features before a program can need them; see [`tools`].
+    /// Defers the installation of `features` until a step runs a program that could need them. See the
+    /// `tools` module.
     pub(super) fn announce(&mut self, features: &[Feature]) -> Result<(), Failure> {
         tools::announce(self, features)
     }
 
-    /// Sees that everything announced is there.
+    /// Installs all features that were deferred with `defer_features`.
     pub(super) fn provide_announced(&mut self) -> Result<(), Failure> {
         tools::provide_announced(self)
     }
 
-    /// Keeps what has been installed for a step as a layer below that of the step.
+    /// Commits the packages installed for a step as a separate layer below the step's own layer.
     pub(super) fn keep_tools(
         &mut self,
         key: &Key,
@@ -99,7 +101,7 @@ impl Builder<'_> {
         })
     }
 
-    /// Lies on other layers from now on; what is mounted stays so.
+    /// Switches the root filesystem to the given lower layers, preserving the current mounts.
     pub(super) fn lie_on(&mut self, below: Below) -> Result<(), Failure> {
         self.on_stack(|stack| {
             stack.lie_on(below);
@@ -107,14 +109,15 @@ impl Builder<'_> {
         })
     }
 
-    /// From here on [`Builder::undo`] takes back what happens, where nothing was changed since the last layer.
+    /// Sets a checkpoint for `undo`. This works only if nothing has changed since the last layer was
+    /// committed.
     pub(super) fn allow_undo(&mut self) {
         let clean = |stack: &Stack| stack.keyed && stack.is_untouched().unwrap_or(false);
         let clean = self.stack.as_ref().is_some_and(clean);
         self.undone = clean.then(|| self.mounted.clone());
     }
 
-    /// Takes back what was changed and mounted since [`Builder::allow_undo`]. Elsewhere it stays.
+    /// Reverts all changes and mounts since `set_checkpoint`. Does nothing if no checkpoint could be set.
     pub(super) fn undo(&mut self) -> Result<(), Failure> {
         let Some(mounted) = self.undone.take() else {
             return Ok(());
@@ -130,8 +133,8 @@ impl Builder<'_> {
         undone
     }
 
-    /// At the end of the build: leaves out layers with packages for the build only, see [`tools`] and
-    /// [`Stack::leave_out`]. What was changed since the last step is given up.
+    /// Drops the layers that contain only build-time packages, at the end of the build. Changes made since
+    /// the last step are discarded. See `Stack::leave_out`.
     pub(super) fn leave_out_tools(&mut self, database: &str, lasting: &str) -> Result<(), Failure> {
         let tools = std::mem::take(&mut self.state.tools);
         match &self.stack {
@@ -143,7 +146,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Starts from the layers of an image instead of a copy of it; false when that cannot be.
+    /// Bases the build on the layers of `image` instead of copying its files. Returns `false` if that is not
+    /// possible.
     pub(super) fn begin_on(&mut self, image: &Image) -> Result<bool, Failure> {
         match &self.stack {
             Some(stack) if stack.keyed && self.mounted.is_empty() && stack.is_bare()? => {}
@@ -158,7 +162,7 @@ impl Builder<'_> {
         Ok(rebased)
     }
 
-    /// Takes the root apart, lets `change` change the stack, mounts the root again.
+    /// Unmounts the root filesystem, calls `change` on the layer stack, and mounts the root filesystem again.
     fn on_stack(&mut self, change: impl FnOnce(&mut Stack) -> Result<(), Failure>) -> Result<(), Failure> {
         let Some(mut stack) = self.stack.take() else {
             return Ok(());
@@ -171,15 +175,15 @@ impl Builder<'_> {
         changed
     }
 
-    /// Unmounts the root with everything in it.
+    /// Unmounts the root filesystem and all mounts inside it.
     fn take_apart(&mut self, stack: &Stack) -> Result<(), Failure> {
         mounts::detach(&self.root, &self.mounted)?;
         self.leave_root(stack)
     }
 
-    /// Unmounts the root, in which nothing is mounted any more.
+    /// Unmounts the root filesystem, which must have no submounts left.
     fn leave_root(&mut self, stack: &Stack) -> Result<(), Failure> {
-        // The descriptor would keep the overlay alive.
+        // Close the root's file descriptor, which would keep the overlay alive.
         self.root = Root::open("/").at("open", "/")?;
         stack.unmount().at("unmount", "the build's root file system")
     }
@@ -188,14 +192,14 @@ impl Builder<'_> {
         self.root = stack.mount().at("mount", "the build's layers")?;
         mounts::attach_staged(&self.root, &stack.stage()?)?;
         for mounted in &self.mounted {
-            // It may have been made in a layer that is left out.
+            // The mount point may have been created in a layer that was dropped.
             super::finish::ensure_dir(&self.root, &mounted.at)?;
             self.mount_one(mounted)?;
         }
         Ok(())
     }
 
-    /// Mounts what a step had mounted, and notes it.
+    /// Performs a mount and records it, so that it is restored whenever the root filesystem is remounted.
     pub(super) fn mount_again(&mut self, mounted: Mounted) -> Result<(), Failure> {
         self.mount_one(&mounted)?;
         self.mounted.push(mounted);
@@ -217,8 +221,8 @@ impl Builder<'_> {
         }
     }
 
-    /// After [`super::finish::finish`]: the root becomes a plain directory `root` in the image's directory
-    /// `dir`.
+    /// Flattens the finished root filesystem into the plain directory `dir/root`. Call this after
+    /// `finish::finish`.
     pub(super) fn materialise(&mut self, dir: &Path) -> Result<(), Failure> {
         let epoch = self.project.settings.source_date_epoch;
         let preserved = self.state.newest_preserved_time;
@@ -237,7 +241,7 @@ impl Builder<'_> {
         Root::open(&root)
             .and_then(|root| {
                 stack.apply(&root)?;
-                // Layers that were kept have been through this.
+                // The timestamps of committed layers are already clamped.
                 match stack.keyed {
                     true => Ok(()),
                     false => settle::clamp_after(&root, epoch, preserved),
@@ -251,7 +255,7 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// After a failure: the unfinished root becomes a plain directory for whoever wants to look at it.
+    /// Writes the root filesystem of a failed build to `dir/root`, so that the user can inspect it.
     pub(super) fn salvage(&mut self, dir: &Path) {
         let Some(stack) = self.stack.take() else {
             return;

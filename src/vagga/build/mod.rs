@@ -1,4 +1,4 @@
-//! Bringing containers up to date: the life cycle of a build and its steps.
+//! Builds container images and keeps them up to date. Contains the build lifecycle and the build steps.
 
 pub mod alpine;
 mod basis;

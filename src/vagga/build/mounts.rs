@@ -1,5 +1,6 @@
-//! What is mounted in the root during a build, in the builder's own mount namespace: the project at `/work`,
-//! a `/run` in memory, caches. Commands see it too; the image does not keep any of it.
+//! Manages the mounts in the root filesystem during a build: the project at `/work`, a tmpfs at `/run`, and
+//! caches. They exist only in the builder's mount namespace, so build commands see them but the image does
+//! not contain them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,52 +16,54 @@ use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch;
 use crate::vagga::session;
 
-/// Something mounted for the time of a build, so that it can be mounted again elsewhere.
+/// A mount that lasts for the rest of a build. It is recorded so that it can be repeated when the root
+/// filesystem is remounted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mounted {
-    /// Where in the root.
+    /// The mount point inside the root filesystem.
     pub at: PathBuf,
-    /// What.
+    /// The directory that is mounted.
     pub source: MountSource,
 }
 
-/// What is mounted by steps.
+/// The source of a mount that a build step creates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountSource {
-    /// A directory of the cache, writable.
+    /// A cache directory, given by its path relative to the cache root.
     Cache(PathBuf),
-    /// A directory of the host.
+    /// A directory on the host.
     Host {
-        /// Its path.
+        /// Path of the directory on the host.
         path: PathBuf,
-        /// Nobody can write there.
         read_only: bool,
     },
-    /// A directory of another container's image, read-only.
+    /// A directory in another container's image, mounted read-only.
     Image {
-        /// The container.
+        /// Name of the source container.
         container: String,
-        /// Path in it.
+        /// Path of the directory inside the source container.
         source: PathBuf,
     },
 }
 
-/// Mounts `/work` and `/run` in the tree.
+/// Mounts `/work` and `/run` in `root`.
 pub(super) fn attach(root: &Root, project: &Path) -> Result<(), Failure> {
     mount::make_private().at("make the mounts private below", "/")?;
     bind(root, project, Path::new("/work"), false)?;
     run_directory(root, "/run")
 }
 
-/// Prepares what [`attach_staged`] mounts, once for a build whose root is replaced from step to step. The
-/// directory of the stage must not be visible in the project before; it holds `work` and `run`.
+/// Mounts `work` and `run` in the staging directory `stage`, for use by `attach_staged`. This is done once
+/// for a build whose root filesystem is remounted between steps.
+///
+/// The staging directory must not be visible in the project before this call.
 pub(super) fn stage(stage: &Root, project: &Path) -> Result<(), Failure> {
     mount::make_private().at("make the mounts private below", "/")?;
     bind(stage, project, Path::new("work"), false)?;
     run_directory(stage, "run")
 }
 
-/// Mounts `/work` and `/run` of the stage in the tree.
+/// Bind-mounts `work` and `run` from the staging directory into `root`.
 pub(super) fn attach_staged(root: &Root, stage: &Root) -> Result<(), Failure> {
     for name in ["work", "run"] {
         let source = stage.open_dir(name).at("open", name)?;
@@ -77,8 +80,8 @@ fn run_directory(root: &Root, at: &str) -> Result<(), Failure> {
         .at("create directory", "/run/shm")
 }
 
-/// Puts the host's certificates into the `/run` of the build, never into the image; returns where they are. It is a
-/// place that steps without the `/dev` of commands see, too.
+/// Copies the host's CA certificates to the build's `/run`, and returns their path. They never become part of
+/// the image. `/run` is used because steps that lack the commands' `/dev` can read it too.
 pub(super) fn add_certificates(root: &Root) -> Result<Option<&'static str>, Failure> {
     let Some(bundle) = fetch::ca_bundle() else {
         return Ok(None);
@@ -91,17 +94,18 @@ pub(super) fn add_certificates(root: &Root) -> Result<Option<&'static str>, Fail
     Ok(Some(CERTIFICATES))
 }
 
-/// Path of the host's certificates inside.
+/// Path of the host's CA certificates inside the container.
 const CERTIFICATES: &str = "/run/vagga/ca-certificates.crt";
 
-/// Variables for commands that have a `/run` of their own, in place of those that lead there.
+/// Returns replacements for the environment variables that point to the certificates in `/run`, for commands
+/// that run without vagga's `/run`.
 pub(super) fn certificates_alone(environ: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let ours = environ.iter().filter(|(_, value)| *value == CERTIFICATES);
     ours.map(|(name, _)| (name.clone(), session::CERTIFICATES.to_string()))
         .collect()
 }
 
-/// Mounts a host directory, with what is mounted below it, at a directory of the root.
+/// Recursively bind-mounts a host directory at `mount_point` in `root`.
 pub(super) fn bind(root: &Root, host: &Path, at: &Path, read_only: bool) -> Result<(), Failure> {
     let source = fs::File::open(host).at("open", host)?;
     let flags = if read_only {
@@ -113,24 +117,24 @@ pub(super) fn bind(root: &Root, host: &Path, at: &Path, read_only: bool) -> Resu
         .map_err(|e| Failure::io(&format!("mount {host:?} at"), at, &e))
 }
 
-/// Mounts an empty directory in memory over one of the root.
+/// Hides a directory in `root` by mounting an empty tmpfs over it.
 pub(super) fn hide(root: &Root, at: &Path) -> Result<(), Failure> {
     mount::tmpfs(root, at, None, 0o755, None, None).at("mount a tmpfs at", at)
 }
 
-/// Undoes [`hide`].
+/// Unmounts the tmpfs that `hide` mounted.
 pub(super) fn show(root: &Root, at: &Path) -> Result<(), Failure> {
     mount::umount(root, at).at("unmount", at)
 }
 
-/// Mounts a directory of an image, read-only, at a directory of the root.
+/// Bind-mounts a directory of `image` read-only at `mount_point` in `root`.
 pub(super) fn bind_image(root: &Root, image: &Root, source: &Path, at: &Path) -> Result<(), Failure> {
     let fd = image.open_dir(source).at("open", source)?;
     mount::bind(fd.as_fd(), root, at, true, Flags::READ_ONLY)
         .map_err(|e| Failure::io(&format!("mount {source:?} at"), at, &e))
 }
 
-/// Detaches the mounts, the last one first.
+/// Unmounts the recorded mounts in reverse order, followed by `/work` and `/run`.
 pub(super) fn detach(root: &Root, mounted: &[Mounted]) -> Result<(), Failure> {
     let standard = ["/work", "/run"].map(Path::new);
     for at in mounted

@@ -1,5 +1,5 @@
-//! The network namespace of `!RunAs` steps with `isolate-network`: only a loopback interface, shared by all
-//! of them.
+//! Creates the network namespace that all `!RunAs` steps with `isolate-network` share. It has only a loopback
+//! interface.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -9,10 +9,10 @@ use crate::sys::loopback;
 use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Makes the namespace; it lives as long as the descriptor.
+/// Creates the network namespace and returns a file descriptor that keeps it alive.
 ///
-/// A child makes it and stays until its `/proc/PID/ns/net` is open: the builder itself could not come back to
-/// the host's network.
+/// A child process creates the namespace and waits until the parent has opened its `/proc/PID/ns/net`. The
+/// builder cannot do this itself, because it could not return to the host's network.
 pub(super) fn isolated() -> Result<OwnedFd, Failure> {
     let (name, mut name_end) = process::pipe().map(|(r, w)| (File::from(r), File::from(w)))?;
     let (stay, stay_end) = process::pipe()?;
@@ -20,7 +20,7 @@ pub(super) fn isolated() -> Result<OwnedFd, Failure> {
         Fork::Child => {
             drop(stay_end);
             let up = loopback::up();
-            // The id that this process has in the procfs we see, which may be the one of an outer namespace.
+            // Read this process's PID from the mounted procfs, which may belong to an outer PID namespace.
             let id = fs::read_link("/proc/self").map(|p| p.to_string_lossy().into_owned());
             let text = match (up, id) {
                 (Ok(()), Ok(id)) => id,

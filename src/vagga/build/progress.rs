@@ -1,8 +1,8 @@
-//! What a build shows on stderr: a line for each step that is done, with its time, and the warnings at the end. On a
-//! terminal the running step has a live line, with the last that its programs have said.
+//! Reports build progress on stderr. Prints one line with the duration of each finished step, and the
+//! warnings at the end. On a terminal, a live status line shows the latest output of the running step.
 //!
-//! All that they say is kept in `build.log` beside the image. It is shown when a step fails, and with the setting
-//! `verbose` at once.
+//! All command output is written to `build.log` in the image directory. It is printed if a step fails, or
+//! immediately with the `verbose` setting.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
@@ -16,20 +16,20 @@ use crate::cli::units::{duration, seconds, size};
 use crate::config::problem::shown;
 use crate::sys::tty;
 
-/// The live line is redrawn at most this often.
+/// Minimum time between redraws of the live status line.
 const REDRAW: Duration = Duration::from_millis(100);
 
-/// Somebody who has begun a line and says nothing for so long may wait for an answer.
+/// An unterminated output line is treated as an input prompt after this much time without further output.
 const QUESTION: Duration = Duration::from_millis(500);
 
-/// Where there is no terminal a long step tells this often that it still runs: services that run builds end those that
-/// are silent.
+/// Interval between "still running" messages when stderr is not a terminal. CI services kill jobs that
+/// produce no output.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(60);
 
-/// Name of the file with the output of a build.
+/// Name of the file that holds the output of a build.
 const LOG: &str = "build.log";
 
-/// Progress of the build of one container.
+/// Displays the progress of one container build on stderr.
 #[derive(Debug)]
 pub struct Progress {
     container: String,
@@ -38,9 +38,9 @@ pub struct Progress {
     title: String,
     step_start: Instant,
     terminal: bool,
-    /// Programs write to stderr themselves.
+    /// Whether commands write directly to stderr instead of to the log file.
     verbose: bool,
-    /// The live line is on the screen now.
+    /// Whether the live status line is currently displayed.
     live: bool,
     last_draw: Option<Instant>,
     last_sign: Instant,
@@ -49,17 +49,17 @@ pub struct Progress {
     warnings: Vec<String>,
 }
 
-/// The file with the output of the build.
+/// The log file that collects the output of a build.
 #[derive(Debug)]
 struct Log {
     path: PathBuf,
     file: File,
-    /// Where the output of the running step begins.
+    /// File offset at which the output of the current step starts.
     step: u64,
 }
 
 impl Progress {
-    /// Progress on stderr for a container with so many steps, whose output is kept in `dir`.
+    /// Creates a reporter for a build with `total` steps, which logs command output to a file in `dir`.
     pub fn new(container: &str, total: usize, dir: &Path, verbose: bool) -> Progress {
         let path = dir.join(LOG);
         let log = File::create(&path).map(|file| Log { path, file, step: 0 });
@@ -70,7 +70,7 @@ impl Progress {
             title: String::new(),
             step_start: Instant::now(),
             terminal: tty::is_terminal(std::io::stderr().as_fd()),
-            // Without a place to keep what programs say it has to be said at once.
+            // Without a log file, command output has to be printed immediately.
             verbose: verbose || log.is_err(),
             live: false,
             last_draw: None,
@@ -81,7 +81,7 @@ impl Progress {
         }
     }
 
-    /// The next step begins.
+    /// Starts reporting the next step.
     pub fn step(&mut self, title: &str) {
         self.clear();
         self.step += 1;
@@ -101,13 +101,13 @@ impl Progress {
         }
     }
 
-    /// The step is done.
+    /// Prints the title and duration of the finished step.
     pub fn done(&mut self) {
         self.clear();
         crate::tell!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
     }
 
-    /// The step has failed: all that its programs have said is shown, if it was not.
+    /// Reports that the current step failed, and prints its output unless that was already shown.
     pub fn failed(&mut self) {
         self.clear();
         self.tell_warnings();
@@ -128,13 +128,13 @@ impl Progress {
         }
     }
 
-    /// The steps are done, and what follows is none.
+    /// Removes the status line and prints the collected warnings after the last step.
     pub fn end(&mut self) {
         self.clear();
         self.tell_warnings();
     }
 
-    /// So many steps were done in an earlier build.
+    /// Reports that the first `steps` steps were restored from the cache.
     pub fn skip(&mut self, steps: usize) {
         self.step = steps;
         if steps > 0 {
@@ -147,15 +147,15 @@ impl Progress {
         }
     }
 
-    /// Whether programs may write to stderr themselves.
+    /// Returns whether commands may write directly to stderr.
     pub fn is_verbose(&self) -> bool {
         self.verbose
     }
 
-    /// A program has said something.
+    /// Records output from a build command, and updates the status line.
     pub fn hear(&mut self, said: &[u8]) {
         if let Some(log) = &mut self.log {
-            // A full disk will fail the step itself.
+            // Ignore write errors. If the disk is full, the step itself fails.
             let _ = log.file.write_all(said);
         }
         self.speech.hear(said);
@@ -164,7 +164,7 @@ impl Progress {
         }
     }
 
-    /// When [`Progress::wake`] wants to be called if nobody says anything until then.
+    /// Returns the time at which `on_idle` should be called if there is no further output.
     pub fn next_wake(&self) -> Option<Instant> {
         match self.terminal {
             true => self.speech.waits_since().map(|since| since + QUESTION),
@@ -172,7 +172,8 @@ impl Progress {
         }
     }
 
-    /// Nobody has said anything for a while.
+    /// Handles a period without output. Prints a heartbeat message or, on a terminal, displays a pending
+    /// input prompt.
     pub fn wake(&mut self) {
         if !self.terminal {
             self.last_sign = Instant::now();
@@ -182,7 +183,7 @@ impl Progress {
             crate::tell!("{}  still running after {time}{colon}{last}", self.prefix());
             return;
         }
-        // It may be a question, with its answers in the lines before it.
+        // The command may be waiting at a prompt. Also show the preceding lines, which may list the choices.
         if let Some((before, question)) = self.speech.question() {
             replace_line("");
             before
@@ -193,7 +194,7 @@ impl Progress {
         }
     }
 
-    /// Part of the step's work is done: so many bytes of perhaps so many.
+    /// Shows transfer progress on the status line: `done` bytes of `total`, if the total is known.
     pub fn bytes(&mut self, what: &str, done: u64, total: Option<u64>) {
         if !self.terminal || self.last_draw.is_some_and(|t| t.elapsed() < REDRAW) {
             return;
@@ -210,13 +211,13 @@ impl Progress {
         self.draw(&amount);
     }
 
-    /// A line at once, for what the user should know now.
+    /// Prints a message immediately.
     pub fn note(&mut self, text: &str) {
         self.clear();
         crate::tell!("{text}");
     }
 
-    /// A line `warning: …` after the last step.
+    /// Queues a `warning: …` line, which is printed after the last step. Duplicates are ignored.
     pub fn warn(&mut self, text: &str) {
         let text = format!("warning: {text}");
         if !self.warnings.contains(&text) {
@@ -224,7 +225,7 @@ impl Progress {
         }
     }
 
-    /// A line `hint: …` that belongs to the last warning.
+    /// Queues a `hint: …` line after the most recent warning.
     pub fn hint(&mut self, text: &str) {
         self.warnings.push(format!("hint: {text}"));
     }
@@ -234,7 +235,7 @@ impl Progress {
         warnings.iter().for_each(|text| crate::tell!("{text}"));
     }
 
-    /// Removes the live line.
+    /// Removes the live status line.
     pub fn clear(&mut self) {
         if self.live {
             replace_line("");

@@ -1,9 +1,10 @@
-//! `image-cache-url`: a ready image instead of a build.
+//! Implements `image-cache-url`, which downloads a prebuilt image instead of building it.
 //!
-//! An archive from elsewhere could be anything. It is unpacked by the confined writer with the ids of the
-//! container, into a build directory that becomes an image only as a whole; and, before that, it must be what
-//! its digest or a signed manifest says, if there is one. Where there is none, only what nobody on the way
-//! could have changed is taken: files of this host and answers over https.
+//! The archive is untrusted. It must match its checksum or signed manifest, if one is configured. Without
+//! either, only local files and HTTPS downloads are accepted, because they cannot be modified in transit.
+//!
+//! The confined writer unpacks the archive with the container's ID maps into a build directory, which becomes
+//! an image only when it is complete.
 
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -24,28 +25,29 @@ use crate::vagga::image::manifest::{self, Manifest};
 use crate::vagga::sandbox;
 use crate::vagga::version::Version;
 
-/// Fills in the template of an image's address.
+/// Substitutes the container name and short version hash into an `image-cache-url` template.
 pub(super) fn address(template: &str, container: &str, short_hash: &str) -> String {
     template
         .replace("${container_name}", container)
         .replace("${short_hash}", short_hash)
 }
 
-/// How an archive is known to be the right one.
+/// The method used to verify a prebuilt image archive.
 #[derive(Debug, PartialEq, Eq)]
 enum Trust {
-    /// Its signed manifest says so; the file of trusted keys.
+    /// Verify the archive's signed manifest against the keyring at this path.
     Signature(PathBuf),
-    /// It has this SHA-256 digest, in lower-case hex.
+    /// Compare the archive with this SHA-256 digest, given as lowercase hex.
     Digest(String),
-    /// It is a file of this host, or only its server could have changed it.
+    /// Trust the source, which is a local file or an HTTPS server.
     Source,
-    /// No questions are asked (setting `image-cache-unsigned: always`).
+    /// Do not verify the archive (setting `image-cache-unsigned: always`).
     Blind,
 }
 
 impl Trust {
-    /// What is asked of an archive at `url`. Errors: it cannot be trusted at all.
+    /// Selects the verification method for the archive at `url`. Fails if the configuration does not allow
+    /// using the archive.
     fn of(config: &Container, settings: &Settings, project: &Path, url: &str) -> Result<Trust, String> {
         if let Some(path) = &config.image_cache_keyring {
             let keyring = Root::open(project).and_then(|top| top.path_inside(path));
@@ -81,14 +83,14 @@ impl Trust {
 }
 
 impl Job<'_> {
-    /// Fetches and unpacks the image into the build directory. `false` = it did not work, which has been
-    /// said; then the container is built.
+    /// Downloads and unpacks the image into the build directory. On failure, prints the error and returns
+    /// `false` so that the container is built locally.
     pub(super) fn pull(&self, url: &str, version: &Version) -> Result<bool, Failure> {
         let status = sandbox::run(self.ids, || match self.unpack_image(url, &version.short()) {
             Ok(()) => 0,
             Err(e) => {
                 crate::tell!("cannot use the prebuilt image: {e}; building the container locally");
-                // Nothing of it may be taken for the beginning of a build.
+                // Remove the partial image, so that it is not mistaken for an unfinished build.
                 if let Err(e) = crate::sys::fs::remove_tree(self.dir) {
                     log::warn!(
                         "cannot remove {:?}: {e}; remove it later with `vagga _clean --tmp`",
@@ -117,7 +119,8 @@ impl Job<'_> {
         self.last_use()
     }
 
-    /// The archive, open and checked. It never enters the cache, which others may be able to write to.
+    /// Downloads, verifies and opens the image archive. It is never stored in the cache, which other users
+    /// may be able to write to.
     fn fetch_image(
         &self,
         url: &str,
@@ -128,8 +131,7 @@ impl Job<'_> {
         let project = self.project;
         let client = fetch::Client::new(&fetch::Proxies::by_setting(project.settings.proxy_env_vars));
         let source = Source {
-            // Where everything hangs on the server being the right one, it has to be the right one all the
-            // way.
+            // If trust depends only on the server's identity, redirects must also use HTTPS.
             client: if *trust == Trust::Source {
                 client.https_only()
             } else {
@@ -188,15 +190,15 @@ impl Job<'_> {
     }
 }
 
-/// Where archives and manifests come from.
+/// Fetches the archive and manifest of a prebuilt image.
 struct Source<'a> {
     client: fetch::Client,
     job: &'a Job<'a>,
 }
 
 impl Source<'_> {
-    /// A file of this host where it is, a download as `name` in the build directory, of at most `limit`
-    /// bytes.
+    /// Returns the path of the file at `url`. A local file is used in place. A remote file of at most `limit`
+    /// bytes is downloaded to `name` in the build directory.
     fn file(
         &self,
         url: &str,

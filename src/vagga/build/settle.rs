@@ -1,9 +1,8 @@
-//! What makes two builds of one container alike to the byte: nothing in an image is younger than a fixed
-//! time, and what programs write by chance or by the clock is not kept.
+//! Makes builds reproducible by clamping file timestamps and removing files with random or time-dependent
+//! content.
 //!
-//! The meaning of the time is that of the specification of `SOURCE_DATE_EPOCH` (reproducible-builds.org): it
-//! is in the environment of every command of a build, and later times of files are set back to it. Earlier
-//! ones stay.
+//! Timestamps follow the `SOURCE_DATE_EPOCH` specification (reproducible-builds.org). The variable is set for
+//! every build command, and later modification times are clamped to it. Earlier times are preserved.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -22,8 +21,8 @@ use crate::sys::path::Root;
 use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::digest::hex;
 
-/// Written by programs for this machine or this moment, and made again by them when missing: the auxiliary
-/// cache of ldconfig (inode numbers), the log of apk, seeds of random generators.
+/// Files with host-specific or time-dependent content that programs recreate when needed: apk's log,
+/// ldconfig's auxiliary cache (which contains inode numbers) and random seeds.
 const PASSING: [&str; 4] = [
     "/var/log/apk.log",
     "/var/cache/ldconfig/aux-cache",
@@ -31,13 +30,13 @@ const PASSING: [&str; 4] = [
     "/var/lib/urandom/random-seed",
 ];
 
-/// Where the identity of a machine is, machine-id(5).
+/// Paths of the machine ID files. See machine-id(5).
 const MACHINE_IDS: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
-/// Length of such a file: 32 hex digits and a line end.
+/// Size of a machine ID file: 32 hex digits and a newline.
 const MACHINE_ID: usize = 33;
 
-/// Removes what must not stay. The identity of the machine, if packages have made one, becomes that of the
-/// container.
+/// Removes non-reproducible files from `root`. If a package generated a machine ID, replaces it with an ID
+/// derived from the container name.
 pub fn forget(root: &Root, container: &str) -> Result<(), Failure> {
     for path in PASSING {
         root.remove_all(path).at("remove", path)?;
@@ -64,13 +63,14 @@ fn machine_id(container: &str) -> String {
     digits + "\n"
 }
 
-/// Sets every time after `epoch` (seconds) in the tree back to it, the top included.
+/// Clamps all modification times in `root`, including that of the directory itself, to `epoch` (Unix
+/// seconds).
 pub fn clamp(root: &Root, epoch: i64) -> io::Result<()> {
     clamp_after(root, epoch, 0)
 }
 
-/// Like [`clamp`], but keeps times up to `newest_preserved` (seconds). Files copied with `preserve-times` are older
-/// than the build, so the files that the build has written are still reset.
+/// Clamps modification times like `clamp`, but keeps times up to `newest_preserved` (Unix seconds). Files
+/// copied with `preserve-times` are older than the build, so files written by the build are still clamped.
 pub fn clamp_after(root: &Root, epoch: i64, newest_preserved: i64) -> io::Result<()> {
     let limit = Time { sec: epoch, nsec: 0 };
     let is_preserved = |time: Time| newest_preserved > epoch && time.sec <= newest_preserved;
@@ -79,17 +79,19 @@ pub fn clamp_after(root: &Root, epoch: i64, newest_preserved: i64) -> io::Result
     })
 }
 
-/// The time that something gets in place of its own, which is given, too; `None`: it keeps that.
+/// A callback that maps a file and its current modification time to a new time, or to `None` to keep the
+/// current one.
 pub type NewTime<'a> = &'a dyn Fn(&Visit<'_>, Time) -> io::Result<Option<Time>>;
 
-/// Gives everything in the tree, the top included, a new time. What is mounted read-only keeps its own.
+/// Updates the modification time of every file in `root`, including the directory itself. Files on read-only
+/// mounts are skipped.
 pub fn change_times(root: &Root, new: NewTime<'_>) -> io::Result<()> {
     let mut sources = HashMap::new();
     walk(root, &mut |visit| {
         let mut time = match visit.moment {
             Moment::Enter => None,
             Moment::Entry => new(visit, visit.stat.mtime)?,
-            // Its time may have changed since it was entered.
+            // The directory's time may have changed since the walk entered it.
             Moment::Leave => new(visit, at::stat(visit.dir, visit.name)?.mtime)?,
         };
         if visit.moment == Moment::Entry {
@@ -116,11 +118,14 @@ pub fn change_times(root: &Root, new: NewTime<'_>) -> io::Result<()> {
     })
 }
 
-/// Compiled Python code carries the time of its source and counts as outdated when that differs (PEP 3147,
-/// PEP 552: magic number, flags, time, size, 32 bits each, little-endian). If it was right, it is made right
-/// again: `sources` have their old and their new times. Returns whether it was written.
+/// Updates the source timestamp in a `.pyc` header to match the source's new modification time, if the
+/// bytecode was valid before. `sources` maps each source file to its old and new times. Returns whether the
+/// file was modified.
+///
+/// Python discards bytecode whose recorded timestamp differs from the source's. The header has four
+/// little-endian 32-bit fields: magic number, flags, time and size (PEP 3147, PEP 552).
 fn change_bytecode(visit: &Visit<'_>, sources: &HashMap<PathBuf, (i64, i64)>) -> io::Result<bool> {
-    // A file with several names may be seen in other places, too.
+    // Skip hard-linked files, because the change would also affect their other paths.
     if visit.stat.kind() != Kind::File || visit.stat.nlink != 1 {
         return Ok(false);
     }
@@ -139,7 +144,7 @@ fn change_bytecode(visit: &Visit<'_>, sources: &HashMap<PathBuf, (i64, i64)>) ->
     }
     let [.., f0, f1, f2, f3, t0, t1, t2, t3] = header;
     let by_time = [f0, f1, f2, f3] == [0; 4];
-    // The field holds the low 32 bits.
+    // The header stores only the low 32 bits of the timestamp.
     let right = by_time && [t0, t1, t2, t3] == (*old as u32).to_le_bytes();
     if right {
         file.write_all_at(&(*new as u32).to_le_bytes(), 8)?;
@@ -147,7 +152,7 @@ fn change_bytecode(visit: &Visit<'_>, sources: &HashMap<PathBuf, (i64, i64)>) ->
     Ok(right)
 }
 
-/// `d/__pycache__/m.cpython-313.pyc` → `d/m.py`
+/// Returns the source path of a bytecode file, for example `d/m.py` for `d/__pycache__/m.cpython-313.pyc`.
 fn source_of(path: &Path) -> Option<PathBuf> {
     let cache = path.parent()?;
     let module = path.file_name()?.as_bytes().split(|b| *b == b'.').next()?;

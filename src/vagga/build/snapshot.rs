@@ -1,7 +1,9 @@
-//! What a build knows after a step, besides the root itself, as a value that is kept with the step's layer:
-//! so that a later build can begin behind the step. (Replaying, which is for the steps of finished base
-//! containers, would forget what only matters until the end of a build, as build dependencies do, and would
-//! remove again what `!Remove` removed.)
+//! Saves the builder's state after a step together with the step's layer, so that a later build can resume
+//! from there.
+//!
+//! Replaying the steps, as is done for finished base containers, is not sufficient. It would lose state that
+//! matters only until the end of the build, such as build dependencies, and would repeat the deletions of
+//! `!Remove`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,10 +19,10 @@ use super::step::{ComposerConfig, GemConfig, NpmConfig, PipConfig};
 use crate::vagga::failure::Failure;
 use crate::vagga::storage::Startup;
 
-/// Everything about a build that its later steps and its end depend on.
+/// The builder state that later steps and finalization depend on, as stored with a cached layer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Snapshot {
-    /// Variables that steps have set, or removed (`None`).
+    /// Environment variables that steps have set (`Some`) or removed (`None`).
     environ: BTreeMap<String, Option<String>>,
     mounted: Vec<Mounted>,
     made: Vec<PathBuf>,
@@ -28,11 +30,11 @@ pub(super) struct Snapshot {
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
-    /// Layers of earlier versions have none.
+    /// Missing in layers written by older vagga versions.
     #[serde(default)]
     sources: BTreeSet<PathBuf>,
     image_environ: BTreeMap<String, String>,
-    /// Layers of earlier versions have none.
+    /// Missing in layers written by older vagga versions.
     #[serde(default)]
     startup: Startup,
     #[serde(default)]
@@ -46,12 +48,13 @@ pub(super) struct Snapshot {
     used: Used,
     #[serde(default)]
     tools: BTreeSet<String>,
-    /// Layers of earlier versions have none.
+    /// Missing in layers written by older vagga versions.
     #[serde(default)]
     features: BTreeMap<Feature, bool>,
 }
 
-/// The state as JSON; `None` when something in it cannot be kept, so that a build cannot begin here.
+/// Serializes the builder's state as JSON. Returns `None` if part of it cannot be saved, in which case no
+/// build can resume from this step.
 pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
     let State {
         distribution,
@@ -100,13 +103,13 @@ pub(super) fn take(b: &Builder) -> Option<serde_json::Value> {
     serde_json::to_value(snapshot).ok()
 }
 
-/// Reads a kept state; `None` when it is not one of this version.
+/// Parses a saved state. Returns `None` if its format is incompatible with this version of vagga.
 pub(super) fn parse(value: &serde_json::Value) -> Option<Snapshot> {
     serde_json::from_value(value.clone()).ok()
 }
 
-/// Puts a build into the kept state. The root must be the one that belongs to it, nothing of steps mounted in
-/// it.
+/// Restores the builder's state from `snapshot`. The root filesystem must consist of the snapshot's layers,
+/// without any mounts made by steps.
 pub(super) fn restore(b: &mut Builder, snapshot: Snapshot) -> Result<(), Failure> {
     for (name, value) in snapshot.environ {
         match value {
@@ -143,13 +146,14 @@ pub(super) fn restore(b: &mut Builder, snapshot: Snapshot) -> Result<(), Failure
     Ok(())
 }
 
-/// Directories of the host are mounted again only by whoever decides which ones may be: a marker lies in the
-/// project, where programs of containers can write.
+/// Returns whether a mount may be restored from a snapshot. Host mounts are excluded and must be authorized
+/// again, because snapshots are stored in the project, which containers can write to.
 pub(super) fn is_kept(mounted: &Mounted) -> bool {
     !matches!(mounted.source, MountSource::Host { .. })
 }
 
-/// What has to be set and removed to get from one environment to the other.
+/// Returns the variables that must be set (`Some`) or removed (`None`) to turn the environment `from` into
+/// `to`.
 pub(super) fn changes(
     from: &BTreeMap<String, String>,
     to: &BTreeMap<String, String>,

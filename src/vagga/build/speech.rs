@@ -1,27 +1,27 @@
-//! What the programs of a step have said last: lines for the terminal, and questions.
+//! Tracks the most recent output of a build step, to show it on the status line and to detect input prompts.
 
 use std::time::Instant;
 
-/// Lines before a question that are shown with it.
+/// Maximum number of preceding lines that are shown with a prompt.
 const BEFORE: usize = 12;
-/// Bytes of one line that are remembered.
+/// Maximum number of bytes stored for one line.
 const LENGTH: usize = 2000;
 
-/// The end of what was said.
+/// The last lines of output from a build step's commands.
 #[derive(Debug, Default)]
 pub(super) struct Speech {
-    /// Whole lines that were not shown with a question.
+    /// Recent complete lines that have not been shown with a prompt.
     lines: Vec<String>,
-    /// The line that has begun.
+    /// The current line, which has no newline yet.
     begun: Vec<u8>,
-    /// When something was said the last time.
+    /// The time of the most recent output.
     heard: Option<Instant>,
-    /// The line that has begun was shown as a question.
+    /// Whether the current line has already been shown as a prompt.
     asked: bool,
 }
 
 impl Speech {
-    /// Takes in what was said.
+    /// Appends a chunk of command output.
     pub fn hear(&mut self, said: &[u8]) {
         self.heard = Some(Instant::now());
         self.asked = false;
@@ -40,7 +40,7 @@ impl Speech {
         self.lines.drain(..old);
     }
 
-    /// The last line that says something.
+    /// Returns the last line that is not blank.
     pub fn last(&self) -> String {
         let begun = plain(&self.begun);
         match begun.trim().is_empty() {
@@ -49,15 +49,15 @@ impl Speech {
         }
     }
 
-    /// Since when there is what may be a question that was not shown yet: a line that has only begun, or a shell that
-    /// reads.
+    /// Returns the time of the last output if that output looks like a prompt that has not been shown yet. A
+    /// prompt is an unterminated line, or a shell trace of `read`.
     pub fn waits_since(&self) -> Option<Instant> {
         let reads = || self.lines.last().is_some_and(|line| line.contains(READS));
         self.heard
             .filter(|_| !self.asked && (!self.begun.is_empty() || reads()))
     }
 
-    /// The question, after the lines before it.
+    /// Returns the lines before the pending prompt and the prompt itself, and marks the prompt as shown.
     pub fn question(&mut self) -> Option<(Vec<String>, String)> {
         self.waits_since()?;
         self.asked = true;
@@ -71,10 +71,10 @@ impl Speech {
     }
 }
 
-/// `sh -x`, which runs `!Sh`, writes this behind a question.
+/// The trace that `sh -x`, which runs `!Sh` steps, prints after a prompt.
 const READS: &str = "+ read ";
 
-/// A line without colours, as one of several that replace one another.
+/// Returns the visible text of `line` without ANSI escape sequences and control characters.
 fn plain(line: &[u8]) -> String {
     let line = seen(line);
     let mut parts = line.split("\x1b[");
@@ -90,7 +90,8 @@ fn plain(line: &[u8]) -> String {
     text
 }
 
-/// A line as a terminal shows it in the end: programs write over it to show their progress.
+/// Returns the text after the last carriage return in `line`. Programs use carriage returns to overwrite a
+/// line with progress updates.
 pub(super) fn seen(line: &[u8]) -> String {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let line = line.strip_suffix(b"\r").unwrap_or(line);

@@ -1,9 +1,10 @@
-//! The root of a build as an overlay: the layers of the steps so far, seen through an upper directory that
-//! takes what the next step changes. What must not happen here: a write to a layer that has been committed.
+//! Mounts a build's root filesystem as an overlay. The lower directories are the layers of the completed
+//! steps, and the upper directory receives the changes of the next step. Committed layers must never be
+//! written to.
 //!
-//! Everything is below one directory of the build's own, the *draft*: the mount point `root`, the `stage` of
-//! the mounts that are carried from root to root, and a numbered directory for every upper directory, which
-//! becomes the layer.
+//! Each build has a private draft directory. It contains the mount point `root`, the `stage` directory with
+//! the mounts that survive remounts, and a numbered directory for each upper directory, which later becomes
+//! the layer.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,49 +26,52 @@ use crate::vagga::layers::{self, of_image, Chain, Content, Context, Draft, Id, K
 use crate::vagga::storage::{metadata, Image};
 use crate::vagga::version::Digest;
 
-/// Layers under one overlay; when there are more they are made into one. (The kernel takes 500, but the
-/// options of a mount have to fit into a page.)
+/// Maximum number of layers in one overlay, above which they are merged into one. The kernel allows 500, but
+/// the mount options must fit in a page.
 const MAX_LAYERS: usize = 64;
 
-/// Title of the layer with the directories that every container has, as it is stored and listed.
+/// The stored and displayed title of the bottom layer, which contains the standard directories.
 const SKELETON: &str = "empty root";
 
-/// Open layers, the lowest first.
+/// The open lower layers of an overlay, from bottom to top.
 pub(super) type Below = Vec<(Id, Root)>;
 
-/// See the module.
+/// The overlay layers that form the root filesystem of a build.
 #[derive(Debug)]
 pub(super) struct Stack {
     store: Store,
     draft: Draft,
     chain: Chain,
-    /// What tells the builds of the images apart that steps refer to.
+    /// The name and build identifier of each image that the steps refer to.
     images: Vec<(String, String)>,
     container: String,
-    /// Layers that are there already are replaced.
+    /// Whether existing layers are replaced instead of reused.
     anew: bool,
-    /// What lies below the upper directory, the lowest first.
+    /// The layers below the upper directory, from bottom to top.
     below: Vec<(Id, Root)>,
-    /// Keys of layers that the build has used and the image has not.
+    /// Keys of the layers that the build used but that are not part of the image.
     left_out: Vec<String>,
-    /// Number of the upper directory.
+    /// Sequence number of the current upper directory.
     part: u32,
-    /// The upper directory as it was made.
+    /// Metadata of the upper directory when it was created, or `None` if there is no uncommitted upper
+    /// directory.
     upper: Option<Stat>,
-    /// Steps done; the key of the layers below is that of this many.
+    /// Number of completed steps. The lower layers correspond to the key after this many steps.
     pub done: usize,
-    /// No file is younger, see [`settle::clamp`].
+    /// The time, in Unix seconds, to which file modification times are clamped.
     epoch: i64,
-    /// See [`settle::clamp_after`].
+    /// Modification times up to this value, in Unix seconds, are not clamped.
     pub newest_preserved_time: i64,
-    /// False once it is not known any more what a layer would depend on: then nothing is committed.
+    /// Whether layer keys are still reliable. No more layers are committed once the inputs of a step cannot
+    /// be determined.
     pub keyed: bool,
 }
 
 impl Stack {
-    /// Finds the last step whose layer is there, or begins with an empty root; nothing is mounted yet.
+    /// Creates the stack from the last step that has a cached layer, or from an empty root filesystem. Does
+    /// not mount anything.
     ///
-    /// Errors: layers cannot be kept here.
+    /// Fails if the layer cache cannot be used.
     pub fn begin(job: &Job) -> Result<(Stack, Option<Snapshot>), Failure> {
         let dir = job.storage.layers();
         job.storage
@@ -81,7 +85,7 @@ impl Stack {
             settings: &job.project.settings,
             images: &images,
         };
-        // Layers that a repository has brought may be anything.
+        // Do not trust layers that were checked out from a git repository.
         let anew = job.force || is_tracked(&dir);
         let mut stack = Stack {
             chain: Chain::new(context, job.name, job.config, &job.boundaries),
@@ -109,7 +113,8 @@ impl Stack {
         Ok((stack, state))
     }
 
-    /// Goes to the last step that a build can begin behind, which is at most the one of this number.
+    /// Loads the layers of the last step that a build can resume from, considering at most `max_steps` steps.
+    /// Returns the state saved with them.
     fn find(&mut self, most: usize) -> Option<Snapshot> {
         for done in (0..self.chain.steps.len().min(most.saturating_add(1))).rev() {
             let key = self.chain.steps.get(done)?.as_str();
@@ -132,16 +137,16 @@ impl Stack {
         None
     }
 
-    /// Opens layers that are what they should be; `None` when one is not.
+    /// Opens the layers `ids`. Returns `None` if any of them is missing or modified.
     fn open(&self, ids: &[Id]) -> Option<Vec<(Id, Root)>> {
         let opened = ids.iter().map(|id| Some((id.clone(), self.store.intact(id)?)));
         let all: Vec<_> = opened.collect::<Option<_>>()?;
-        // The lowest one last: a layer is of no use longer than what it lies upon.
+        // Touch the bottom layer last, so that no layer expires before the layers that depend on it.
         ids.iter().rev().for_each(|id| self.store.touch(&id.key));
         Some(all)
     }
 
-    /// Makes the lowest layer: the directories that every container has.
+    /// Creates the bottom layer, which contains the standard directories.
     fn skeleton(&mut self) -> io::Result<()> {
         let part = self.new_part()?;
         let root = part.sub(DIFF)?;
@@ -154,15 +159,16 @@ impl Stack {
         }
     }
 
-    /// The layer of what a step needs, with its state and those below it, unless everything is built anew.
+    /// Looks up the cached tools layer for `key`, and returns its saved state and all of its layers. Returns
+    /// `None` if existing layers must be replaced.
     pub fn find_tools(&self, key: &Key) -> Option<(serde_json::Value, Below)> {
         let marker = self.store.load(key.as_str()).filter(|_| !self.anew)?;
         let below = self.open(&marker.stack())?;
         Some((marker.state?, below))
     }
 
-    /// Leaves out the topmost of the layers `tools` from now on: those above which no other layer has changed the file
-    /// `database`, and that do not have the file `lasting`. The overlay must be unmounted.
+    /// Drops the topmost of the `tools` layers. Stops at the first layer that changes the file `database` and
+    /// is not in `tools`, or that also contains `persistent_file`. The overlay must be unmounted.
     pub fn leave_out(&mut self, tools: &BTreeSet<String>, database: &str, lasting: &str) {
         let mut out = Vec::new();
         for (nth, (id, root)) in self.below.iter().enumerate().rev() {
@@ -179,12 +185,12 @@ impl Stack {
         }
     }
 
-    /// Takes the place of all layers. The overlay must be unmounted.
+    /// Replaces all lower layers. The overlay must be unmounted.
     pub fn lie_on(&mut self, below: Below) {
         self.below = below;
     }
 
-    /// Mounts the overlay with a new upper directory.
+    /// Mounts the overlay with a new, empty upper directory.
     pub fn mount(&mut self) -> io::Result<Root> {
         let part = self.new_part()?;
         let upper = part.sub(DIFF)?;
@@ -206,12 +212,12 @@ impl Stack {
         Ok(root)
     }
 
-    /// Unmounts it; what was mounted in it must be gone.
+    /// Unmounts the overlay, which must have no submounts left.
     pub fn unmount(&self) -> io::Result<()> {
         mount::umount(&self.draft.root, "root")
     }
 
-    /// Makes the stage, once.
+    /// Creates the staging directory and mounts `work` and `run` in it. Call this once per build.
     pub fn make_stage(&self, project: &Path) -> Result<(), Failure> {
         for dir in ["stage", "stage/work", "stage/run"] {
             let made = self.draft.root.mkdir(dir, 0o755);
@@ -220,17 +226,17 @@ impl Stack {
         super::mounts::stage(&self.stage()?, project)
     }
 
-    /// Where `work` and `run` are mounted for the whole build.
+    /// Opens the staging directory, in which `work` and `run` stay mounted for the whole build.
     pub fn stage(&self) -> Result<Root, Failure> {
         self.draft.root.sub("stage").at("open", self.draft.root.path())
     }
 
-    /// What was changed since the last layer.
+    /// Opens the upper directory, which contains the changes since the last layer.
     pub fn changes(&self) -> io::Result<Root> {
         self.draft.root.sub(self.part().join(DIFF))
     }
 
-    /// True while the upper directory is as it was made.
+    /// Returns whether the upper directory is unchanged since it was created.
     pub fn is_untouched(&self) -> io::Result<bool> {
         let upper = self.changes()?;
         let now = upper.stat("/")?;
@@ -238,15 +244,15 @@ impl Stack {
         Ok(self.upper.as_ref().is_some_and(same) && upper.read_dir("/")?.is_empty())
     }
 
-    /// True while nothing but the directories that every container has is in the root.
+    /// Returns whether the root filesystem contains only the standard directories.
     pub fn is_bare(&self) -> io::Result<bool> {
         let only = self.below.len() == 1
             && self.below.first().map(|(id, _)| id.key.as_str()) == self.chain.steps.first().map(Key::as_str);
         Ok(only && self.is_untouched()?)
     }
 
-    /// Lies on the layers of an image from now on instead of the bare root. False, and nothing is changed,
-    /// when the image has none, or other ids.
+    /// Replaces the lower layers with the layers of `image`. Returns `false` without changing anything if the
+    /// image has no layers or uses different ID maps.
     pub fn rebase(&mut self, image: &Image, job_ids: &IdMaps) -> bool {
         if !metadata::same_maps(&image.dir, job_ids).unwrap_or(false) {
             return false;
@@ -258,7 +264,7 @@ impl Stack {
         true
     }
 
-    /// The digest of the version after the step `n` has become known, or is another one than was thought.
+    /// Recomputes the layer key of step `n` after its version digest has become known or has changed.
     pub fn extend(
         &mut self,
         (ids, settings): (&IdMaps, &Settings),
@@ -276,12 +282,12 @@ impl Stack {
             .extend(context, &self.container, container, step, after);
     }
 
-    /// Key of the layer after so many steps.
+    /// Returns the key of the layer after `done` steps.
     pub fn key(&self, done: usize) -> Option<Key> {
         self.chain.steps.get(done).cloned()
     }
 
-    /// Notes that a step changed nothing.
+    /// Records in the layer cache that a step changed no files.
     pub fn record(&mut self, key: &Key, title: &str, state: Option<serde_json::Value>) -> io::Result<()> {
         let name = format!("record-{}", self.done);
         self.draft.root.mkdir(&name, 0o755)?;
@@ -291,7 +297,7 @@ impl Stack {
             .map(drop)
     }
 
-    /// Makes the upper directory a layer, which the next one will lie upon. The overlay must be unmounted.
+    /// Commits the upper directory as a new top layer. The overlay must be unmounted.
     pub fn commit(&mut self, key: &Key, title: &str, state: Option<serde_json::Value>) -> io::Result<()> {
         self.keep(key, title, state, self.anew)?;
         match self.below.len() > MAX_LAYERS {
@@ -323,13 +329,14 @@ impl Stack {
                 self.below
                     .extend(ids.into_iter().next_back().map(|id| (id, root)));
             }
-            // Another build was faster: its layer is the one that later builds will find.
+            // A concurrent build committed this key first. Use its layer, because later builds will find that
+            // one.
             false => self.change_to(&ids)?,
         }
         Ok(())
     }
 
-    /// Lies on these layers from now on; those it lay on before need not be looked at again.
+    /// Switches to the layers `ids`. Layers that are already open are reused without being verified again.
     fn change_to(&mut self, ids: &[Id]) -> io::Result<()> {
         let mut before = std::mem::take(&mut self.below);
         for id in ids {
@@ -347,7 +354,7 @@ impl Stack {
         Ok(())
     }
 
-    /// Makes all layers one.
+    /// Merges all layers into a single layer.
     fn merge(&mut self) -> io::Result<()> {
         let ids = self.ids();
         let key = layers::merged(&ids);
@@ -366,8 +373,8 @@ impl Stack {
         self.keep(&key, &title, None, false)
     }
 
-    /// Lays everything over a directory of the same file system: the layers, and an upper directory not
-    /// committed.
+    /// Applies all layers, and the uncommitted upper directory if there is one, to `target`. `target` must be
+    /// on the same filesystem.
     pub fn apply(&self, target: &Root) -> io::Result<()> {
         let method = layers::method(target);
         for (n, (_, root)) in self.below.iter().enumerate() {
@@ -382,24 +389,25 @@ impl Stack {
         }
     }
 
-    /// The layers, the lowest first.
+    /// Returns the IDs of the layers, from bottom to top.
     pub fn ids(&self) -> Vec<Id> {
         self.below.iter().map(|(id, _)| id.clone()).collect()
     }
 
-    /// Keys of the steps done, which an image keeps so that cleaning knows what it is made of.
+    /// Returns the keys of the completed steps and dropped layers. The image stores them so that cleanup can
+    /// identify the cache entries that it uses.
     pub fn records(&self) -> Vec<String> {
         let done = self.chain.steps.iter().take(self.done + 1);
         let done = done.map(|key| key.to_string());
         done.chain(self.left_out.iter().cloned()).collect()
     }
 
-    /// Key of the finished image.
+    /// Returns the layer key of the finished image.
     pub fn finished(&self) -> Key {
         self.chain.finished.clone()
     }
 
-    /// Removes the draft. What cannot be removed goes with the next build.
+    /// Removes the draft directory. If that fails, the next build removes it.
     pub fn end(self) {
         let remove = || {
             let draft = &self.draft.root;
@@ -446,8 +454,9 @@ impl Stack {
     }
 }
 
-/// How many steps need not run when their layers are there: all, or, while files of the project are missing
-/// that the version depends on, those before the first one that could make them.
+/// Returns the maximum number of steps that may be restored from the cache. This is normally all steps. If
+/// project files that the version depends on are missing, it is the steps before the first one that could
+/// create them.
 fn steps_to_skip(job: &Job) -> usize {
     let setup = &job.config.setup;
     match job.boundaries.len() > setup.len() {
@@ -456,14 +465,14 @@ fn steps_to_skip(job: &Job) -> usize {
     }
 }
 
-/// What tells builds of the images apart that steps refer to.
+/// Returns the name and build identifier of each image that the steps refer to.
 fn builds(job: &Job) -> Vec<(String, String)> {
     let of = |image: &Image| of_image::build(&image.dir);
     let all = job.images.iter();
     all.map(|(name, image)| (name.clone(), of(image))).collect()
 }
 
-/// Makes the directories that every container has, in an empty directory.
+/// Creates the standard directories in the empty directory `root`.
 pub(super) fn standard_directories(root: &Root) -> io::Result<()> {
     for dir in STANDARD_DIRS {
         root.mkdir(dir, 0o755)?;
@@ -472,7 +481,7 @@ pub(super) fn standard_directories(root: &Root) -> io::Result<()> {
     root.mkdir("/etc", 0o755)
 }
 
-/// Makes those that a base container has lost.
+/// Creates any standard directories that are missing from a base container's image.
 fn missing_directories(root: &Root) -> io::Result<()> {
     for dir in STANDARD_DIRS.into_iter().chain(["/etc"]) {
         if root.exists(dir) {
@@ -486,7 +495,8 @@ fn missing_directories(root: &Root) -> io::Result<()> {
     Ok(())
 }
 
-/// Mode and owner of the root directory come from the topmost layer.
+/// Copies the mode and owner from `template` to `dir`, so that the root directory keeps the attributes of the
+/// top layer.
 fn resemble(dir: &Root, like: &Stat) -> io::Result<()> {
     let now = dir.stat("/")?;
     if (now.uid, now.gid) != (like.uid, like.gid) {

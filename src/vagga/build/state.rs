@@ -1,4 +1,4 @@
-//! What steps leave behind for later steps and for the end of the build.
+//! The state that build steps pass on to later steps and to finalization.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -12,70 +12,73 @@ use super::step::{ComposerConfig, GemConfig, NpmConfig, PipConfig};
 use crate::vagga::failure::Failure;
 use crate::vagga::storage::Startup;
 
-/// The build's memory from step to step. A derived container restores it by replaying the base's steps.
+/// State that is shared between the steps of a build. A derived container restores it by replaying the steps
+/// of its base container.
 #[derive(Default)]
 pub struct State {
-    /// The active base system.
+    /// The active base system, if one has been installed.
     pub distribution: Option<Box<dyn Distribution>>,
-    /// Paths to delete at the end (`!Remove`).
+    /// Paths to delete at the end of the build (`!Remove`).
     pub remove: BTreeSet<PathBuf>,
-    /// Directories to empty at the end (`!EmptyDir`), besides `/tmp` and `/var/tmp`.
+    /// Directories to empty at the end of the build (`!EmptyDir`), in addition to `/tmp` and `/var/tmp`.
     pub empty: BTreeSet<PathBuf>,
-    /// What steps have written, besides copies, that programs of later steps may compile.
+    /// Paths written by steps, other than plain copies, that later steps may compile.
     pub sources: BTreeSet<PathBuf>,
-    /// Directories that must exist at the end (`!EnsureDir`), besides the standard ones.
+    /// Directories to create at the end of the build (`!EnsureDir`), in addition to the standard ones.
     pub ensure: BTreeSet<PathBuf>,
-    /// Variables of the image that this one is made of (`!FromImage`), for its commands.
+    /// Environment variables from the base image (`!FromImage`), which apply to the container's commands.
     pub image_environ: BTreeMap<String, String>,
-    /// How this image starts (`!FromImage`, `!Dockerfile`).
+    /// The image's startup configuration, from `!FromImage` or `!Dockerfile`.
     pub startup: Startup,
-    /// The latest modification time that `preserve-times` has copied, in seconds since 1970; 0 if there is none.
+    /// The latest modification time copied with `preserve-times`, in seconds since the Unix epoch, or 0 if
+    /// there is none.
     pub newest_preserved_time: i64,
-    /// What instructions of a Dockerfile leave to later ones; `None`: there were none.
+    /// State shared between Dockerfile instructions, or `None` if the build has none.
     pub docker: Option<Docker>,
-    /// The last `!PipConfig`.
+    /// Settings from the most recent `!PipConfig` step.
     pub pip: Option<PipConfig>,
-    /// Interpreters whose pip was used.
+    /// The pip installations that steps have used, one for each Python interpreter.
     pub pips: Vec<Pip>,
-    /// The last `!NpmConfig`.
+    /// Settings from the most recent `!NpmConfig` step.
     pub npm: Option<NpmConfig>,
-    /// The last `!GemConfig`.
+    /// Settings from the most recent `!GemConfig` step.
     pub gem: Option<GemConfig>,
-    /// The last `!ComposerConfig`.
+    /// Settings from the most recent `!ComposerConfig` step.
     pub composer: Option<ComposerConfig>,
-    /// Package managers whose packages are listed at the end.
+    /// The package managers whose installed packages are listed at the end of the build.
     pub used: Used,
-    /// Keys of layers with nothing but packages for the build.
+    /// Keys of the layers that contain only build-time packages.
     pub tools: BTreeSet<String>,
-    /// What steps of languages count on: true when it is installed, false when it comes before the first program
-    /// that could use it, see `tools.rs`.
+    /// The base system features that language steps require. The value is `true` if the feature is installed,
+    /// and `false` if it is deferred until a program could use it. See `tools.rs`.
     pub features: BTreeMap<Feature, bool>,
 }
 
-/// Package managers that steps have used.
+/// The language package managers that build steps have used.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Used {
-    /// npm as it was found.
+    /// The npm installation that was used.
     pub npm: Option<Npm>,
-    /// The gem command.
+    /// The `gem` command that was used.
     pub gem: Option<String>,
-    /// Directories with a `composer.json` whose packages composer has installed.
+    /// Directories with a `composer.json` whose packages Composer has installed.
     pub composer: BTreeSet<PathBuf>,
 }
 
-/// See [`State::docker`]. What belongs to the image is in [`State::startup`].
+/// Build-time state that Dockerfile instructions pass on to later instructions. Settings that stay with the
+/// image are in `SharedBuildState::startup`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Docker {
-    /// `SHELL`, if it was said.
+    /// The shell set by `SHELL`, or an empty list for the default shell.
     pub shell: Vec<String>,
-    /// Values of `ARG` in this stage.
+    /// Values of the `ARG` variables in the current stage.
     pub arguments: BTreeMap<String, String>,
-    /// This stage has a `CMD` of its own, which an `ENTRYPOINT` leaves alone.
+    /// Whether the current stage has its own `CMD`, which `ENTRYPOINT` must then not reset.
     pub has_command: bool,
 }
 
 impl State {
-    /// Activates a base system; a second one is an error that names both.
+    /// Sets the active base system. Fails if the container already has one.
     pub fn set_distribution(&mut self, new: Box<dyn Distribution>) -> Result<(), Failure> {
         if let Some(old) = &self.distribution {
             return Err(Failure::new(format!(

@@ -1,4 +1,5 @@
-//! What programs of a build have from the machine: its name resolution, and a few variables.
+//! Passes the host's name resolution files and a few environment variables to the programs that run in a
+//! build.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,16 +13,16 @@ use crate::vagga::network::hosts;
 use crate::vagga::session;
 
 impl Builder<'_> {
-    /// Copies the host's `resolv.conf` and `hosts` into the root. Called at the start and by steps that
-    /// replace `/etc`.
+    /// Copies the host's `resolv.conf` and `hosts` into the build root. Called at the start of the build and
+    /// by steps that replace `/etc`.
     pub fn refresh_resolver(&mut self) -> Result<(), Failure> {
         let progress = &mut self.progress;
         write_resolver(&self.root, &mut |text| progress.warn(text)).map_err(Failure::from)
     }
 }
 
-/// Writes the host's `resolv.conf` and `hosts` where the root has regular files or nothing; equal files stay
-/// untouched.
+/// Writes the host's `resolv.conf` and `hosts` into `root`. Skips a path that is not a regular file or
+/// already has the same contents.
 pub(super) fn write_resolver(root: &Root, warn: &mut dyn FnMut(&str)) -> io::Result<()> {
     for (path, data) in hosts::files() {
         match root.lstat(path) {
@@ -54,10 +55,11 @@ fn named(verb: &str, path: &str, e: &io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("cannot {verb} {path:?}: {e}"))
 }
 
-/// `PATH` of guest commands until a base system or `!Env` changes it.
+/// The `PATH` of build commands until a base system or `!Env` changes it.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The environment at the start of a build; of the caller's nothing gets in but what every process knows.
+/// Returns the initial environment of a build. From the caller's environment, only the session variables
+/// (such as proxy settings) are passed on.
 pub(super) fn environ(
     project: &Project,
     certificates: Option<&str>,

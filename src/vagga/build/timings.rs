@@ -1,11 +1,12 @@
-//! `timings.log`: how long each phase of a build took.
+//! Writes `timings.log`, which records the duration of each build phase.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Writes one line per phase: total seconds, seconds of the phase, text.
+/// A writer for `timings.log`. Each line has the total elapsed seconds, the phase's duration in seconds and a
+/// description.
 #[derive(Debug)]
 pub struct Timings {
     file: File,
@@ -14,7 +15,7 @@ pub struct Timings {
 }
 
 impl Timings {
-    /// Creates the file and writes the `Start` line with the time of day.
+    /// Creates the log file and writes a `Start` line with the current Unix time.
     pub fn start(path: &Path) -> io::Result<Timings> {
         let file = OpenOptions::new()
             .write(true)
@@ -32,7 +33,7 @@ impl Timings {
         Ok(timings)
     }
 
-    /// Ends a phase. A log that cannot be written does not stop a build.
+    /// Records the end of a phase. A write error is logged and does not fail the build.
     pub fn mark(&mut self, text: &str) {
         let now = Instant::now();
         let line = format!(

@@ -1,16 +1,18 @@
-//! What steps of languages need from the base system (interpreter, compiler, headers) is a layer of its own,
-//! below that of the step: it is larger than what the step installs and takes longer, and a step that has
-//! changed finds it again.
+//! Caches language toolchains (interpreter, compiler and headers) in separate layers.
 //!
-//! Its name says what lies below and what the base system knew. What came with it besides files is kept as a
-//! difference, since other builds have other settings.
+//! The distribution packages that a language step needs go into a tools layer below the step's own layer.
+//! They are larger and slower to install than the step's packages, and the layer can be reused when the step
+//! changes.
 //!
-//! What is for the build only has a layer apart. At the end of the build that is left out of the image, which is much
-//! quicker than to remove the packages, unless packages were installed upon it.
+//! The layer's key is derived from the layers below it and from the distribution's state. Build state other
+//! than files is stored as a delta, because other builds that reuse the layer have different settings.
 //!
-//! A compiler takes longer than most packages of a language, which come ready to use. Where a step can do without, it is
-//! announced: it comes when a package has to be built, and before the next program that the project has chosen, for which
-//! it has always been there.
+//! Build-only packages get a separate layer, which is omitted from the final image. This is much faster than
+//! uninstalling them, but it is not possible if other packages were installed on top.
+//!
+//! Installing a compiler takes longer than installing most language packages, which are prebuilt. A step that
+//! may not need a compiler therefore only announces it. The compiler is then installed when a package must be
+//! built from source, or before the next user-defined program runs, because such programs may rely on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -24,7 +26,7 @@ use super::snapshot;
 use crate::vagga::failure::Failure;
 use crate::vagga::layers::Key;
 
-/// What has changed in a build, besides the root.
+/// The changes that installing a tools layer made to the build state, apart from files.
 #[derive(Debug, Serialize, Deserialize)]
 struct Provided {
     distribution: Saved,
@@ -34,7 +36,7 @@ struct Provided {
     remove: BTreeSet<PathBuf>,
 }
 
-/// Sees that the base system has these features. Nothing else of the step may have been done before.
+/// Ensures that the base system has `features`. Must be called before the step makes any other change.
 pub(super) fn provide(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
     let (for_build, kept): (Vec<_>, Vec<_>) = features.iter().partition(|feature| feature.is_for_build());
     for part in [kept, for_build] {
@@ -48,8 +50,10 @@ pub(super) fn provide(b: &mut Builder, features: &[Feature]) -> Result<(), Failu
     Ok(())
 }
 
-/// Notes what is to be there before a program can need it. If a later step runs programs, it comes now: below the layer
-/// of this step, where it stays when the step has changed.
+/// Records features that must be installed before a program can need them.
+///
+/// If a later step runs programs, the features are installed immediately. They then end up below this step's
+/// layer and remain cached when this step changes.
 pub(super) fn announce(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
     for feature in features {
         b.state.features.entry(*feature).or_insert(false);
@@ -60,7 +64,8 @@ pub(super) fn announce(b: &mut Builder, features: &[Feature]) -> Result<(), Fail
     }
 }
 
-/// Installs what was announced and is not there yet; the same rule as for [`provide`].
+/// Installs the announced features that are still missing. Like [`provide`], it must be called before the
+/// step makes any other change.
 pub(super) fn provide_announced(b: &mut Builder) -> Result<(), Failure> {
     let features = b.state.features.iter();
     let missing: Vec<Feature> = features
@@ -106,7 +111,8 @@ fn provide_part(b: &mut Builder, features: &[Feature]) -> Result<(), Failure> {
     }
 }
 
-/// The layer's name, where there can be one.
+/// Returns the cache key of the tools layer, or `None` if the layer cannot be cached at this point in the
+/// build.
 fn key(b: &Builder, features: &[Feature]) -> Result<Option<Key>, Failure> {
     let (Some(stack), Some(system)) = (&b.stack, saved(b)) else {
         return Ok(None);
@@ -128,7 +134,7 @@ fn find(b: &Builder, key: &Key) -> Option<(Provided, super::stack::Below)> {
     Some((serde_json::from_value(state).ok()?, below))
 }
 
-/// Makes the build know what it would know had it installed the packages itself.
+/// Applies the state of a cached tools layer, as if this build had installed the packages itself.
 fn take_over(b: &mut Builder, provided: Provided) -> Result<(), Failure> {
     for (name, value) in provided.environ {
         match value {

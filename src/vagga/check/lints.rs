@@ -1,5 +1,5 @@
-//! What is allowed and still probably a mistake: parts that nothing uses, files that are not there, `options`
-//! texts that cannot be read.
+//! Lints for configurations that load but are probably wrong, such as unused containers, missing files and
+//! invalid `options` text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,7 +13,8 @@ use crate::vagga::config::{CommandInfo, Config, Container, MainCommand, Run, Ste
 use crate::vagga::docopt::Document;
 use crate::vagga::program::CMDLINE;
 
-/// All of them. `complete`: this is the whole configuration, so that what nothing refers to is not used.
+/// Runs all lints. `is_complete` means that `config` is the whole configuration, so unreferenced containers
+/// can be reported as unused.
 pub fn findings(config: &Config, root: &Path, complete: bool) -> Vec<Finding> {
     let mut list = Vec::new();
     for (name, command) in &config.commands {
@@ -64,7 +65,7 @@ fn command_findings(config: &Config, name: &str, command: &MainCommand, list: &m
     }
 }
 
-/// Dockerfiles that cannot be built.
+/// Reports `!Dockerfile` steps that cannot be built.
 fn dockerfiles(config: &Config, root: &Path, list: &mut Vec<Finding>) {
     for (name, container) in &config.containers {
         for (n, step) in container.setup.iter().enumerate() {
@@ -81,7 +82,7 @@ fn dockerfiles(config: &Config, root: &Path, list: &mut Vec<Finding>) {
     }
 }
 
-/// Containers whose `default-shell` is not told what to do.
+/// Reports containers that run shell scripts but whose `default-shell` lacks the `$cmdline` placeholder.
 fn without_text(config: &Config, list: &mut Vec<Finding>) {
     let by_text = |info: &&CommandInfo| matches!(info.run, Run::Shell(_));
     let users: BTreeSet<&str> = processes(config)
@@ -105,7 +106,7 @@ fn without_text(config: &Config, list: &mut Vec<Finding>) {
     }
 }
 
-/// What a process cannot have at once. `whose` names it.
+/// Reports conflicting settings of a command or service. `subject` names it in messages.
 fn process_findings(
     config: &Config,
     trail: &Trail,
@@ -137,7 +138,8 @@ fn process_findings(
     }
 }
 
-/// Values of `environ` that name other variables, as shells and compose files replace them.
+/// Reports `environ` values that contain `${NAME}`. Shells and Docker Compose expand such references, but
+/// vagga does not.
 fn not_replaced(trail: &Trail, environ: &BTreeMap<String, String>, list: &mut Vec<Finding>) {
     let names = |value: &str| {
         let mut after = value.split("${").skip(1);
@@ -153,8 +155,9 @@ fn not_replaced(trail: &Trail, environ: &BTreeMap<String, String>, list: &mut Ve
     }
 }
 
-/// Keys of a command that belong to the whole group. Not said whenever the group runs: a child may be an
-/// alias of a command.
+/// Reports keys that have no effect on a service because they apply only to the whole service group.
+///
+/// This is a lint and not a warning on every run, because a service may be a YAML alias of a command.
 fn child_findings(trail: &Trail, whose: &str, info: &CommandInfo, list: &mut Vec<Finding>) {
     let set = [
         ("epilog", info.common.epilog.is_some()),
@@ -176,7 +179,7 @@ fn unused(config: &Config, list: &mut Vec<Finding>) {
     let mut used: BTreeSet<&str> = processes(config).map(|info| info.container.as_str()).collect();
     used.extend(volumes(config).filter_map(container_of).map(String::as_str));
     used.extend(config.containers.values().flat_map(build_references));
-    // Capsules name containers in scripts of their own.
+    // Capsule commands refer to containers from their scripts, which cannot be analyzed.
     if !config.commands.values().any(capsules) {
         for name in config
             .containers

@@ -1,7 +1,8 @@
-//! `vagga _check`: all problems of a configuration at once. Nothing is built, run or changed.
+//! Implements `vagga _check`, which reports all problems in a configuration at once. Nothing is built, run or
+//! changed.
 //!
-//! Problems of one file come from the loader; what the parts say about each other is found here and by
-//! [`cross`], and gets a place in the file that says it.
+//! The loader reports problems within a single file. This module and [`cross`] check the references between
+//! containers and commands, and locate each finding in the file that defines the item.
 
 mod lints;
 mod networks;
@@ -20,14 +21,12 @@ use crate::config::problem::{Problem, Problems, Stage};
 use crate::config::source::START;
 use crate::config::Document;
 
-/// What was found.
+/// The result of `vagga _check`: the formatted problems and their counts.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Problems as they are to be shown, one block each; empty when there are none.
+    /// The problems, formatted for display with one block each. Empty if there are none.
     pub text: String,
-    /// Number of errors.
     pub errors: usize,
-    /// Number of warnings.
     pub warnings: usize,
 }
 
@@ -36,7 +35,7 @@ impl Report {
         let is_warning = |p: &&Problem| p.stage == Stage::Finding { error: false };
         let warnings = problems.list.iter().filter(is_warning).count();
         self.warnings += warnings;
-        // A missing key is one problem in two lines.
+        // A missing key produces two entries but counts as one error.
         let second_lines = |p: &&Problem| {
             matches!(&p.stage, Stage::Decode(_)) && !p.excerpt && p.text.starts_with("missing field")
         };
@@ -47,9 +46,9 @@ impl Report {
     }
 }
 
-/// Checks the project of `cwd` (absolute): its files, mixins and settings.
+/// Checks the configuration files, mixins and settings of the project that contains the absolute path `cwd`.
 ///
-/// Errors: exit 126 when there is no project.
+/// Fails with exit code 126 if there is no project.
 pub fn project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Report, Failure> {
     let found = lookup::find(cwd)?;
     let mut report = files(&found, true);
@@ -62,7 +61,7 @@ pub fn project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Repor
     Ok(report)
 }
 
-/// Checks one file with its mixins, as if it were the only one of a project in its directory.
+/// Checks one file and its mixins, as if it were the only configuration file of a project in its directory.
 pub fn file(path: &Path) -> Report {
     let root = match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
@@ -78,7 +77,8 @@ pub fn file(path: &Path) -> Report {
     files(&found, false)
 }
 
-/// `complete`: what nothing refers to is not used at all.
+/// Checks a set of configuration files. `is_complete` means that they are the whole configuration, so
+/// unreferenced containers can be reported as unused.
 fn files(found: &Found, complete: bool) -> Report {
     let reading = load::read_files(found, true);
     let mut findings = cross::findings(&reading.config);
@@ -93,7 +93,7 @@ fn files(found: &Found, complete: bool) -> Report {
     report
 }
 
-/// All problems with the file they are in.
+/// Groups load errors and findings by the file in which they occur.
 fn by_file(reading: Reading, findings: Vec<Finding>, found: &Found) -> BTreeMap<PathBuf, Problems> {
     let Reading {
         origins,
@@ -127,7 +127,7 @@ fn by_file(reading: Reading, findings: Vec<Finding>, found: &Found) -> BTreeMap<
     files
 }
 
-/// The file that says it.
+/// Returns the file that defines the command or container that `finding` refers to.
 fn origin<'a>(finding: &Finding, origins: &'a Origins) -> Option<&'a PathBuf> {
     let name = finding.path.get(1)?;
     match finding.path.first().map(String::as_str) {

@@ -1,4 +1,5 @@
-//! Commands that would have to be in two networks at once: those of their services.
+//! Detects commands whose prerequisite service groups are in different networks. A command can join only one
+//! network.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use crate::vagga::config::cross::{Finding, Severity, Trail};
 use crate::vagga::config::{Config, MainCommand};
 use crate::vagga::run::watch::background::is_services;
 
-/// One finding for each command whose prerequisites are not all in one network.
+/// Adds one finding for each command whose prerequisites are not all in the same network.
 pub fn findings(config: &Config, list: &mut Vec<Finding>) {
     for (name, command) in &config.commands {
         let services: Vec<&str> = before(config, command)
@@ -29,7 +30,7 @@ pub fn findings(config: &Config, list: &mut Vec<Finding>) {
     }
 }
 
-/// Everything that runs before a command, directly or not.
+/// Returns the names of the direct and transitive prerequisites of `command`.
 fn before<'a>(config: &'a Config, command: &'a MainCommand) -> BTreeSet<&'a str> {
     let mut found = BTreeSet::new();
     let mut next = vec![command];
@@ -51,7 +52,8 @@ fn before<'a>(config: &'a Config, command: &'a MainCommand) -> BTreeSet<&'a str>
     found
 }
 
-/// The services whose isolated network a group of services is in; `None`: that of the machine.
+/// Returns the service group that owns the isolated network in which the group `name` runs, or `None` for the
+/// host's network.
 fn network<'a>(config: &'a Config, name: &'a str, seen: &mut BTreeSet<&'a str>) -> Option<&'a str> {
     let command = config.commands.get(name)?;
     seen.insert(name);

@@ -1,5 +1,5 @@
-//! Files and directories of the project that a configuration names: whether they are there, and in the project.
-//! Looks at names, reads nothing.
+//! Checks that the project paths in a configuration exist and do not lead outside the project. File contents
+//! are not read.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -22,7 +22,7 @@ pub fn findings(config: &Config, root: &Path, list: &mut Vec<Finding>) {
         for (n, step, path) in named {
             let at = trail.to("setup").to(n);
             let whose = format!("!{} of container {name:?}", step.name());
-            // What is written so that it leads out is the business of the step.
+            // Absolute paths and paths with `..` are validated by the step itself.
             let plain = path
                 .components()
                 .all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
@@ -71,8 +71,8 @@ pub fn findings(config: &Config, root: &Path, list: &mut Vec<Finding>) {
     }
 }
 
-/// Whether links lead from a path of the project to somewhere else. With `as_it_is` the last one is not
-/// followed.
+/// Returns true if symlinks lead from the project path `path` to a location outside the project. With
+/// `no_follow`, a symlink in the last component is not followed.
 fn is_outside(top: &Root, path: &Path, as_it_is: bool) -> bool {
     let path = match (as_it_is, path.parent()) {
         (true, Some(parent)) => parent,
@@ -86,7 +86,7 @@ fn is_outside(top: &Root, path: &Path, as_it_is: bool) -> bool {
     path.is_relative() && top.open_inside(path).is_err_and(|e| leads_out(&e))
 }
 
-/// The volumes of containers, commands and children, each with the way to what has them.
+/// Returns the volumes of all containers, commands and services, each with the key path of its owner.
 fn volumes(config: &Config) -> Vec<(Trail, &BTreeMap<PathBuf, Volume>)> {
     let containers = config.containers.iter();
     let mut all: Vec<_> = containers

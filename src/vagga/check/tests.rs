@@ -1,4 +1,4 @@
-//! Whole files against the lines they are to produce.
+//! Tests that check complete configuration files and compare the reported lines.
 
 use super::*;
 use std::fs;
@@ -106,7 +106,7 @@ fn what_nothing_uses_is_a_warning() {
     let text =
         "containers: {c: {setup: []}, d: {setup: []}}\ncommands: {_h: !Command {container: c, run: x}}\n";
     let (report, lines) = check(&[("vagga.yaml", text)]);
-    // A hidden command is for users who know it.
+    // The hidden command `_h` counts as a user of its container.
     assert_eq!((report.errors, report.warnings), (0, 1), "{lines:?}");
     assert!(
         lines[0].contains(":1:30: Warning: container \"d\" is not used by any command"),
@@ -167,7 +167,7 @@ fn a_file_that_is_no_yaml_is_one_problem() {
 }
 
 proptest::proptest! {
-    /// Whatever a file says, checking it ends with a report.
+    /// Checking arbitrary file contents produces a report and never panics.
     #[test]
     fn no_text_can_hurt_it(text in "(containers|commands|mixins|  a|: |!Command|\\[|\\]|\\{|\\}|\n|-| |x|!Container|a|,|&a|\\*a){0,60}") {
         let path = std::env::temp_dir().join(format!("vagga-check-{}-{:?}.yaml", std::process::id(), std::thread::current().id()));

@@ -1,8 +1,9 @@
-//! `--cache`: packages and downloads in the cache that nothing has used for some time.
+//! Implements `_clean --cache`, which removes cached packages and downloads that have not been used recently.
 //!
-//! The last use of a file is the latest of its three times: it came (ctime), or was read (atime, which the
-//! kernel notes once a day at least, unless the file system is mounted `noatime`). What is removed is fetched
-//! again when a build wants it. Caches of other programs (pip, npm, git clones…) are theirs to clean.
+//! A file's last use is the latest of its atime, mtime and ctime. The ctime records when the file was added.
+//! The kernel updates the atime at least once a day, unless the file system is mounted with `noatime`.
+//! Removed files are downloaded again when a build needs them. The caches of other programs (pip, npm, Git
+//! clones and so on) are not touched.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -15,16 +16,16 @@ use super::{failed, list, Failure};
 use crate::sys::fs::lock;
 use crate::vagga::storage::lock::archive_lock;
 
-/// Age without `--at-least`.
+/// Minimum time since the last use when `--at-least` is not given.
 pub const AGE: Duration = Duration::from_secs(30 * 86400);
 
-/// Lock of `apt-get` in builds, below the cache.
+/// Lock file that builds hold while they run `apt-get`, relative to the cache.
 const APT_LOCK: &str = "apt-cache/apt-get-install.lock";
-/// Packages that `apt-get` fetched.
+/// Directory of the packages that `apt-get` downloaded, relative to the cache.
 const APT_ARCHIVES: &str = "apt-cache/archives";
 
-/// Removes what was not used for `age` from the cache directory. A part of it that a build uses now stays
-/// whole, with a message.
+/// Removes cache files that have not been used for `age`. A part of the cache that a running build has locked
+/// is skipped with a message.
 pub fn remove(cache: &Path, age: Duration, remover: &Remover) -> Result<(), Failure> {
     let idle = |entries: Vec<Entry>| -> Vec<PathBuf> {
         let files = entries.into_iter().filter(|e| !e.is_dir);
@@ -40,7 +41,7 @@ pub fn remove(cache: &Path, age: Duration, remover: &Remover) -> Result<(), Fail
             files.extend(idle(list(&debian.join(name))?));
         }
         remover.remove_files(&files)?;
-        // Killed builds leave directories too.
+        // Killed builds also leave temporary directories behind.
         let scratch = list(&debian.join("tmp"))?.into_iter().map(|e| e.path);
         remover.remove_paths(&scratch.filter(|path| is_idle(path, age)).collect::<Vec<_>>())
     })?;
@@ -50,7 +51,7 @@ pub fn remove(cache: &Path, age: Duration, remover: &Remover) -> Result<(), Fail
     downloads(idle(list(&cache.join("downloads"))?), remover)
 }
 
-/// Every download has a lock of its own, which goes with it.
+/// Removes downloads together with their lock files. Each download has its own lock.
 fn downloads(files: Vec<PathBuf>, remover: &Remover) -> Result<(), Failure> {
     let (locks, files): (Vec<_>, Vec<_>) = files.into_iter().partition(|f| has_ending(f, "lock"));
     for file in files {
@@ -73,8 +74,8 @@ fn has_ending(path: &Path, ending: &str) -> bool {
     path.extension().is_some_and(|e| e == ending)
 }
 
-/// Calls `clean` while no other process holds the lock. A lock that does not exist is not made: no process
-/// can hold it.
+/// Calls `clean` while holding the lock at `path`, or skips it if another process holds the lock. A missing
+/// lock file is not created, because no process can be holding it.
 fn locked(path: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     if !path.is_file() || path.is_symlink() {
         return clean();
@@ -153,7 +154,7 @@ mod tests {
         assert!(there("debian/sha256/ab/abcd") && there("downloads/y.part"));
         assert!(!there("downloads/x") && !there("downloads/x.lock") && !there("apt-cache/archives/a.deb"));
         drop((building, fetching));
-        // Processes that other tests fork hold copies of the locks for a moment.
+        // Retry, because processes forked by other tests briefly inherit the locks.
         for _ in 0..100 {
             remove(&cache, Duration::ZERO, &remover).unwrap();
             if !there("debian/plans/x") && !there("downloads/y.part") {

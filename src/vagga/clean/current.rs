@@ -1,4 +1,5 @@
-//! The facts that selections need: links, versions, processes, mentions, times.
+//! Determines which images and volumes are in use, based on symlinks, current versions, running processes,
+//! configuration references and last-use times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -14,7 +15,7 @@ use crate::vagga::ids;
 use crate::vagga::storage::{Storage, VolumeOwner};
 use crate::vagga::version::{Memory, VersionError};
 
-/// Names of the versions that links in `.vagga` point to.
+/// Returns the directory names of the images that symlinks in `.vagga` point to.
 pub fn linked(storage: &Storage) -> io::Result<BTreeSet<OsString>> {
     let mut out = BTreeSet::new();
     for entry in fs::read_dir(&storage.vagga_dir)? {
@@ -25,7 +26,8 @@ pub fn linked(storage: &Storage) -> io::Result<BTreeSet<OsString>> {
     Ok(out)
 }
 
-/// The version of every container of the configuration. What cannot be computed is unknown, with a warning.
+/// Returns the current version of every configured container. A version that cannot be computed is reported
+/// as unknown, with a warning.
 pub fn versions(project: &Project, storage: &Storage) -> BTreeMap<String, Wanted> {
     let memory = Memory::default();
     project
@@ -59,12 +61,12 @@ fn short_version(
     }
 }
 
-/// Whether there is such a process (also one that is not ours).
+/// Returns true if a process with this PID exists, even if it belongs to another user.
 pub fn is_running(pid: i32) -> bool {
     !matches!(process::kill(pid, 0), Err(e) if e.raw_os_error() == Some(libc::ESRCH))
 }
 
-/// Names of the persistent volumes of all containers and commands.
+/// Returns the names of the persistent volumes that any container or command refers to.
 pub fn mentioned_volumes(config: &Config) -> BTreeSet<String> {
     let of_containers = config.containers.values().map(|c| &c.volumes);
     let of_commands = config.commands.values().flat_map(|command| match command {
@@ -82,7 +84,8 @@ pub fn mentioned_volumes(config: &Config) -> BTreeSet<String> {
         .collect()
 }
 
-/// The commands and services that keep the `VOLUME`s of their images. The images themselves may have been removed.
+/// Returns the commands and services that own persistent `VOLUME`s of their images. Uses only the
+/// configuration, because the images may have been removed.
 pub fn image_volume_owners(config: &Config) -> Vec<VolumeOwner<'_>> {
     let runs_image = |info: &CommandInfo| matches!(info.run, Run::Image(_));
     let mut owners = Vec::new();
@@ -102,8 +105,10 @@ pub fn image_volume_owners(config: &Config) -> Vec<VolumeOwner<'_>> {
     owners
 }
 
-/// How long ago a version was used: by `last_use`, or, for one without that file, by its directory, so that
-/// an image of which nothing is known does not go at once.
+/// Returns the time since an image was last used, based on its `last_use` file.
+///
+/// Falls back to the directory's modification time, so that an image without that file is not removed
+/// immediately.
 pub fn last_use(dir: &Path, now: SystemTime) -> Option<Duration> {
     let used = fs::metadata(dir.join("last_use"))
         .or_else(|_| fs::symlink_metadata(dir))

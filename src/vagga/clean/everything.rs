@@ -1,6 +1,6 @@
-//! `--everything`: a whole project, or all projects of the storage directory.
+//! Implements `_clean --everything` for one project or for all projects in the storage directory.
 //!
-//! Nothing is removed while a command, a build or a volume's initialisation uses a part of it.
+//! Nothing is removed from a project while a command, a build or a volume initialization uses any part of it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use super::{current, failed, foreign_storage, list, Failure, FAILED};
 use crate::sys::fs::Lock;
 use crate::vagga::storage::{is_project_dir, Storage};
 
-/// What users write by hand into `.vagga`.
+/// Files in `.vagga` that users write by hand.
 const USER_FILES: [&str; 3] = ["vagga.yaml", "local.yaml", "settings.yaml"];
 
-/// Removes the project's storage and its `.vagga`.
+/// Removes the project's storage directory and its `.vagga` directory.
 pub fn remove_project(storage: &Storage, remover: &Remover) -> Result<(), Failure> {
     let locks = match take_all(storage)? {
         Ok(locks) => locks,
@@ -35,7 +35,7 @@ pub fn remove_project(storage: &Storage, remover: &Remover) -> Result<(), Failur
     remove_held(locks, remove).map(drop)
 }
 
-/// Removes `.vagga`; files that the user wrote stay, and with them the directory.
+/// Removes `.vagga`. If it contains user-written files, keeps those files and the directory.
 pub fn remove_vagga_dir(dir: &Path, remover: &Remover) -> Result<(), Failure> {
     let all = list(dir)?;
     let (kept, gone): (Vec<_>, Vec<_>) = all.into_iter().partition(|e| {
@@ -52,7 +52,7 @@ pub fn remove_vagga_dir(dir: &Path, remover: &Remover) -> Result<(), Failure> {
     remover.remove_paths(&paths)
 }
 
-/// Empties the storage directory of projects, and the cache directory.
+/// Removes all projects from the storage directory and empties the cache directory.
 pub fn remove_all_projects(
     storage_dir: &Path,
     cache_dir: Option<&Path>,
@@ -84,7 +84,8 @@ pub fn remove_all_projects(
     remover.remove_paths(&paths)
 }
 
-/// Directories of the storage directory that belong to projects: with a link back, or with images.
+/// Returns the project directories in the storage directory. A project directory has a symlink back to its
+/// project, or contains images.
 pub fn projects(storage_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(list(storage_dir)?
         .into_iter()
@@ -93,7 +94,7 @@ pub fn projects(storage_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
         .collect())
 }
 
-/// Locks everything of a storage; the inner error names what is in use.
+/// Locks all images, builds and volumes of `storage`. The inner error is the path of an item that is in use.
 fn take_all(storage: &Storage) -> Result<Result<Vec<Lock>, PathBuf>, Failure> {
     let mut locks = Vec::new();
     for candidate in everything(storage)? {
@@ -110,7 +111,7 @@ fn take_all(storage: &Storage) -> Result<Result<Vec<Lock>, PathBuf>, Failure> {
     Ok(running.map_or(Ok(locks), |e| Err(e.path)))
 }
 
-/// All that can be locked.
+/// Returns every build directory, image and volume that can be locked.
 fn everything(storage: &Storage) -> Result<Vec<Candidate>, Failure> {
     let roots = list(&storage.roots())?;
     let volumes = storage.base.join(".volumes");

@@ -1,7 +1,7 @@
-//! Layers of builds: those that no image needs, those not used for long, those beyond a size.
+//! Removes cached build layers that no image needs, that have been idle too long or that exceed a size limit.
 //!
-//! Nothing is removed while a build goes on, since it may see through any layer. Images stay as they are:
-//! what they have in common with a layer are further names or shared blocks of its files.
+//! Nothing is removed while a build is running, because its overlay may include any layer. Images are not
+//! affected, because they share files with layers only through hard links or reflinks.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,10 +16,11 @@ use crate::sys::fs::lock;
 use crate::vagga::layers::{chosen, inventory, Rule, MARKER};
 use crate::vagga::storage::Storage;
 
-/// How long layers without a need are kept: a user who goes back to another branch finds them.
+/// Time for which unused layers are kept, so that they are still cached when the user returns to another
+/// branch.
 const KEPT: Duration = Duration::from_secs(7 * 86400);
 
-/// Removes layers as the rule says; images in `without` are about to go.
+/// Removes the layers that `rule` selects. The images in `excluded_images` are treated as already removed.
 pub fn remove(
     storage: &Storage,
     rule: Rule,
@@ -36,8 +37,10 @@ pub fn remove(
     })
 }
 
-/// After a build: removes the layers that no build has used for a week and that belong to no image which is
-/// current or was used since. The images stay. A failure is only a warning, and this does not wait for other
+/// Removes layers that no build has used for a week, unless they belong to an image that is current or was
+/// used in that week. Called after a build.
+///
+/// Images are never removed. A failure is only logged as a warning. This function does not wait for other
 /// builds.
 pub fn remove_idle(storage: &Storage) {
     if let Err(e) = try_remove_idle(storage) {
@@ -56,7 +59,7 @@ fn try_remove_idle(storage: &Storage) -> Result<(), Failure> {
         let used = dir.join(file).symlink_metadata().and_then(|m| m.modified());
         used.is_ok_and(|at| now.duration_since(at).is_ok_and(|idle| idle >= KEPT))
     };
-    // Most builds have nothing to do here: that costs a look at each marker.
+    // Fast path: most builds have no idle layers, and finding that out costs one `stat` per layer.
     if !list(&dir)?.iter().any(|entry| is_idle(&entry.path, MARKER)) {
         return Ok(());
     }
@@ -96,7 +99,7 @@ fn try_remove_idle(storage: &Storage) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes what killed builds left.
+/// Removes the temporary layer directories left by killed builds.
 pub fn remove_temporary(storage: &Storage, remover: &Remover) -> Result<(), Failure> {
     let dir = storage.layers();
     locked(&dir, || {
@@ -116,7 +119,7 @@ fn candidate(path: &Path) -> Candidate {
     }
 }
 
-/// Calls `clean` while no build runs.
+/// Calls `clean` while holding the exclusive layer lock, or skips it if a build is running.
 fn locked(dir: &Path, clean: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
     if list(dir)?.is_empty() {
         return Ok(());

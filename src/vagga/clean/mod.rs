@@ -1,11 +1,15 @@
-//! `vagga _clean`: removing what is not needed any more.
+//! Implements `vagga _clean`, which removes images, volumes, layers and caches that are no longer needed.
 //!
-//! `select` decides by names and facts which directories go; `remove` takes their locks and removes them.
-//! What is in use (an image with a shared lock on it, a directory being built) is skipped with a message. A
-//! dry run goes the same way and only prints. Links are never followed.
+//! `select` chooses the directories to remove, and `remove` locks and deletes them. Anything in use, such as
+//! an image with a shared lock or a build directory, is skipped with a message. A dry run takes the same code
+//! path but only prints. Symlinks are never followed.
 //!
-//! Exit codes: 0; 122 for a bad command line, as everywhere; 2 for `--global` without a storage directory or with an action that does not support it; 3 for
-//! failures.
+//! | Exit code | Meaning |
+//! |---|---|
+//! | 0 | Success |
+//! | 2 | `--global` without a storage directory, or with an action that does not support it |
+//! | 3 | A removal failed |
+//! | 122 | Invalid command line |
 
 mod cache;
 mod current;
@@ -31,52 +35,53 @@ pub use remove::remove_trees;
 use remove::Remover;
 use select::{entries, Candidate};
 
-/// Exit code of `--global` where it cannot work.
+/// Exit code when `--global` cannot be used.
 const NO_GLOBAL: u8 = 2;
-/// Exit code of a failed removal.
+/// Exit code when a removal fails.
 const FAILED: u8 = 3;
 
-/// One kind of things to remove.
+/// A category of files that `vagga _clean` can remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// `--tmp`: what failed builds left.
+    /// `--tmp`: temporary files left by failed builds.
     Tmp,
-    /// `--old`: versions that no link of the project points to.
+    /// `--old`: images that no symlink in `.vagga` points to.
     Old,
-    /// `--unused`: versions that the configuration does not lead to; with an age, versions not used for so
-    /// long.
+    /// `--unused`: images that do not match the current configuration or, with `--at-least`, images not used
+    /// for that long.
     Unused,
-    /// `--transient`: writable copies of commands that have ended.
+    /// `--transient`: writable container copies whose command has exited.
     Transient,
     /// `--volumes`: all persistent volumes.
     Volumes,
-    /// `--unused-volumes`: persistent volumes that nothing mentions.
+    /// `--unused-volumes`: persistent volumes that the configuration does not refer to.
     UnusedVolumes,
-    /// `--cache`: packages and downloads in the cache that were not used for the age given, or for 30 days.
+    /// `--cache`: cached packages and downloads not used for the `--at-least` duration (30 days by default).
     Cache,
-    /// `--layers`: layers of builds that no image is made of; with an age or a size, those beyond it.
+    /// `--layers`: build layers that no image uses or, with `--at-least` or `--max-size`, layers that exceed
+    /// that limit.
     Layers,
-    /// `--everything`: the project's storage and `.vagga`.
+    /// `--everything`: the project's storage directory and `.vagga`.
     Everything,
 }
 
-/// The command line of `_clean`.
+/// The parsed command line of `vagga _clean`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Actions {
-    /// What to do, in this order; the first failure ends it.
+    /// The actions to run, in order. The first failure stops the remaining actions.
     pub actions: Vec<Action>,
-    /// `--at-least`, belongs to [`Action::Unused`], [`Action::Layers`] and [`Action::Cache`].
+    /// Minimum time since the last use (`--at-least`). Applies to `--unused`, `--layers` and `--cache`.
     pub at_least: Option<Duration>,
-    /// `--max-size` in bytes, belongs to [`Action::Layers`].
+    /// Size limit in bytes (`--max-size`). Applies to `--layers`.
     pub max_size: Option<u64>,
-    /// For all projects of the storage directory.
+    /// Whether to clean all projects in the storage directory.
     pub global: bool,
-    /// Only print.
+    /// Whether to only print the paths that would be removed.
     pub dry_run: bool,
 }
 
 impl Actions {
-    /// Refuses combinations without a meaning.
+    /// Rejects invalid combinations of options.
     fn check(&self) -> Result<(), Failure> {
         let usage = |text: &str| Err(Failure::new(format!("_clean: {text}")).with_exit(exit::USAGE));
         if self.actions.is_empty() {
@@ -107,7 +112,7 @@ impl Actions {
         Ok(())
     }
 
-    /// What `--layers` removes.
+    /// Returns the rule that selects layers for `--layers`.
     fn layers(&self) -> Rule {
         Rule {
             needed: self.at_least.is_some() || self.max_size.is_some(),
@@ -117,7 +122,7 @@ impl Actions {
     }
 }
 
-/// Cleans as told. Errors: see the exit codes of this module.
+/// Runs the requested clean actions. The module documentation lists the exit codes of the errors.
 pub fn clean(project: &Project, actions: &Actions) -> Result<(), Failure> {
     actions.check()?;
     let remover = Remover {
@@ -148,7 +153,8 @@ pub fn clean(project: &Project, actions: &Actions) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The directories of the project, without creating any; `None` = nothing was ever stored.
+/// Opens the project's storage without creating it. Returns `None` if the project has no storage of its own
+/// yet.
 fn find_storage(project: &Project) -> Result<Option<Storage>, Failure> {
     let vagga_dir = project.root.join(".vagga");
     if vagga_dir.symlink_metadata().is_err() {
@@ -167,7 +173,7 @@ fn find_storage(project: &Project) -> Result<Option<Storage>, Failure> {
             return Ok(None);
         }
     }
-    // A missing cache directory is no reason not to clean.
+    // Ignore `cache-dir`, so that a missing cache directory does not prevent cleaning.
     let mut project = project.clone();
     project.settings.cache_dir = None;
     Storage::open(&project).map(Some)
@@ -185,7 +191,7 @@ fn clean_project(
     let volumes = storage.base.join(".volumes");
     let chosen = match action {
         Action::Everything => return everything::remove_project(storage, remover),
-        // Belongs to no project.
+        // The cache does not belong to a project, so the caller handles it.
         Action::Cache => return Ok(()),
         Action::Layers => return layers::remove(storage, actions.layers(), &BTreeSet::new(), remover),
         Action::Tmp => {
@@ -224,7 +230,7 @@ fn clean_project(
     }
 }
 
-/// `~/.cache` of containers that the configuration does not have.
+/// Returns the `~/.cache` directories of containers that are no longer in the configuration.
 fn caches_of_nobody(project: &Project, storage: &Storage) -> Result<Vec<Candidate>, Failure> {
     let is_known = |name: &str| {
         let container = name.rsplit_once('.').map(|(container, _user)| container);
@@ -233,7 +239,7 @@ fn caches_of_nobody(project: &Project, storage: &Storage) -> Result<Vec<Candidat
     Ok(select::volumes(&list(&storage.home_caches())?, &is_known))
 }
 
-/// Removes images, and the layers that then belong to none.
+/// Removes `images`, followed by the layers that no remaining image uses.
 fn remove_unused(
     storage: &Storage,
     images: Vec<Candidate>,
@@ -243,8 +249,8 @@ fn remove_unused(
     let names = images
         .iter()
         .filter_map(|image| Some(image.path.file_name()?.to_string_lossy().into_owned()));
-    // What is in use stays after all; a dry run removes nothing, and should say what would go with the
-    // images.
+    // A dry run leaves the images in place, so exclude them explicitly to list the layers that would be
+    // freed. A real run must not exclude them, because images that are in use are kept.
     let without = match remover.dry_run {
         true => names.collect(),
         false => BTreeSet::new(),
@@ -257,7 +263,7 @@ fn remove_unused(
     layers::remove(storage, rule, &without, remover)
 }
 
-/// Versions in `roots` not used for `age`.
+/// Returns the images in `roots` that have not been used for at least `age`.
 fn aged(roots: &Path, age: Duration) -> Result<Vec<Candidate>, Failure> {
     let now = SystemTime::now();
     let used = |dir: &Path| current::last_use(dir, now);
@@ -290,7 +296,8 @@ fn clean_all_projects(project: &Project, actions: &Actions, remover: &Remover) -
     Ok(())
 }
 
-/// Another project's directory in the storage directory. Its `.vagga` is not known, nor needed.
+/// Returns the storage of another project in the storage directory. That project's `.vagga` directory is
+/// unknown and not needed.
 fn foreign_storage(base: PathBuf) -> Storage {
     Storage {
         vagga_dir: base.clone(),
@@ -305,7 +312,7 @@ fn list(dir: &Path) -> Result<Vec<select::Entry>, Failure> {
     entries(dir).map_err(|e| failed(dir, &e))
 }
 
-/// A failure with the path in it.
+/// Converts an I/O error on `path` to a `_clean` failure.
 fn failed(path: &Path, e: &std::io::Error) -> Failure {
     Failure::new(format!("_clean: {path:?}: {e}")).with_exit(FAILED)
 }

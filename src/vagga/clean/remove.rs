@@ -1,8 +1,8 @@
-//! Removing what was selected: locks first, then a name that cannot be taken for a whole image, then the
-//! tree.
+//! Removes the directories selected for cleaning. Each one is locked, renamed so that it cannot be mistaken
+//! for a complete image, and then deleted.
 //!
-//! Trees of containers hold files of subordinate ids, which only a process in the user namespace of the
-//! maximal map may remove; root may do it directly.
+//! Container trees contain files owned by subordinate IDs. Unless vagga runs as root, they are deleted by a
+//! child process in a user namespace with the largest available ID mapping.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -19,23 +19,23 @@ use crate::vagga::ids::{self, IdMaps};
 use crate::vagga::sandbox::{hint_for, Stage};
 use crate::vagga::storage::Storage;
 
-/// Prefix of directories on their way out; `--tmp` takes them if this process does not live to remove them.
+/// Name prefix of directories that are being removed. `--tmp` cleans them up if this process is killed.
 const DOOMED: &str = ".tmp.clean.";
 
-/// Exit code of the process that removes files when it was not allowed to.
+/// Exit code of the child process when it lacks permission to remove a file.
 const DENIED: u8 = 2;
 
-/// Removes, or only prints.
+/// Removes files for `vagga _clean`, or only prints them in a dry run.
 #[derive(Debug, Clone, Copy)]
 pub struct Remover {
-    /// Print and touch nothing.
+    /// Whether to only print the paths, without removing them.
     pub dry_run: bool,
-    /// Do not print what has been removed.
+    /// Whether to suppress the messages about removed paths.
     pub quiet: bool,
 }
 
 impl Remover {
-    /// Removes every candidate that is not in use; the others are reported and stay.
+    /// Removes every candidate that is not in use. Candidates in use are reported and kept.
     pub fn remove(&self, storage: &Storage, candidates: Vec<Candidate>) -> Result<(), Failure> {
         let mut doomed = Vec::new();
         let mut held = Vec::new();
@@ -64,14 +64,14 @@ impl Remover {
         Ok(())
     }
 
-    /// Says what is gone.
+    /// Prints the removed paths unless `quiet` is set.
     fn tell(&self, paths: &[PathBuf]) {
         for path in paths.iter().filter(|_| !self.quiet) {
             crate::tell!("Removed {path:?}");
         }
     }
 
-    /// Removes files of our own.
+    /// Removes individual files that the current user owns.
     pub fn remove_files(&self, files: &[PathBuf]) -> Result<(), Failure> {
         for file in files {
             match self.dry_run {
@@ -86,13 +86,13 @@ impl Remover {
         Ok(())
     }
 
-    /// Removes paths that need no locks (any more).
+    /// Removes paths that need no locks, or whose locks the caller already holds.
     pub fn remove_paths(&self, paths: &[PathBuf]) -> Result<(), Failure> {
         if self.dry_run {
             paths.iter().for_each(|path| would_remove(path));
             return Ok(());
         }
-        // With images it may take minutes.
+        // Show progress on a terminal, because removing images can take minutes.
         let is_watched = !self.quiet && tty::is_terminal(io::stderr().as_fd());
         if let Some(path) = paths.first().filter(|_| is_watched) {
             replace_line(&format!("Removing {path:?}..."));
@@ -107,12 +107,13 @@ impl Remover {
     }
 }
 
-/// The documented line of a dry run.
+/// Prints the dry-run message for `path`. Its format is documented for users.
 fn would_remove(path: &Path) {
     let _ = print(&format!("Would remove {path:?}\n"));
 }
 
-/// Takes all locks of the candidate; `None` = another process holds one. No lock file is created.
+/// Acquires all locks of `candidate`. Returns `None` if another process holds one of them. Never creates a
+/// lock file.
 pub fn take(storage: &Storage, candidate: &Candidate) -> io::Result<Option<Vec<Lock>>> {
     let mut out = Vec::new();
     for path in &candidate.locks {
@@ -128,7 +129,7 @@ pub fn take(storage: &Storage, candidate: &Candidate) -> io::Result<Option<Vec<L
         match storage.lock_unused(&candidate.path) {
             Ok(Some(held)) => out.push(held),
             Ok(None) => return Ok(None),
-            // Another cleaning was faster.
+            // A concurrent `_clean` has already removed the directory.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => return Err(e),
         }
@@ -136,8 +137,8 @@ pub fn take(storage: &Storage, candidate: &Candidate) -> io::Result<Option<Vec<L
     Ok(Some(out))
 }
 
-/// Gives a directory a temporary name, so that an interrupted removal leaves nothing that looks whole. `None`
-/// when it is gone already.
+/// Renames a directory to a temporary name, so that an interrupted removal leaves nothing that looks
+/// complete. Returns `None` if the directory no longer exists.
 fn rename(path: &Path) -> io::Result<Option<PathBuf>> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     if name.starts_with(".tmp") {
@@ -158,10 +159,10 @@ fn unlink(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes trees with files that are open, since they are locked; returns the locks.
+/// Calls `remove` while holding `locks`, whose files may be inside the removed trees, and returns the locks.
 ///
-/// Network file systems keep such a file in its directory under another name until it is closed. Then the locks go
-/// first, and there are none to return.
+/// Network file systems keep an open, deleted file in its directory under another name until it is closed. If
+/// the removal fails, this function therefore releases the locks, retries and returns `None`.
 pub fn remove_held<T>(locks: T, remove: impl Fn() -> Result<(), Failure>) -> Result<Option<T>, Failure> {
     match remove() {
         Ok(()) => Ok(Some(locks)),
@@ -172,7 +173,7 @@ pub fn remove_held<T>(locks: T, remove: impl Fn() -> Result<(), Failure>) -> Res
     }
 }
 
-/// Removes trees, whichever users own the files in them. What is missing is fine.
+/// Removes directory trees regardless of which subordinate IDs own their files. Missing paths are ignored.
 pub fn remove_trees(paths: &[PathBuf]) -> Result<(), Failure> {
     if paths.is_empty() {
         return Ok(());
@@ -192,7 +193,7 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), Failure> {
             drop((go_read, report_write));
             as_parent(&maps, &child, File::from(go), File::from(report))
         }
-        // Without user namespaces nothing was ever built with foreign ids by this user.
+        // Without user namespaces, this user cannot have built files owned by subordinate IDs.
         Err(e) => directly(paths).map_err(|why| {
             let failure = message(why.to_string());
             match hint_for(Stage::Clone, &e) {
@@ -203,7 +204,7 @@ pub fn remove_trees(paths: &[PathBuf]) -> Result<(), Failure> {
     }
 }
 
-/// Installs the maps, gives the start signal, waits for the outcome.
+/// Writes the child's ID mappings, signals it to start and waits for its result.
 fn as_parent(maps: &IdMaps, child: &Child, mut go: File, mut report: File) -> Result<(), Failure> {
     let io = |e: io::Error| message(e.to_string());
     let written = maps.write(child.pid);
@@ -230,7 +231,7 @@ fn as_parent(maps: &IdMaps, child: &Child, mut go: File, mut report: File) -> Re
     }
 }
 
-/// In the new user namespace; returns the exit code.
+/// Removes `paths` from inside the new user namespace. Returns the child's exit code.
 fn as_child(paths: &[PathBuf], mut go: File, mut report: File) -> i32 {
     let result = process::set_parent_death_signal(libc::SIGKILL)
         .and_then(|()| go.read_exact(&mut [0]))

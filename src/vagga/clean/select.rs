@@ -1,4 +1,5 @@
-//! Which directories go: pure functions over the entries of one directory.
+//! Selects the directories that `vagga _clean` removes. The selectors are pure functions over the entries of
+//! one directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -7,39 +8,38 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Hex digits of the hash in the name of a version.
+/// Number of hex digits of the version hash in an image directory's name.
 const SHORT: usize = 8;
 
-/// An entry of a directory of vagga's own.
+/// An entry in one of vagga's storage directories.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// Its path.
     pub path: PathBuf,
-    /// A real directory (no link to one).
+    /// True for a directory, and false for anything else, including a symlink to a directory.
     pub is_dir: bool,
 }
 
 impl Entry {
-    /// The name; empty when it is not UTF-8, which matches nothing of vagga's.
+    /// Returns the file name. A name that is not UTF-8 is returned as an empty string, which matches none of
+    /// vagga's patterns.
     fn name(&self) -> &str {
         self.path.file_name().and_then(|n| n.to_str()).unwrap_or_default()
     }
 }
 
-/// Something to remove, and what protects it.
+/// A path to remove, with the locks that protect it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// What to remove.
     pub path: PathBuf,
-    /// Lock files that must not be held by any process, if they exist; removed as well.
+    /// Lock files that no process may hold during the removal. They are removed too, if they exist.
     pub locks: Vec<PathBuf>,
-    /// A version or a copy: the lock of its users counts too.
+    /// True for an image or a transient copy, which running commands also lock.
     pub has_users: bool,
 }
 
-/// Entries of a directory in order of their names; a missing directory has none.
+/// Returns the entries of `dir`, sorted by name. A missing directory has no entries.
 ///
-/// Errors: NotADirectory for a link in the place of the directory.
+/// Fails with `NotADirectory` if `dir` is a file or a symlink.
 pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
     match fs::symlink_metadata(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -65,7 +65,7 @@ pub fn entries(dir: &Path) -> io::Result<Vec<Entry>> {
     Ok(out)
 }
 
-/// `.tmp.NAME`, `.tmp.NAME.old` and the lock files that stand alone.
+/// Selects `.tmp.NAME` and `.tmp.NAME.old` directories, and orphaned temporary lock files.
 pub fn temporary(entries: &[Entry]) -> Vec<Candidate> {
     let is_lock = |e: &Entry| !e.is_dir && e.name().ends_with(".lock");
     let dirs: BTreeSet<&Path> = entries
@@ -88,7 +88,8 @@ pub fn temporary(entries: &[Entry]) -> Vec<Candidate> {
         .collect()
 }
 
-/// A directory protected by `NAME.lock` beside it, and by that of the build that replaces it.
+/// Returns a candidate that is protected by the adjacent `NAME.lock`. A `.old` directory is also protected by
+/// the lock of the build that replaces it.
 fn locked(entry: &Entry, name: &str) -> Candidate {
     let mut locks = vec![entry.path.with_file_name(format!("{name}.lock"))];
     if let Some(building) = name.strip_suffix(".old") {
@@ -101,7 +102,7 @@ fn locked(entry: &Entry, name: &str) -> Candidate {
     }
 }
 
-/// Directories of versions, with the container's name and the short hash.
+/// Returns the image directories among `entries`, each with its container name and short version hash.
 fn images(entries: &[Entry]) -> impl Iterator<Item = (&Entry, &str, &str)> {
     entries.iter().filter(|e| e.is_dir).filter_map(|e| {
         let (name, short) = e.name().rsplit_once('.')?;
@@ -110,7 +111,7 @@ fn images(entries: &[Entry]) -> impl Iterator<Item = (&Entry, &str, &str)> {
     })
 }
 
-/// Something that running commands lock.
+/// Returns a candidate for a directory that running commands lock while they use it.
 fn in_use(entry: &Entry) -> Candidate {
     Candidate {
         has_users: true,
@@ -118,7 +119,7 @@ fn in_use(entry: &Entry) -> Candidate {
     }
 }
 
-/// Versions that no link names.
+/// Selects the images that no symlink points to.
 pub fn old(entries: &[Entry], linked: &BTreeSet<OsString>) -> Vec<Candidate> {
     images(entries)
         .filter(|(e, _, _)| !e.path.file_name().is_some_and(|name| linked.contains(name)))
@@ -126,16 +127,16 @@ pub fn old(entries: &[Entry], linked: &BTreeSet<OsString>) -> Vec<Candidate> {
         .collect()
 }
 
-/// What is known about the version of a container.
+/// The version of a container according to the current configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
-    /// Its short hash.
+    /// The short version hash.
     Version(String),
-    /// It cannot be known now, so that every version must stay.
+    /// The version cannot be computed, so all images of the container must be kept.
     Unknown,
 }
 
-/// Versions of containers that the configuration does not have, or has with another hash.
+/// Selects the images whose container is not in the configuration or has a different current version.
 pub fn unused(entries: &[Entry], wanted: &BTreeMap<String, Wanted>) -> Vec<Candidate> {
     images(entries)
         .filter(|(_, name, short)| match wanted.get(*name) {
@@ -147,7 +148,8 @@ pub fn unused(entries: &[Entry], wanted: &BTreeMap<String, Wanted>) -> Vec<Candi
         .collect()
 }
 
-/// Versions whose last use (as `since` tells) is at least `age` ago. What `since` does not know stays.
+/// Selects the images that have been idle for at least `age`. Keeps an image if `idle_time` returns `None`
+/// for it.
 pub fn aged(entries: &[Entry], age: Duration, since: &dyn Fn(&Path) -> Option<Duration>) -> Vec<Candidate> {
     images(entries)
         .filter(|(e, _, _)| since(&e.path).is_some_and(|idle| idle >= age))
@@ -155,7 +157,8 @@ pub fn aged(entries: &[Entry], age: Duration, since: &dyn Fn(&Path) -> Option<Du
         .collect()
 }
 
-/// Copies `NAME.HASH.PID` whose process is gone. A name without a process id stays.
+/// Selects the transient copies (`NAME.HASH.PID`) whose process has exited. Keeps entries whose name has no
+/// PID.
 pub fn transient(entries: &[Entry], is_running: &dyn Fn(i32) -> bool) -> Vec<Candidate> {
     entries
         .iter()
@@ -167,7 +170,8 @@ pub fn transient(entries: &[Entry], is_running: &dyn Fn(i32) -> bool) -> Vec<Can
         .collect()
 }
 
-/// Volumes that are not kept, and what an interrupted initialisation left of them.
+/// Selects the volumes for which `keep` returns false, and the leftovers of their interrupted
+/// initializations.
 pub fn volumes(entries: &[Entry], keep: &dyn Fn(&str) -> bool) -> Vec<Candidate> {
     entries
         .iter()

@@ -1,4 +1,4 @@
-//! Tests of the selections (pure), then of whole cleanings in temporary directories.
+//! Tests of the pure selectors, followed by tests of complete `_clean` runs in temporary directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -148,7 +148,7 @@ fn project_that_was_never_built_stays_as_it_is() {
     assert_eq!(fs::read_dir(&p.root).unwrap().count(), 0);
 }
 
-/// A project with one linked version, one old one and a failed build.
+/// Creates a project with one linked image, one old image and the leftovers of a failed build.
 fn built(t: &Temp, settings: Settings) -> (Project, Storage) {
     let p = project(t, settings);
     let s = Storage::open(&p).unwrap();

@@ -1,4 +1,4 @@
-//! Arguments of the project's own commands, and their help.
+//! Parses the arguments of project-defined commands and generates their help.
 
 use super::parser::{Grammar, Outcome};
 use super::table::{Flag, EXCLUDE, ONLY, SUPERVISE};
@@ -9,16 +9,19 @@ use crate::vagga::failure::{exit, Failure};
 use crate::vagga::options::BuildMode;
 use crate::vagga::run::Arguments;
 
-/// What the arguments of a command ask for.
+/// The action that the arguments of a project command request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Print this and end with 0.
+    /// Print this help text and exit with code 0.
     Help(String),
-    /// Run it, perhaps with a build mode of its own (options of supervised groups).
+    /// Run the command. The options of a service group may override the build mode.
     Run(Arguments, Option<BuildMode>),
 }
 
-/// Reads the arguments of the command `name`. Errors: exit 121 when they do not fit `options`, else 122.
+/// Parses the arguments of the command `name`.
+///
+/// Fails with exit code 121 if they do not match the command's `options`, and with 122 for other usage
+/// errors.
 pub fn read(name: &str, command: &MainCommand, args: &[String]) -> Result<Request, Failure> {
     if let Some(document) = Document::of(name, command)? {
         return with_options(&document, name, args);
@@ -48,7 +51,7 @@ pub fn read(name: &str, command: &MainCommand, args: &[String]) -> Result<Reques
     }
 }
 
-/// What `_help NAME` prints.
+/// Returns the help text that `vagga _help NAME` prints.
 pub fn help(name: &str, command: &MainCommand) -> Result<String, Failure> {
     if let Some(document) = Document::of(name, command)? {
         return Ok(document.help().to_string());
@@ -79,7 +82,8 @@ fn with_options(document: &Document, name: &str, args: &[String]) -> Result<Requ
     }
 }
 
-/// For commands without positional arguments: one that takes no arguments knows `--help` only.
+/// Parses the arguments of a command that takes no positional arguments. With empty `flags`, only `--help` is
+/// accepted.
 fn with_flags(
     name: &str,
     command: &MainCommand,
@@ -109,7 +113,7 @@ fn with_flags(
     }
 }
 
-/// A usage error whose text already has the form of the parser.
+/// Wraps a message that the parser has already formatted in a usage error.
 pub fn usage_error(text: String) -> Failure {
     Failure::new(text.trim_end()).with_exit(exit::USAGE)
 }

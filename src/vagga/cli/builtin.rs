@@ -1,4 +1,4 @@
-//! What a built-in command is, and how one is run.
+//! Defines built-in commands and runs them.
 
 use super::arguments::usage_error;
 use super::commands;
@@ -11,44 +11,44 @@ use crate::vagga::config::Project;
 use crate::vagga::failure::Failure;
 use crate::vagga::options::Globals;
 
-/// What a built-in does; the result is the exit code.
+/// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
 pub enum Work {
-    /// Works on a project, whose problems are reported before those of the command line.
+    /// Requires a project. Configuration errors are reported before command-line errors.
     Project(fn(&Project, &Globals, &Parsed) -> Result<u8, Failure>),
-    /// Needs no project.
+    /// Does not require a project.
     Anywhere(fn(&Parsed) -> Result<u8, Failure>),
-    /// Reads its arguments itself, `--help` included.
+    /// Parses its own arguments, including `--help`.
     Words(fn(&Globals, &[String]) -> Result<u8, Failure>),
 }
 
-/// One built-in command.
+/// The definition of a built-in command: its name, help, arguments and handler.
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltIn {
-    /// Name, begins with an underscore.
+    /// The command's name, which starts with an underscore.
     pub name: &'static str,
-    /// First line of the help and text of listings.
+    /// One-line summary, shown in the help and in command listings.
     pub about: &'static str,
-    /// What it does.
     pub work: Work,
-    /// Complete command lines for the end of the help.
+    /// Example command lines, shown at the end of the help.
     pub examples: &'static [&'static str],
-    /// Options besides `--help`.
+    /// The command's options, apart from `--help`.
     pub flags: &'static [Flag],
-    /// Positional arguments in order.
+    /// The positional arguments, in order.
     pub positionals: &'static [Positional],
-    /// Everything after the first positional argument is literal.
+    /// Whether option parsing stops at the first positional argument.
     pub stops: bool,
-    /// All arguments are ignored, except for a leading `--help`.
+    /// Whether all arguments except a leading `--help` are ignored.
     pub lenient: bool,
-    /// Completion offers it as soon as an underscore is typed; the others once a letter follows.
+    /// Whether shell completion offers the command as soon as `_` is typed. Otherwise, a letter must follow.
     pub offered: bool,
-    /// A command of the project with this name comes first: it may be older.
+    /// Whether a project command with the same name takes precedence. Such a command may predate the
+    /// built-in.
     pub yields: bool,
 }
 
 impl BuiltIn {
-    /// A built-in without options.
+    /// Creates a built-in command without options or positional arguments.
     pub const fn new(name: &'static str, about: &'static str, work: Work) -> BuiltIn {
         BuiltIn {
             name,
@@ -64,7 +64,8 @@ impl BuiltIn {
         }
     }
 
-    /// Its name was free in earlier releases.
+    /// Lets a project command with the same name take precedence, because earlier releases did not reserve
+    /// the name.
     pub const fn yields(self) -> BuiltIn {
         BuiltIn { yields: true, ..self }
     }
@@ -74,22 +75,22 @@ impl BuiltIn {
         BuiltIn { examples, ..self }
     }
 
-    /// With these options.
+    /// Sets the command's options.
     pub const fn flags(self, flags: &'static [Flag]) -> BuiltIn {
         BuiltIn { flags, ..self }
     }
 
-    /// With these positional arguments.
+    /// Sets the command's positional arguments.
     pub const fn positionals(self, positionals: &'static [Positional]) -> BuiltIn {
         BuiltIn { positionals, ..self }
     }
 
-    /// Everything after the first positional argument is literal.
+    /// Stops option parsing at the first positional argument.
     pub const fn stops(self) -> BuiltIn {
         BuiltIn { stops: true, ..self }
     }
 
-    /// Surplus arguments are ignored.
+    /// Makes the command ignore extra arguments.
     pub const fn lenient(self) -> BuiltIn {
         BuiltIn {
             lenient: true,
@@ -97,7 +98,7 @@ impl BuiltIn {
         }
     }
 
-    /// Completion offers it only once a letter follows the underscore.
+    /// Hides the command from shell completion until a letter follows the underscore.
     pub const fn rare(self) -> BuiltIn {
         BuiltIn {
             offered: false,
@@ -105,12 +106,12 @@ impl BuiltIn {
         }
     }
 
-    /// The built-in of this name.
+    /// Returns the built-in command called `name`.
     pub fn find(name: &str) -> Option<&'static BuiltIn> {
         commands::ALL.iter().find(|b| b.name == name)
     }
 
-    /// As a command of [`TOOL`](super::table::TOOL).
+    /// Converts this definition to the generic command description that the shared CLI code uses.
     pub const fn command(&self) -> Command<Key> {
         Command {
             name: self.name,
@@ -120,7 +121,7 @@ impl BuiltIn {
         }
     }
 
-    /// Runs it.
+    /// Parses `args`, runs the command and returns its exit code.
     pub fn run(&self, globals: &Globals, args: &[String]) -> Result<u8, Failure> {
         match (self.work, self.parse(args)) {
             (Work::Words(work), _) => work(globals, args),
@@ -136,7 +137,7 @@ impl BuiltIn {
         }
     }
 
-    /// Reads its arguments.
+    /// Parses the command's arguments.
     pub fn parse(&self, args: &[String]) -> Outcome {
         if commands::asks_for_help(args) {
             return Outcome::Help(self.help());
@@ -150,13 +151,13 @@ impl BuiltIn {
         }
     }
 
-    /// The text of `--help`.
+    /// Returns the text of `--help`.
     pub fn help(&self) -> String {
         let examples: String = self.examples.iter().map(|line| format!("  {line}\n")).collect();
         self.with_grammar(|grammar| grammar.help()) + "\nExamples:\n" + &examples
     }
 
-    /// A usage error that only the built-in can find.
+    /// Returns a usage error for a problem that the parser cannot detect.
     pub fn wrong(&self, message: &str) -> Failure {
         usage_error(self.with_grammar(|grammar| grammar.wrong(message)))
     }

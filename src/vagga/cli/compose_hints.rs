@@ -2,12 +2,12 @@
 
 use crate::vagga::config::{Config, MainCommand};
 
-/// The hint for `-d` after the name of a service group.
+/// The hint shown when `-d` follows the name of a service group.
 pub const DETACH: &str =
     "vagga has no detached mode; append `> vagga.log 2>&1 &` to run the group in the background, \
                           then use `vagga _ps`, `vagga _logs` and `vagga _stop`";
 
-/// Names the counterpart of a Compose command that the project does not define.
+/// Returns a hint with vagga's equivalent of a Docker Compose command that the project does not define.
 pub fn for_command(typed: &str, config: &Config) -> Option<String> {
     let hint = match typed {
         "up" | "start" => return Some(for_up(config)),

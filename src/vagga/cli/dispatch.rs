@@ -1,7 +1,7 @@
-//! From the command line to the parts of vagga that do the work.
+//! The entry point of vagga, which parses the command line and dispatches to a command.
 //!
-//! Order: the command line is read first, but a problem of the configuration is reported before a problem of
-//! the command line. `--help`, `--version` and the listing touch no storage.
+//! The command line is parsed first, but configuration errors are reported before command-line errors.
+//! `--help`, `--version` and the command listing do not access storage.
 
 use std::env;
 use std::ffi::OsString;
@@ -22,7 +22,7 @@ use crate::vagga::failure::{exit, Failure};
 use crate::vagga::log;
 use crate::vagga::options::Globals;
 
-/// The whole program: reads arguments, environment and current directory; returns the exit code.
+/// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
     log::start(&variable);
     let mut args = env::args_os();
@@ -37,18 +37,18 @@ pub fn main() -> u8 {
     })
 }
 
-/// A variable of the environment, if it is text.
+/// Returns the value of an environment variable if it is set and is valid UTF-8.
 pub fn variable(name: &str) -> Option<String> {
     env::var(name).ok()
 }
 
-/// Finds and reads the project of the current directory.
+/// Finds and loads the project that contains the current directory.
 pub fn project() -> Result<Project, Failure> {
     let dir = current_dir()?;
     load_project(&dir, &variable).map_err(|failure| import::advised(failure, &dir))
 }
 
-/// The current directory. Errors: exit 126.
+/// Returns the current directory. Fails with exit code 126.
 pub fn current_dir() -> Result<PathBuf, Failure> {
     env::current_dir().map_err(|e| {
         Failure::new(format!(
@@ -59,7 +59,7 @@ pub fn current_dir() -> Result<PathBuf, Failure> {
     })
 }
 
-/// Called by the name of a command's symlink: all arguments belong to the command.
+/// Handles an invocation through a command's symlink. All arguments are passed to that command.
 fn by_link(name: &str, args: Vec<OsString>) -> Result<u8, Failure> {
     let project = project()?;
     if !project.settings.run_symlinks_as_commands {
@@ -87,7 +87,7 @@ fn command_link(command: &crate::vagga::config::MainCommand) -> Option<&str> {
     command.common().symlink_name.as_deref()
 }
 
-/// Called as vagga.
+/// Handles a normal invocation as `vagga`.
 fn by_options(args: Vec<OsString>) -> Result<u8, Failure> {
     let outcome = match invocation::utf8(args.into_iter()) {
         Ok(args) => Grammar::GLOBAL.parse(&args),
@@ -101,7 +101,8 @@ fn by_options(args: Vec<OsString>) -> Result<u8, Failure> {
     }
 }
 
-/// The text of `--help`. The built-in commands come before the options, which fewer readers look for.
+/// Returns the text of `--help`. The built-in commands are listed before the options because more readers
+/// look for them.
 fn help() -> String {
     let text = Grammar::GLOBAL.help();
     let (introduction, options) = text.split_at(text.find("\nPositional arguments:").unwrap_or(text.len()));
@@ -114,12 +115,12 @@ fn help() -> String {
     .concat()
 }
 
-/// The text of `--version`.
+/// Returns the text of `--version`.
 pub fn version() -> String {
     format!("v{}\n", env!("CARGO_PKG_VERSION"))
 }
 
-/// A good command line.
+/// Runs the command selected by a successfully parsed command line.
 fn parsed_line(parsed: &Parsed) -> Result<u8, Failure> {
     let globals = globals::read(parsed);
     let several = parsed.values(RUN_MULTI.key);
@@ -151,7 +152,7 @@ fn parsed_line(parsed: &Parsed) -> Result<u8, Failure> {
     }
 }
 
-/// The project, after the check of its owner.
+/// Loads the project and checks its owner, unless `--ignore-owner-check` is given.
 pub fn checked_project(globals: &Globals) -> Result<Project, Failure> {
     let mut project = project()?;
     project.settings.verbose |= globals.verbose;
@@ -161,7 +162,8 @@ pub fn checked_project(globals: &Globals) -> Result<Project, Failure> {
     Ok(project)
 }
 
-/// The project to be removed: also one that has lost its configuration, rather than the next one above it.
+/// Returns the project for `_clean --everything`. A project whose configuration file is missing is preferred
+/// over an enclosing project.
 pub fn project_to_remove(globals: &Globals) -> Result<Project, Failure> {
     let Some(project) = load_abandoned(&current_dir()?, &variable)? else {
         return checked_project(globals);
@@ -172,7 +174,7 @@ pub fn project_to_remove(globals: &Globals) -> Result<Project, Failure> {
     Ok(project)
 }
 
-/// The list of commands, on stderr, as if the user had mistyped.
+/// Prints the list of commands to stderr and returns exit code 127, as for a command that was not found.
 pub fn overview(project: &Project) -> Result<u8, Failure> {
     output::err(&listing::overview(&project.config));
     Ok(exit::NO_COMMAND)

@@ -1,4 +1,4 @@
-//! Reading the options that stand before the command.
+//! Reads the global options, which precede the command name.
 
 use super::parser::Parsed;
 use super::table::{
@@ -7,7 +7,7 @@ use super::table::{
 };
 use crate::vagga::options::{BuildMode, Globals};
 
-/// The global options among those parsed.
+/// Extracts the global options from a parsed command line.
 pub fn read(parsed: &Parsed) -> Globals {
     let pair = |text: String| match text.split_once('=') {
         Some((name, value)) => (name.to_string(), Some(value.to_string())),
@@ -25,7 +25,7 @@ pub fn read(parsed: &Parsed) -> Globals {
     }
 }
 
-/// The last build mode among parsed options.
+/// Returns the build mode selected by the last build mode flag, if any.
 pub fn build_mode(parsed: &Parsed) -> Option<BuildMode> {
     let modes = [
         (NO_IMAGE_DOWNLOAD, BuildMode::NoImageDownload),
@@ -41,7 +41,7 @@ pub fn build_mode(parsed: &Parsed) -> Option<BuildMode> {
     parsed.options.iter().rev().find_map(|(key, _)| mode(*key))
 }
 
-/// The global options, with the build mode of a built-in that has such options itself.
+/// Returns `globals` with the build mode overridden by a built-in command's own flags.
 pub fn with_build_mode(globals: &Globals, parsed: &Parsed) -> Globals {
     Globals {
         build_mode: build_mode(parsed).unwrap_or(globals.build_mode),

@@ -1,5 +1,5 @@
-//! What `_import` and `_init` share: a first `vagga.yaml`, and what is said about it; and the word to those who
-//! have none.
+//! Code shared by `_import` and `_init` for writing the initial `vagga.yaml`. Also suggests these commands
+//! when a directory has no configuration.
 
 use std::path::Path;
 
@@ -12,10 +12,10 @@ use crate::vagga::failure::Failure;
 use crate::vagga::import::{self, Found, Written};
 use crate::vagga::oci::Known;
 
-/// Prints the file instead of writing it.
+/// The flag that prints the generated file instead of writing it.
 pub const STDOUT: Flag = flag(&["--stdout"], "Print the file instead of writing it");
 
-/// Writes the file, or prints it, and says what people should know.
+/// Writes the generated `vagga.yaml` and prints notes and next steps. With `--stdout`, only prints the file.
 pub fn finish(dir: &Path, written: &Written, parsed: &Parsed) -> Result<u8, Failure> {
     if parsed.has(STDOUT.key) {
         return output::out(&written.text);
@@ -37,7 +37,8 @@ pub fn finish(dir: &Path, written: &Written, parsed: &Parsed) -> Result<u8, Fail
     ))
 }
 
-/// Where there is no configuration, what is there instead and the command that takes it over.
+/// Adds a hint to run `_import` or `_init` if `dir` has no vagga configuration but has a file from which one
+/// can be generated.
 pub fn advised(failure: Failure, dir: &Path) -> Failure {
     if lookup::top(dir).is_some() {
         return failure;

@@ -1,4 +1,4 @@
-//! How vagga was called: as `vagga`, or by the name of a command's symlink.
+//! Detects whether vagga was invoked as `vagga` or through a command's symlink.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -6,9 +6,9 @@ use std::path::Path;
 
 use crate::vagga::failure::{exit, Failure};
 
-/// The name of the symlink vagga was called by, if it was called by one.
+/// Returns the name of the symlink through which vagga was invoked, if any.
 ///
-/// `vagga` is vagga itself, as are `/proc/self/exe` and paths whose last part begins with `vagga_`.
+/// Returns `None` for `vagga`, for `/proc/self/exe` and for paths whose last component starts with `vagga_`.
 pub fn link_name(program: &OsStr) -> Option<String> {
     if program == "/proc/self/exe" {
         return None;
@@ -19,7 +19,8 @@ pub fn link_name(program: &OsStr) -> Option<String> {
     (!own).then(|| name.to_string_lossy().into_owned())
 }
 
-/// The arguments as text. Errors: exit 122, naming the first that is not UTF-8.
+/// Converts the arguments to strings. Fails with exit code 122, naming the first argument that is not valid
+/// UTF-8.
 pub fn utf8(args: impl Iterator<Item = std::ffi::OsString>) -> Result<Vec<String>, Failure> {
     let text = |(n, arg): (usize, std::ffi::OsString)| {
         arg.into_string().map_err(|arg| {

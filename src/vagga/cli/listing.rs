@@ -1,4 +1,4 @@
-//! Lists of commands as text: bare `vagga` and `_list`.
+//! Formats the command lists that `vagga` without arguments and `vagga _list` print.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,27 +9,29 @@ use super::names;
 use crate::config::problem;
 use crate::vagga::config::{Config, MainCommand};
 
-/// Heading of commands without `group`.
+/// Heading for commands that have no `group`.
 const UNGROUPED: &str = "Available commands";
-/// Names longer than this have their description on the next line.
+/// Width of the name column. A longer name has its description on the next line.
 const NAME_WIDTH: usize = 19;
 
-/// What `_list` prints.
+/// Options of `vagga _list`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Hidden commands and built-ins too.
+    /// Whether to include hidden and built-in commands.
     pub all: bool,
-    /// Built-ins only.
+    /// Whether to list only built-in commands.
     pub builtins: bool,
-    /// `NAME:FIRST LINE`.
+    /// Whether to print `NAME:DESCRIPTION` lines for zsh completion, using the first line of each
+    /// description.
     pub zsh: bool,
-    /// No rows for aliases.
+    /// Whether to omit aliases.
     pub no_aliases: bool,
-    /// The file of each command.
+    /// Whether to show the file that defines each command.
     pub verbose: bool,
 }
 
-/// The list that bare `vagga` prints: sections by group, those without a group first.
+/// Returns the list that `vagga` prints without arguments. It has one section per group, starting with the
+/// ungrouped commands.
 pub fn overview(config: &Config) -> String {
     let mut sections: Vec<(&str, String)> = vec![(UNGROUPED, String::new())];
     for (name, command) in config.commands.iter().filter(|(n, _)| !names::is_hidden(n)) {
@@ -62,7 +64,7 @@ fn overview_entry(config: &Config, name: &str, command: &MainCommand) -> String 
     let aliases = names::visible_aliases(config, name, command);
     if !aliases.is_empty() {
         text.push_str(&next_line(24));
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "(aliases: {})", aliases.join(", "));
     }
     text + "\n"
@@ -77,7 +79,7 @@ fn description_lines(command: &MainCommand) -> std::str::Lines<'_> {
     text.trim_end().lines()
 }
 
-/// What `_list` prints, without `--containers`. `origins` has the file of each command.
+/// Returns the command list that `_list` prints. `origins` maps each command to the file that defines it.
 pub fn list(config: &Config, options: Options, origins: &BTreeMap<String, PathBuf>) -> String {
     let mut text = String::new();
     let only_builtins = options.builtins && !options.all;
@@ -128,7 +130,7 @@ fn row(text: &mut String, options: Options, name: &str, description: &[&str], or
     text.push('\n');
 }
 
-/// `_list --containers`.
+/// Returns the output of `_list --containers`.
 pub fn containers(config: &Config) -> String {
     config.containers.keys().map(|name| format!("{name}\n")).collect()
 }

@@ -1,11 +1,11 @@
-//! The manual page, made of the table: `vagga _man | man -l -`.
+//! Generates the vagga(1) man page from the command table. View it with `vagga _man | man -l -`.
 
 use super::commands;
 use super::table::{SUPERVISE, TOOL};
 use crate::cli::manual::{self, flag};
 use crate::cli::Manual;
 
-/// What only the page says.
+/// The parts of the man page that are not generated from the command table.
 pub const MANUAL: Manual = Manual {
     section: 1,
     description: &[
@@ -65,7 +65,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
     ),
 ];
 
-/// The page in roff.
+/// Returns the man page in roff format.
 pub fn page() -> String {
     let mut text = manual::page(&TOOL);
     text.push_str(".SH OPTIONS OF SUPERVISED GROUPS\n");
@@ -78,7 +78,8 @@ pub fn page() -> String {
     text + ".fi\n"
 }
 
-/// Rows of the reference page for these built-in commands, or for the options that stand before a command.
+/// Returns the rows of the reference documentation for the space-separated built-in commands in `names`. The
+/// special name `before` selects the global options.
 #[cfg(any(test, feature = "internals"))]
 pub fn reference(names: &str) -> String {
     use super::builtin::BuiltIn;

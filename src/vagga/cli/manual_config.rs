@@ -1,4 +1,5 @@
-//! The manual page of `vagga.yaml`, made of the table of keys: `vagga _man vagga.yaml | man -l -`.
+//! Generates the vagga.yaml(5) man page from the configuration schema. View it with `vagga _man vagga.yaml |
+//! man -l -`.
 
 use std::fmt::Write;
 
@@ -17,7 +18,7 @@ with an underscore are ignored. Numbers may have a base prefix (\fI0o755\fR), un
 take units (\fI250ms\fR, \fI2m 30s\fR); a plain number means seconds.
 "#;
 
-/// The page in roff.
+/// Returns the man page in roff format.
 pub fn page() -> String {
     let mut text = format!(
         ".TH VAGGA.YAML 5 \"\" \"vagga {}\" \"\"\n{FRONT}",
@@ -31,7 +32,7 @@ pub fn page() -> String {
         ("VOLUMES", &Volume::KIND),
     ];
     for (title, kind) in sections {
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, ".SH {title}");
         section(&mut text, kind);
     }
@@ -60,7 +61,7 @@ fn tag(text: &mut String, variant: &Variant) {
     }
 }
 
-/// Keys of a structure, and of those within it, which are not shown anywhere else.
+/// Writes the keys of a structure, including nested structures that are not documented elsewhere.
 fn keys(text: &mut String, structure: &Structure, depth: u8) {
     for key in structure.iter() {
         let name = escape(&key.name.replace('_', "-"));
@@ -91,7 +92,7 @@ fn within(text: &mut String, variant: &Variant, depth: u8) {
         escape(variant.tag),
         escape(variant.doc)
     );
-    // Children have the keys of commands, and some of their own.
+    // Services accept the keys of commands and some additional ones.
     if let (Kind::Structure(structure), true) = (&variant.kind, depth > 0 || variant.tag == "Command") {
         text.push_str(".RS\n");
         keys(text, structure, depth + 1);
@@ -99,7 +100,8 @@ fn within(text: &mut String, variant: &Variant, depth: u8) {
     }
 }
 
-/// What is to be explained below a key: structures and tags that have no section of their own.
+/// Returns the structure or tagged type to document below a key of this kind, unless that type has its own
+/// section.
 fn inner(kind: &'static Kind) -> Option<&'static Kind> {
     let own = [&Step::KIND, &Volume::KIND, &MainCommand::KIND];
     let same = |a: &Kind, b: &Kind| match (a, b) {
@@ -125,7 +127,8 @@ fn same_structure(a: &Structure, b: &Kind) -> bool {
     matches!(b, Kind::Structure(b) if a.iter().map(|k| k.name).eq(b.iter().map(|k| k.name)))
 }
 
-/// The default behind the kind, unless it is that of most keys of the kind.
+/// Returns the text that follows a key's type: its default or ", required". Returns an empty string if the
+/// default is the usual one for the type.
 fn default(key: &Key) -> String {
     match (&key.default, reference::default(key)) {
         (Default::Required, _) => ", required".into(),

@@ -1,4 +1,5 @@
-//! The command line: one table of flags makes parser, help, man page and completion.
+//! vagga's command-line interface. The parser, help, man page and shell completion are all generated from one
+//! table of flags.
 
 pub mod arguments;
 pub mod builtin;

@@ -1,11 +1,12 @@
-//! Names of commands: what the user types, aliases, suggestions for mistyped ones.
+//! Resolves command names and aliases, and suggests corrections for mistyped names.
 
 use super::{commands, compose_hints};
 use crate::config::suggest;
 use crate::vagga::config::{Config, MainCommand};
 use crate::vagga::failure::Failure;
 
-/// The aliases under which this command is reached and listed: not hidden, not taken by another command.
+/// Returns the aliases to list for a command. Omits hidden aliases and aliases that resolve to another
+/// command.
 pub fn visible_aliases<'a>(config: &'a Config, name: &str, command: &'a MainCommand) -> Vec<&'a str> {
     let mut found: Vec<&str> = Vec::new();
     for alias in &command.common().aliases {
@@ -17,12 +18,13 @@ pub fn visible_aliases<'a>(config: &'a Config, name: &str, command: &'a MainComm
     found
 }
 
-/// Names with an underscore in front are not listed.
+/// Returns true if `name` starts with an underscore, which hides it from listings.
 pub fn is_hidden(name: &str) -> bool {
     name.starts_with('_')
 }
 
-/// [`Config::command`], or the error for an unknown command (exit 121) with the nearest name.
+/// Looks up a command by name or alias. If there is none, fails with exit code 121 and suggests the closest
+/// name.
 pub fn find<'a>(config: &'a Config, typed: &str) -> Result<(&'a str, &'a MainCommand), Failure> {
     config.command(typed).ok_or_else(|| {
         let failure = Failure::new(format!("unknown command {typed:?}"));
@@ -30,7 +32,7 @@ pub fn find<'a>(config: &'a Config, typed: &str) -> Result<(&'a str, &'a MainCom
     })
 }
 
-/// Adds the nearest command, alias or built-in as a hint.
+/// Adds a hint to `failure` that names the closest command, alias or built-in command.
 pub fn with_suggestion(failure: Failure, typed: &str, config: &Config) -> Failure {
     if let Some(hint) = compose_hints::for_command(typed, config) {
         return failure.with_hint(hint);
@@ -44,7 +46,7 @@ pub fn with_suggestion(failure: Failure, typed: &str, config: &Config) -> Failur
     }
 }
 
-/// Checks that a container is defined. Errors: exit 121 with the nearest name.
+/// Checks that a container is defined. Otherwise, fails with exit code 121 and suggests the closest name.
 pub fn check_container(config: &Config, name: &str) -> Result<(), Failure> {
     if config.containers.contains_key(name) {
         return Ok(());

@@ -1,20 +1,22 @@
-//! Printing. A reader that went away is not an error, and nothing here panics.
+//! Prints to stdout and stderr without panicking. A closed pipe is not treated as an error.
 
 use crate::cli::output;
 use crate::vagga::failure::{exit, Failure};
 
-/// Prints on stdout; the exit code is 0. Errors: exit 121 when stdout is full or broken, but not when its
-/// reader has closed it.
+/// Prints `text` to stdout and returns exit code 0.
+///
+/// Fails with exit code 121 if the write fails, for example on a full disk. A pipe that its reader has closed
+/// is not an error.
 pub fn out(text: &str) -> Result<u8, Failure> {
     let fail = |e| Failure::new(format!("cannot write to stdout: {e}"));
     output::print(text).map(|()| 0).map_err(fail)
 }
 
-/// Prints on stderr in one write.
+/// Prints to stderr with a single write.
 pub use output::complain as err;
 
-/// Prints a failure: problems of the configuration and usage errors as they are, everything else as
-/// `vagga: …`.
+/// Prints a failure to stderr. Configuration and usage errors are printed verbatim. All others are prefixed
+/// with `vagga: `.
 pub fn failure(failure: &Failure) {
     err(&failure_text(failure));
 }

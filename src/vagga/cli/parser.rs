@@ -1,16 +1,16 @@
-//! The command line of vagga, for the parser that all tools share.
+//! Specializes the shared command-line parser for vagga's options.
 
 use super::table::{Key, GLOBAL, GLOBAL_POSITIONALS};
 
-/// What a command line of vagga may look like.
+/// The grammar of a vagga command line.
 pub type Grammar<'a> = crate::cli::Grammar<'a, Key>;
-/// What a command line of vagga says.
+/// The options and positional arguments of a parsed vagga command line.
 pub type Parsed = crate::cli::Parsed<Key>;
-/// The result of parsing one.
+/// The result of parsing a vagga command line.
 pub type Outcome = crate::cli::Outcome<Key>;
 
 impl Grammar<'static> {
-    /// The command line of `vagga` itself.
+    /// The grammar of the top-level `vagga` command line.
     pub const GLOBAL: Grammar<'static> = Grammar {
         program: "vagga",
         about: "Runs a project's commands in rootless containers, which it builds on demand. Without a command, vagga lists the commands in vagga.yaml. For options and examples of a built-in command, run `vagga COMMAND --help`.",

@@ -1,4 +1,5 @@
-//! What a command line leads to: prerequisites put before the requested commands, containers that must exist.
+//! Plans the execution of a command line: adds prerequisites before the requested commands and determines the
+//! required containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -9,20 +10,20 @@ use crate::vagga::config::{CommandInfo, Config, MainCommand, SuperviseInfo, Volu
 use crate::vagga::failure::Failure;
 use crate::vagga::run::Arguments;
 
-/// One command to run.
+/// A project command to run, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// Main name.
+    /// The command's primary name, never an alias.
     pub name: String,
-    /// Its arguments.
     pub arguments: Arguments,
 }
 
-/// Puts prerequisites and init commands of missing volumes before the requested commands, depth first.
+/// Inserts prerequisites and the init commands of missing volumes before the requested commands, depth first.
 ///
-/// Every added command appears once, the requested ones keep order and number. Cycles are cut. `is_missing`
-/// tells whether a persistent volume does not exist yet. Errors: exit 121 for unknown names and impossible
-/// init commands.
+/// Each added command appears once. The requested commands keep their order and may repeat. Cycles are
+/// broken. `is_missing` returns true for a persistent volume that does not exist yet.
+///
+/// Fails with exit code 121 for an unknown command name or an invalid init command.
 pub fn expand(
     config: &Config,
     requested: Vec<Task>,
@@ -41,19 +42,19 @@ pub fn expand(
     Ok(expansion.tasks)
 }
 
-/// Longest accepted chain of prerequisites.
+/// Maximum length of a chain of prerequisites.
 const MAX_DEPTH: usize = 1000;
 
 struct Expansion<'a> {
     config: &'a Config,
     is_missing: &'a dyn Fn(&str) -> bool,
-    /// Names that must not be added (again).
+    /// Commands that were requested or already added, and must not be added again.
     visited: BTreeSet<String>,
     tasks: Vec<Task>,
 }
 
 impl Expansion<'_> {
-    /// Adds what must run before the command.
+    /// Adds the commands that must run before the command `name`.
     fn before(&mut self, name: &str, arguments: &Arguments, depth: usize) -> Result<(), Failure> {
         if depth > MAX_DEPTH {
             let message =
@@ -87,7 +88,8 @@ impl Expansion<'_> {
         Ok(())
     }
 
-    /// Init commands are named by their main name, since that name alone may mount the unfinished volume.
+    /// Adds the init command of `volume`. Aliases are not accepted, because only a command with exactly this
+    /// name may mount the uninitialized volume.
     fn add_init(&mut self, name: &str, volume: &str, depth: usize) -> Result<(), Failure> {
         let why = match self.config.commands.get(name) {
             Some(MainCommand::Command(_)) => return self.add(name, depth),
@@ -101,7 +103,7 @@ impl Expansion<'_> {
     }
 }
 
-/// The arguments of a command that runs without any, defaults of `options` included.
+/// Returns the arguments of a command that is invoked without any, including the defaults from its `options`.
 pub fn no_arguments(config: &Config, name: &str) -> Result<Arguments, Failure> {
     use super::arguments::{read, Request};
     let (name, command) = names::find(config, name)?;
@@ -111,7 +113,8 @@ pub fn no_arguments(config: &Config, name: &str) -> Result<Arguments, Failure> {
     }
 }
 
-/// Children of a group that `--only` and `--exclude` leave, by name or tag; `--only` wins.
+/// Returns the services of `group` that `--only` and `--exclude` select by name or tag. `--only` takes
+/// precedence.
 pub fn selected<'a>(group: &'a SuperviseInfo, arguments: &Arguments) -> Vec<(&'a str, &'a CommandInfo)> {
     let matches = |name: &str, info: &CommandInfo, list: &[String]| {
         list.iter().any(|w| w == name || info.common.tags.contains(w))
@@ -125,7 +128,7 @@ pub fn selected<'a>(group: &'a SuperviseInfo, arguments: &Arguments) -> Vec<(&'a
         .collect()
 }
 
-/// The command itself, or the selected children of a group.
+/// Returns the command itself, or the selected services if it is a service group.
 fn processes<'a>(command: &'a MainCommand, arguments: &Arguments) -> Vec<&'a CommandInfo> {
     match command {
         MainCommand::Command(info) => vec![info],
@@ -144,8 +147,10 @@ fn prerequisites<'a>(command: &'a MainCommand, arguments: &Arguments) -> Vec<&'a
     own.chain(of_children).map(String::as_str).collect()
 }
 
-/// Everything that has to run before a task, directly or not. What was typed with it stands before it, too
-/// (`vagga -m services test`).
+/// Returns the names of the direct and transitive prerequisites of `task`.
+///
+/// Commands that were requested together count as prerequisites of each other, as in `vagga -m services
+/// test`.
 pub fn all_before<'a>(config: &'a Config, task: &'a Task, typed: &'a [String]) -> BTreeSet<&'a str> {
     let find = |name: &str| names::find(config, name).ok();
     let mut found = BTreeSet::new();
@@ -164,7 +169,7 @@ pub fn all_before<'a>(config: &'a Config, task: &'a Task, typed: &'a [String]) -
     found
 }
 
-/// Volumes of a process: those of its container, overridden by its own.
+/// Returns the volumes of a command or service. Its own volumes override its container's volumes.
 fn volumes<'a>(config: &'a Config, info: &'a CommandInfo) -> BTreeMap<&'a PathBuf, &'a Volume> {
     let container = config.containers.get(&info.container);
     let mut all: BTreeMap<&PathBuf, &Volume> = container.iter().flat_map(|c| &c.volumes).collect();
@@ -172,7 +177,7 @@ fn volumes<'a>(config: &'a Config, info: &'a CommandInfo) -> BTreeMap<&'a PathBu
     all
 }
 
-/// Missing volumes with the commands that fill them.
+/// Returns each missing persistent volume together with the command that initializes it.
 fn init_commands<'a>(
     config: &'a Config,
     command: &'a MainCommand,
@@ -194,9 +199,10 @@ fn init_commands<'a>(
     found
 }
 
-/// Containers that a command needs: those it mounts, then those it runs in. Each once.
+/// Returns the containers that a command needs, without duplicates. Containers mounted as volumes come before
+/// the container that the command runs in.
 ///
-/// Errors: exit 121 for containers that are not defined.
+/// Fails with exit code 121 if a container is not defined.
 pub fn containers(config: &Config, task: &Task) -> Result<Vec<String>, Failure> {
     let (_, command) = names::find(config, &task.name)?;
     let mut found: Vec<String> = Vec::new();
@@ -216,7 +222,8 @@ pub fn containers(config: &Config, task: &Task) -> Result<Vec<String>, Failure> 
     Ok(found)
 }
 
-/// Containers mounted by programs started with `_run` in this container, then the container itself.
+/// Returns the containers that `_run` needs: the containers mounted as volumes of `container`, followed by
+/// `container` itself.
 pub fn containers_of_run(config: &Config, container: &str) -> Result<Vec<String>, Failure> {
     names::check_container(config, container)?;
     let volumes = config.containers.get(container).map(|c| &c.volumes);

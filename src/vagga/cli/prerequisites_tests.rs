@@ -1,4 +1,4 @@
-//! Tests of [`super::prerequisites`]: the examples of the manual, volumes, groups.
+//! Tests of [`super::prerequisites`] with the manual's examples, volumes and service groups.
 
 use proptest::prelude::*;
 
@@ -216,8 +216,8 @@ fn containers_of_volumes_come_first() {
 }
 
 proptest! {
-    /// Whatever the graph: requested commands keep their order, nothing else appears twice, and without
-    /// cycles every command comes after its prerequisites.
+    /// For any dependency graph, requested commands keep their order and no other command appears twice. In
+    /// an acyclic graph, every command also comes after its prerequisites.
     #[test]
     fn order_is_sound(edges in proptest::collection::vec((0usize..8, 0usize..8), 0..20),
                       requested in proptest::collection::vec(0usize..8, 1..4), acyclic in any::<bool>()) {

@@ -1,4 +1,4 @@
-//! Commands of the project from the command line to their exit code: arguments, prerequisites, containers,
+//! Runs project commands: parses their arguments, adds prerequisites, builds the containers and starts the
 //! processes.
 
 use std::cell::RefCell;
@@ -19,19 +19,20 @@ use crate::vagga::run::make::place::Inside;
 use crate::vagga::run::watch::background::{is_services, Begun, Behind, Services};
 use crate::vagga::storage::Storage;
 
-/// A command as the user typed it.
+/// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Name or alias.
+    /// The command's name or alias.
     pub typed: String,
-    /// What follows it.
+    /// The arguments that follow the name.
     pub args: Vec<String>,
 }
 
-/// Runs commands in sequence, prerequisites first; the first status that is not 0 ends it and is the result.
+/// Runs commands in sequence, with their prerequisites first. Stops at the first non-zero exit code and
+/// returns it.
 ///
-/// Nothing is built before the arguments of all commands are read, nothing runs before all containers are
-/// built.
+/// The arguments of all commands are parsed before anything is built, and all containers are built before
+/// anything runs.
 pub fn commands(project: &Project, mut globals: Globals, wanted: Vec<Wanted>) -> Result<u8, Failure> {
     let mut requested = Vec::new();
     for Wanted { typed, args } in wanted {
@@ -85,19 +86,20 @@ pub fn commands(project: &Project, mut globals: Globals, wanted: Vec<Wanted>) ->
     sequence.run(&tasks)
 }
 
-/// Commands that run one after the other.
+/// The shared state for running a list of commands one after another.
 struct Sequence<'a> {
     project: &'a Project,
     storage: &'a Storage,
     globals: &'a Globals,
-    /// What the user asked for; all others are there for these.
+    /// The commands that the user requested. All other tasks are their prerequisites.
     typed: Vec<String>,
-    /// Volumes that were to be filled at the beginning.
+    /// Persistent volumes that were not yet initialized when the sequence started.
     missing: BTreeSet<String>,
 }
 
 impl Sequence<'_> {
-    /// Services stay behind what follows them until the end; the last ones go first.
+    /// Runs `tasks` in order. Service groups keep running in the background until the end, and are then
+    /// stopped in reverse order.
     fn run(&self, tasks: &[Task]) -> Result<u8, Failure> {
         let mut running = Vec::new();
         let status = self.each(tasks, &mut running);
@@ -143,7 +145,8 @@ impl Sequence<'_> {
         }
     }
 
-    /// Whether another process has meanwhile filled what a command is here to fill.
+    /// Returns true if `task` was added to initialize volumes that another process has initialized in the
+    /// meantime.
     fn is_done(&self, task: &Task) -> Result<bool, Failure> {
         if self.typed.contains(&task.name) {
             return Ok(false);
@@ -162,7 +165,7 @@ impl Sequence<'_> {
     }
 }
 
-/// `vagga _run`.
+/// Builds the required containers and runs `argv` in `container`. Implements `vagga _run`.
 pub fn in_container(
     project: &Project,
     globals: &Globals,
@@ -181,7 +184,7 @@ pub fn in_container(
     run::in_container((project, &storage), globals, container, writable, argv, inside)
 }
 
-/// Brings containers up to date, in this order.
+/// Brings `containers` up to date, in order.
 fn ensure(
     project: &Project,
     storage: &Storage,
@@ -195,7 +198,7 @@ fn ensure(
     build::ensure_for_commands(project, storage, containers, mode)
 }
 
-/// `-e NAME=VALUE` is a mistake for `-E`. Errors: exit 126.
+/// Rejects `-e NAME=VALUE`, which is a common mistake for `-E`, with exit code 126.
 fn check_use_env(globals: &Globals) -> Result<(), Failure> {
     match globals.use_env.iter().find(|name| name.contains('=')) {
         None => Ok(()),

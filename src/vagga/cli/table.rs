@@ -1,100 +1,88 @@
-//! The one table of options and built-in commands. Parser, help, listing, completion and manual page are made
-//! of it.
+//! The table of vagga's options and built-in commands. The parser, help, listings, shell completion and man
+//! page are generated from it.
 
 use super::commands::ALL;
 use super::manual::MANUAL;
 use crate::cli::{Arity, Command, Offer, Positional, Tool};
 
-/// What an option means: its first spelling. Only [`flag`] makes one, so that what is looked for in a command
-/// line is an option that exists.
+/// Identifies an option by its first name. Only [`flag`] creates a key, so code can look up only options that
+/// exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key(&'static str);
 
-/// What completion offers for the name of a container.
+/// Completes the name of any container.
 pub const CONTAINERS: Offer = Offer::Known("container");
-/// Only containers that programs can run in.
+/// Completes the name of a container that can run programs.
 pub const RUNNABLE: Offer = Offer::Known("container to run in");
-/// Groups with children, and these.
+/// Completes the name of a command, service group or service.
 pub const RUNNING: Offer = Offer::Known("group or child");
-/// Names of commands and built-ins.
+/// Completes the name of a project command or built-in command.
 pub const COMMANDS: Offer = Offer::Known("command");
 
-/// An option of vagga.
+/// A command-line option of vagga.
 pub type Flag = crate::cli::Flag<Key>;
 
-/// An option without a value.
+/// Creates an option that takes no value.
 pub const fn flag(names: &'static [&'static str], help: &'static str) -> Flag {
     Flag::new(Key(names[0]), names, help)
 }
 
-/// `--no-image-download`
 pub const NO_IMAGE_DOWNLOAD: Flag = flag(
     &["--no-image-download"],
     "Build images locally instead of downloading them from image-cache-url",
 );
-/// `--no-build`
 pub const NO_BUILD: Flag = flag(
     &["--no-build"],
     "Do not build; exit with code 29 if a container is outdated or missing",
 );
-/// `--no-version-check`
 pub const NO_VERSION_CHECK: Flag = flag(
     &["--no-version-check"],
     "Use the latest build of each container even if it is outdated; implies --no-build",
 );
-/// `--only` of supervised groups.
+/// The `--only` option of service groups.
 pub const ONLY: Flag =
     flag(&["--only"], "Run only the services with these names or tags").takes_many("PROCESS_NAME");
-/// `--exclude` of supervised groups.
+/// The `--exclude` option of service groups.
 pub const EXCLUDE: Flag =
     flag(&["--exclude"], "Skip the services with these names or tags").takes_many("PROCESS_NAME");
 
-/// Options of a supervised group without `options` text.
+/// The options of a service group that does not define its own `options`.
 pub const SUPERVISE: &[Flag] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
 
-/// `--version`
 pub const VERSION: Flag = flag(&["-V", "--version"], "Show the version and exit");
-/// `--env`
 pub const ENV: Flag = flag(
     &["-E", "--env", "--environ"],
     "Set an environment variable for the command; NAME without a value cancels -e NAME and VAGGAENV_NAME",
 )
 .takes("NAME=VALUE");
-/// `--use-env`
 pub const USE_ENV: Flag = flag(
     &["-e", "--use-env"],
     "Pass an environment variable from your shell to the command",
 )
 .takes("VAR");
-/// `--ignore-owner-check`
 pub const IGNORE_OWNER_CHECK: Flag = flag(
     &["--ignore-owner-check"],
     "Allow a project directory that belongs to another user",
 );
-/// `--no-net`
 pub const ISOLATE_NETWORK: Flag = flag(
     &["--no-net", "--no-network", "--isolate-network"],
     "Run the command without network access, except for loopback",
 );
-/// `--no-prerequisites`
 pub const NO_PREREQUISITES: Flag = flag(
     &["--no-prerequisites"],
     "Run only the named commands, not their prerequisites",
 )
 .offered(0);
-/// `--containers-only`
 pub const CONTAINERS_ONLY: Flag = flag(
     &["--containers-only"],
     "Build the containers that the commands need, without running the commands",
 )
 .offered(0);
-/// `--verbose`
 pub const VERBOSE: Flag = flag(
     &["-v", "--verbose"],
     "Show the full output of build steps, even if they succeed",
 )
 .offered(0);
-/// `--run-multi`
 pub const RUN_MULTI: Flag = flag(
     &["-m", "--run-multi"],
     "Run several commands in sequence, without arguments",
@@ -102,7 +90,7 @@ pub const RUN_MULTI: Flag = flag(
 .takes_many("CMD")
 .offered(0);
 
-/// Options that stand before the command.
+/// The global options, which precede the command name.
 pub const GLOBAL: &[Flag] = &[
     VERSION,
     ENV,
@@ -118,7 +106,7 @@ pub const GLOBAL: &[Flag] = &[
     RUN_MULTI,
 ];
 
-/// What stands behind the global options.
+/// The positional arguments that follow the global options.
 pub const GLOBAL_POSITIONALS: &[Positional] = &[
     Positional {
         name: "command",
@@ -134,7 +122,7 @@ pub const GLOBAL_POSITIONALS: &[Positional] = &[
     },
 ];
 
-/// vagga as the manual page and the help describe it.
+/// The description of vagga from which the help and the man page are generated.
 pub const TOOL: Tool<Key> = Tool {
     flags: GLOBAL.split_at(1).1,
     positionals: GLOBAL_POSITIONALS,

@@ -1,22 +1,22 @@
-//! What the children of a `!Supervise` command say about one another: `after`, `ready`. Nothing is looked up.
+//! Validates the keys that relate the services of a `!Supervise` group to each other, such as `after` and
+//! `ready`. The checks do no I/O or name resolution.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use super::command::{ChildCommand, Ready, Restart, SuperviseInfo};
 
-/// Something that makes a group impossible to run.
+/// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// The child.
+    /// Name of the service that has the error.
     pub child: String,
-    /// Its key.
+    /// Configuration key that has the error, such as `after`.
     pub key: &'static str,
-    /// What is wrong.
     pub text: String,
 }
 
-/// Everything wrong with the children of a group.
+/// Returns all configuration errors in the services of `group`.
 pub fn faults(group: &SuperviseInfo) -> Vec<Fault> {
     let mut found = Vec::new();
     for (name, child) in &group.children {
@@ -68,7 +68,10 @@ fn ready_fault(ready: &Ready) -> Option<String> {
         .then(|| format!("`tcp` must be a port or an address such as 127.0.0.1:80, not {tcp:?}"))
 }
 
-/// Where a `tcp` value says to connect to. A port alone means both loopback addresses and the child's `own`.
+/// Parses the `tcp` value of a readiness check into the addresses to probe. Returns `None` if the value is
+/// invalid.
+///
+/// A bare port expands to both loopback addresses and `service_ip`.
 pub fn tcp_addresses(text: &str, own: Option<IpAddr>) -> Option<Vec<SocketAddr>> {
     if let Ok(port) = text.parse::<u16>() {
         let loopback = ["127.0.0.1", "::1"].iter().filter_map(|a| a.parse().ok());
@@ -79,7 +82,8 @@ pub fn tcp_addresses(text: &str, own: Option<IpAddr>) -> Option<Vec<SocketAddr>>
     (address.port() > 0).then(|| vec![address])
 }
 
-/// Children that wait for each other, the first one repeated at the end. Without recursion.
+/// Finds a cycle in the `after` dependencies and returns its services, with the first repeated at the end.
+/// The search is iterative.
 fn waiting_ring(children: &BTreeMap<String, ChildCommand>) -> Option<Vec<&str>> {
     let after = |name: &str| children.get(name).map_or(&[][..], |c| &c.info().after);
     let mut finished: Vec<&str> = Vec::new();

@@ -1,4 +1,4 @@
-//! `commands:` — what can be run.
+//! Types for the `commands:` section of `vagga.yaml`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,11 +32,13 @@ keys! {
     }
 }
 
-/// Keys of all commands, and `options`, which children do not have.
+/// The keys of `CommonCommandOptions`, split into the keys that every command accepts and `options`, which
+/// services do not accept.
 const COMMON: (&[Key], &[Key]) = split(Common::KEYS, "options");
-/// Keys of a process in a container, and those that only children have.
+/// The keys of `CommandInfo`, split into general process keys and service-only keys.
 const PROCESS: (&[Key], &[Key]) = split(CommandInfo::KEYS, "after");
-/// Keys that only children have, and `network`, which those in the network of the bridge do not have.
+/// The service-only keys, split into the keys that every service accepts and `network`, which a
+/// `!BridgeCommand` does not accept.
 const OF_CHILD: (&[Key], &[Key]) = split(PROCESS.1, "network");
 
 const COMMAND: Kind = Kind::Structure(&Structure {
@@ -60,14 +62,14 @@ const BRIDGE: Kind = Kind::Structure(&Structure {
     scalar: None,
 });
 
-/// What to run.
+/// The value of a `run` key: the script or program that a command executes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Run {
-    /// Text for the container's shell (a scalar in YAML).
+    /// A script for the container's shell (a scalar in YAML).
     Shell(String),
     /// A program and its fixed arguments (a sequence in YAML).
     Command(Vec<String>),
-    /// What the image runs (`!Image` in YAML).
+    /// The image's own entrypoint and command (`!Image` in YAML).
     Image(OfImage),
 }
 
@@ -89,7 +91,7 @@ keys! {
     }
 }
 
-/// What a process of a container may run: that of its image, too.
+/// Schema of `run` for a process in a container, which also accepts `!Image`.
 const RUN: Kind = Kind::Or(
     &Run::KIND,
     &[Variant {
@@ -156,7 +158,7 @@ keys! {
     }
 }
 
-/// Ids of a command; the limit is that of the configuration language.
+/// Schema of a command's user or group ID. The upper limit comes from the configuration language.
 const ID: Kind = Kind::Number { min: 0, max: 1 << 30 };
 const IDS: Kind = Kind::List(&ID);
 
@@ -222,7 +224,7 @@ keys! {
     }
 }
 
-/// Milliseconds.
+/// Allowed range of the readiness check timeout, in milliseconds.
 const TIMEOUT: Kind = Kind::Duration {
     min: 1,
     max: 86_400_000,
@@ -285,7 +287,7 @@ keys! {
 }
 
 impl MainCommand {
-    /// The keys common to all kinds.
+    /// Returns the options that all kinds of commands share.
     pub fn common(&self) -> &Common {
         match self {
             MainCommand::Command(c) => &c.common,
@@ -296,7 +298,7 @@ impl MainCommand {
 }
 
 impl ChildCommand {
-    /// The command's keys, whatever its tag.
+    /// Returns the process definition, for both `!Command` and `!BridgeCommand`.
     pub fn info(&self) -> &CommandInfo {
         match self {
             ChildCommand::Command(c) | ChildCommand::BridgeCommand(c) => c,

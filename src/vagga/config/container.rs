@@ -1,4 +1,5 @@
-//! `containers:` — how a container is built and what every command in it gets.
+//! Types for the `containers:` section of `vagga.yaml`, which defines each container's build steps,
+//! environment and volumes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use crate::config::keys::keys;
 use crate::config::schema::{Default, Kind, ABSOLUTE, RELATIVE};
 use crate::vagga::build::step::Step;
 
-/// Ids 0 to 65535.
+/// The default ID range, 0 to 65535.
 const USUAL_IDS: Default = Default::Ids(65536);
 const ABSOLUTE_PATHS: Kind = Kind::List(&ABSOLUTE);
 
@@ -50,7 +51,7 @@ keys! {
 }
 
 impl Container {
-    /// True when only parts of the image are kept, so that commands normally cannot run in it.
+    /// Returns `true` if the image keeps only `data_dirs`, in which case it normally cannot run commands.
     pub fn is_data_container(&self) -> bool {
         !self.data_dirs.is_empty()
     }

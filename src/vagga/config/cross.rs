@@ -1,4 +1,5 @@
-//! Checks across the parts of a configuration: what refers to what. Pure; the file system is not looked at.
+//! Validates the references between commands, containers and volumes in a configuration. The checks do not
+//! access the file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -6,46 +7,45 @@ use std::path::PathBuf;
 use super::{children, CommandInfo, Config, Container, MainCommand, SuperviseInfo, Volume};
 use crate::vagga::failure::{exit, Failure};
 
-/// What a finding means.
+/// The severity of a configuration finding, from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The configuration is refused.
+    /// The whole configuration is rejected.
     Refused,
-    /// Fails when it is used.
+    /// The affected command or container fails when it is used.
     Fails,
-    /// Does nothing, or probably not what was meant.
+    /// The value has no effect or is probably a mistake.
     Doubtful,
 }
 
-/// Something wrong across parts.
+/// A problem found by validating a configuration as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// What it means.
     pub severity: Severity,
-    /// Keys from the top of the configuration to the value; elements of sequences by number.
+    /// Keys from the root of the configuration to the offending value. Sequence elements appear as indices.
     pub path: Vec<String>,
-    /// One line that names the owner of the value too.
+    /// One-line message that also names the affected command or container.
     pub text: String,
 }
 
-/// Keys on the way to a value.
+/// The sequence of keys that leads to a value in the configuration.
 #[derive(Debug, Clone)]
 pub struct Trail(Vec<String>);
 
 impl Trail {
-    /// The way to a command or container.
+    /// Returns the path of the command or container `name` in the top-level `section`.
     pub fn of(section: &str, name: &str) -> Trail {
         Trail(vec![section.into(), name.into()])
     }
 
-    /// One step further.
+    /// Returns a copy of this path with `key` appended.
     pub fn to(&self, step: impl ToString) -> Trail {
         let mut steps = self.0.clone();
         steps.push(step.to_string());
         Trail(steps)
     }
 
-    /// A finding at the end of the way.
+    /// Creates a finding for the value at this path.
     pub fn finding(self, severity: Severity, text: String) -> Finding {
         Finding {
             severity,
@@ -55,10 +55,10 @@ impl Trail {
     }
 }
 
-/// Refuses builds from unknown containers, circles, and groups that contradict themselves; warns about the
-/// rest.
+/// Rejects builds from undefined containers, dependency cycles and inconsistent service groups. Logs all
+/// other findings as warnings.
 ///
-/// Errors: exit 126; the message about a circle is exactly `Container "NAME" has cyclic dependency`.
+/// Errors have exit code 126.
 pub fn check(config: &Config) -> Result<(), Failure> {
     for finding in findings(config) {
         match finding.severity {
@@ -69,7 +69,7 @@ pub fn check(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Everything wrong across the parts, the worst first.
+/// Returns all findings for `config`, most severe first.
 pub fn findings(config: &Config) -> Vec<Finding> {
     let mut list = build_findings(config);
     for (name, command) in &config.commands {
@@ -85,7 +85,7 @@ pub fn findings(config: &Config) -> Vec<Finding> {
     list
 }
 
-/// Unknown bases, then circles.
+/// Reports build steps that refer to undefined containers, followed by dependency cycles.
 fn build_findings(config: &Config) -> Vec<Finding> {
     let mut list = Vec::new();
     let mut graph: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -104,18 +104,18 @@ fn build_findings(config: &Config) -> Vec<Finding> {
     while let Some(name) = find_circle(&graph) {
         let text = format!("container {name:?} has a circular dependency");
         list.push(Trail::of("containers", name).finding(Severity::Refused, text));
-        // Further circles may go elsewhere.
+        // Remove this container and search again, because there may be other cycles.
         graph.remove(name);
     }
     list
 }
 
-/// Containers that have to exist before the build of this one.
+/// Returns the names of the containers that must be built before `container`.
 pub fn build_references(container: &Container) -> impl Iterator<Item = &str> {
     numbered_references(container).map(|(_, name)| name)
 }
 
-/// The same with the number of the step that names it.
+/// Returns the containers that the build steps of `container` refer to, each with the index of its step.
 fn numbered_references(container: &Container) -> impl Iterator<Item = (usize, &str)> {
     container
         .setup
@@ -124,8 +124,9 @@ fn numbered_references(container: &Container) -> impl Iterator<Item = (usize, &s
         .filter_map(|(n, step)| Some((n, step.container()?)))
 }
 
-/// The first container, in the order of names and steps, that is built from itself. Without recursion: chains
-/// may be as long as the configuration.
+/// Returns the first container on a dependency cycle, searching in order of name and build step.
+///
+/// The search is iterative, because a dependency chain can be as long as the configuration.
 fn find_circle<'a>(graph: &BTreeMap<&'a str, Vec<&'a str>>) -> Option<&'a str> {
     let mut finished: BTreeSet<&str> = BTreeSet::new();
     for start in graph.keys() {
@@ -250,7 +251,7 @@ fn volume_findings(
     }
 }
 
-/// Processes of all commands.
+/// Returns the container processes of all commands, including the services of groups.
 pub fn processes(config: &Config) -> impl Iterator<Item = &CommandInfo> {
     config.commands.values().flat_map(|command| match command {
         MainCommand::Command(info) => vec![info],
@@ -259,13 +260,14 @@ pub fn processes(config: &Config) -> impl Iterator<Item = &CommandInfo> {
     })
 }
 
-/// Volumes of all commands and containers.
+/// Returns the volumes of all commands and containers.
 pub fn volumes(config: &Config) -> impl Iterator<Item = &Volume> {
     let of_containers = config.containers.values().flat_map(|c| c.volumes.values());
     of_containers.chain(processes(config).flat_map(|info| info.volumes.values()))
 }
 
-/// Commands that fill a volume: what one mount of it says holds for all others of the same name.
+/// Returns the init commands of the persistent volume named `volume`. An `init-command` on one mount applies
+/// to all mounts with that name.
 pub fn init_commands<'a>(config: &'a Config, volume: &'a str) -> impl Iterator<Item = &'a str> {
     volumes(config).filter_map(move |mount| match mount {
         Volume::Persistent(p) if p.name == volume => p.init_command.as_deref(),
@@ -273,7 +275,7 @@ pub fn init_commands<'a>(config: &'a Config, volume: &'a str) -> impl Iterator<I
     })
 }
 
-/// The container that a volume shows.
+/// Returns the name of the container whose files `volume` mounts, if any.
 pub fn container_of(volume: &Volume) -> Option<&String> {
     match volume {
         Volume::Container(name) => Some(name),

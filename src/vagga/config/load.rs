@@ -1,4 +1,4 @@
-//! Reads the configuration of a project: main file, local files and mixins, by rank.
+//! Loads a project's configuration by merging the main file, local files and mixins in order of precedence.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,22 +16,22 @@ use crate::vagga::build::dockerfile;
 use crate::vagga::config::Project;
 use crate::vagga::failure::{exit, Failure};
 
-/// Most files that mixins may add.
+/// Maximum number of configuration files that can be loaded through mixins.
 const MAX_MIXINS: usize = 200;
 
-/// The file that each command and each container comes from.
+/// The file in which each command and each container is defined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origins {
-    /// Command name → file.
+    /// Defining file by command name.
     pub commands: BTreeMap<String, PathBuf>,
-    /// Container name → file.
+    /// Defining file by container name.
     pub containers: BTreeMap<String, PathBuf>,
 }
 
-/// Finds the project of `cwd` (absolute) and reads its configuration and the settings. `env` looks up
-/// variables of the environment. Warnings go to the log.
+/// Finds the project that contains the absolute path `cwd` and loads its configuration and settings. `env`
+/// looks up environment variables. Warnings are logged.
 ///
-/// Errors: exit 126 with all problems of the first file that has any.
+/// If a file is invalid, the error has exit code 126 and lists all problems of the first such file.
 pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Project, Failure> {
     let found = lookup::find(cwd)?;
     let (mut config, origins) = read_all(&found)?;
@@ -51,8 +51,8 @@ pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<
     })
 }
 
-/// The project whose configuration is gone while its images are still there, if that is the nearest one; what
-/// is left of it is its settings.
+/// Loads the nearest project if its images still exist but its configuration has been deleted. The result
+/// contains only the root directory and the settings.
 pub fn load_abandoned(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<Project>, Failure> {
     let Some(root) = lookup::abandoned(cwd) else {
         return Ok(None);
@@ -64,7 +64,7 @@ pub fn load_abandoned(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Resul
     }))
 }
 
-/// What one configuration file says by itself, mixins aside.
+/// Decodes a single configuration file and checks `minimum-vagga`. Does not load the file's mixins.
 pub fn load_file(mut document: Document) -> Result<Config, Problems> {
     let demanded = document
         .scalar("minimum_vagga")
@@ -80,7 +80,7 @@ pub fn load_file(mut document: Document) -> Result<Config, Problems> {
     document.decode(&CONFIG)
 }
 
-/// The failure for problems of a file: one after the other, then an empty line.
+/// Converts the problems of a file into an error that lists them and ends with an empty line.
 pub fn failure(problems: &Problems) -> Failure {
     Failure::new(format!("{problems}\n")).with_exit(exit::CONFIG)
 }
@@ -99,31 +99,32 @@ fn read_all(found: &Found) -> Result<(Config, Origins), Failure> {
     Ok((reading.config, reading.origins))
 }
 
-/// A file with problems.
+/// A configuration file that could not be loaded.
 #[derive(Debug)]
 pub struct Unread {
-    /// The file.
     pub path: PathBuf,
-    /// All its problems; only the demanded version if that is one of them.
+    /// All problems in the file. If a mixin requires a newer vagga, only that problem is listed.
     pub problems: Problems,
 }
 
-/// All files of a configuration.
+/// The result of loading and merging all configuration files of a project.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// What the files say together.
+    /// The merged configuration.
     pub config: Config,
-    /// Which file says it.
+    /// The file that defines each command and container.
     pub origins: Origins,
-    /// Files that are not part of it.
+    /// Files that failed to load.
     pub unread: Vec<Unread>,
-    /// Mixins that were not even tried, and why, each with the file that names it.
+    /// Mixin references that were rejected without reading the mixin. Each entry has the path of the
+    /// referring file.
     pub refused: Vec<Unread>,
 }
 
-/// Reads all files by rank, whatever is wrong with some of them. With `salvage` the sound commands and
-/// containers of the others are taken over, and for the rest something that refers to nothing stands in, so
-/// that all names are known.
+/// Loads all configuration files in order of precedence, continuing past invalid files.
+///
+/// If `salvage` is set, the valid commands and containers of invalid files are included too. Invalid
+/// definitions become empty placeholders, so that references to their names still resolve.
 pub fn read_files(found: &Found, salvage: bool) -> Reading {
     let mut merge = Merge {
         salvage,
@@ -152,8 +153,10 @@ pub fn read_files(found: &Found, salvage: bool) -> Reading {
     merge.reading
 }
 
-/// A file of the configuration. The main and the local files may be links to anywhere, since nothing that is
-/// written in the project names them.
+/// Reads the configuration file at `path`.
+///
+/// Mixins must stay inside the project. The main and local files may be symlinks to any location, because
+/// their paths do not come from the project's contents.
 pub fn document(found: &Found, path: &Path) -> Document {
     let own = found.main.iter().chain(&found.local).any(|own| own == path);
     let bytes = match own {
@@ -163,7 +166,7 @@ pub fn document(found: &Found, path: &Path) -> Document {
     Document::read_within(&found.top, path, bytes)
 }
 
-/// What has been read so far; names once taken stay.
+/// Accumulates configuration files into one configuration. The first definition of a name wins.
 struct Merge<'a> {
     found: &'a Found,
     reading: Reading,
@@ -172,7 +175,7 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// Adds a file, then the mixins that it names, the last one first, each with its own mixins.
+    /// Merges `config`, then recursively merges its mixins in reverse order.
     fn add(&mut self, path: &Path, config: Config) {
         let Reading {
             config: all, origins, ..
@@ -197,8 +200,8 @@ impl Merge<'_> {
                 continue;
             };
             let file = base.join(relative);
-            // A file that was read already has a higher rank there and can add nothing here. This also ends
-            // circles.
+            // A file that was already read has higher precedence and cannot add anything here. Skipping it
+            // also breaks mixin cycles.
             if !self.visited.insert(file.clone()) {
                 continue;
             }
@@ -218,7 +221,7 @@ impl Merge<'_> {
         }
     }
 
-    /// Leaves out a mixin of a file.
+    /// Records that the mixin at `index` in the file `path` was rejected.
     fn refuse(&mut self, path: &Path, number: usize, text: String) {
         let document = document(self.found, path);
         let keys = ["mixins".to_string(), number.to_string()];

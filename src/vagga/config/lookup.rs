@@ -1,18 +1,20 @@
-//! Where the project is: the nearest directory upwards that holds a configuration.
+//! Locates the project, which is the nearest ancestor directory that contains a configuration file.
 
 use std::path::{Path, PathBuf};
 
 use crate::vagga::failure::{exit, Failure};
 
-/// Main files in the order of preference; the first one that exists replaces the other.
+/// Main configuration files in order of preference. Only the first one that exists is used.
 const MAIN: [&str; 2] = [".vagga/vagga.yaml", "vagga.yaml"];
-/// Files for one checkout only, strongest first.
+/// Configuration files that are local to one checkout, highest precedence first.
 const LOCAL: [&str; 3] = [".vagga/local.yaml", ".vagga.local.yaml", "vagga.local.yaml"];
 
-/// What only vagga makes in a project: its images, or the way to them.
+/// Paths that show that vagga has built in a project: the image directory and the symlink to external
+/// storage.
 const BUILT: [&str; 2] = [".vagga/.roots", ".vagga/.lnk"];
 
-/// The nearest directory upwards with images but without a configuration, if no configuration is as near.
+/// Returns the nearest ancestor of `cwd` that has images but no configuration. Returns `None` if a
+/// configuration is found first.
 pub fn abandoned(cwd: &Path) -> Option<PathBuf> {
     let has = |dir: &Path, names: &[&str]| {
         let mut paths = names.iter().map(|name| dir.join(name));
@@ -23,21 +25,22 @@ pub fn abandoned(cwd: &Path) -> Option<PathBuf> {
     (!configured(nearest)).then(|| nearest.to_path_buf())
 }
 
-/// The files of a project.
+/// The location of a project and of its top-level configuration files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// The project directory.
     pub root: PathBuf,
-    /// The main file; without one there is at least one local file.
+    /// The main configuration file. If `None`, there is at least one local file.
     pub main: Option<PathBuf>,
-    /// Local files that exist, strongest first.
+    /// Existing local configuration files, highest precedence first.
     pub local: Vec<PathBuf>,
-    /// Where the files that they name have to be: the project directory, also of a file that is read alone.
+    /// Directory that must contain every file the configuration refers to. This is the project directory,
+    /// even when a single file is loaded on its own.
     pub top: PathBuf,
 }
 
-/// Says which files of a directory are not read because their names end in `.yml`, whether or not the right
-/// ones are there.
+/// Logs a warning for each of `names` that exists in `dir` with the ignored extension `.yml`, even if the
+/// `.yaml` file exists too.
 pub fn warn_of_misspelt(dir: &Path, names: &[&str]) {
     for name in names {
         let path = dir.join(name).with_extension("yml");
@@ -47,16 +50,16 @@ pub fn warn_of_misspelt(dir: &Path, names: &[&str]) {
     }
 }
 
-/// The nearest directory upwards with a configuration.
+/// Returns the nearest ancestor of `dir` that contains a configuration file.
 pub fn top(dir: &Path) -> Option<&Path> {
     let names = MAIN.iter().chain(&LOCAL);
     dir.ancestors()
         .find(|dir| names.clone().any(|name| dir.join(name).exists()))
 }
 
-/// Searches from `cwd` upwards.
+/// Searches `cwd` and its ancestors for the project's configuration files.
 ///
-/// Errors: exit 126 when no directory holds a configuration.
+/// Fails with exit code 126 if there are none.
 pub fn find(cwd: &Path) -> Result<Found, Failure> {
     for dir in cwd.ancestors() {
         warn_of_misspelt(dir, &MAIN);
@@ -64,7 +67,8 @@ pub fn find(cwd: &Path) -> Result<Found, Failure> {
         let main = MAIN.iter().find_map(existing);
         let local: Vec<PathBuf> = LOCAL.iter().filter_map(existing).collect();
         if main.is_some() || !local.is_empty() {
-            // Each is a system call at every start: those that people write beside the main file.
+            // Each name costs a system call on every start, so check only the local files that users put next
+            // to `vagga.yaml`.
             warn_of_misspelt(dir, LOCAL.get(1..).unwrap_or_default());
             return Ok(Found {
                 root: dir.to_path_buf(),

@@ -1,6 +1,7 @@
-//! The configuration language of vagga: typed values of `vagga.yaml` and of the settings files.
+//! vagga's configuration language: the typed contents of `vagga.yaml` and of the settings files.
 //!
-//! Each type declares its keys by `keys!`: from that come the tables of the manual, checks and defaults.
+//! Each type declares its keys with `keys!`, which generates the manual's tables, the validation and the
+//! defaults.
 
 pub mod children;
 pub mod command;
@@ -38,7 +39,8 @@ pub use range::IdRange;
 pub use settings::Settings;
 pub use volume::Volume;
 
-/// Each container has directories and a link of its name, beside files and directories with these names.
+/// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not
+/// collide with these reserved entries.
 const CONTAINERS: Kind = Kind::Map(
     KeyRule::FileName(&[
         ".cache",
@@ -75,8 +77,8 @@ keys! {
 }
 
 impl Config {
-    /// The command meant by a typed name: a command's name, else an alias; of several commands with the same
-    /// alias the alphabetically first one.
+    /// Looks up a command by name, and then by alias. If several commands share an alias, the alphabetically
+    /// first one wins.
     pub fn command(&self, typed: &str) -> Option<(&str, &MainCommand)> {
         let by_alias = || {
             let has_alias = |c: &MainCommand| c.common().aliases.iter().any(|a| a == typed);

@@ -1,5 +1,5 @@
-//! Who may run vagga in a project: root only in its own and what it wrote itself, other users are warned in a
-//! foreign one.
+//! Checks who owns the project. Root may run vagga only if root owns the project directory and its
+//! configuration files. Other users get a warning in a project that they do not own.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,10 +11,10 @@ use crate::sys::fs::read_small;
 use crate::sys::namespace::IdMap;
 use crate::vagga::failure::{exit, Failure};
 
-/// Compares the owners of the project directory and, for root, of the configuration with the caller.
+/// Checks that the calling user owns the project directory. For root, also checks the configuration files.
 ///
-/// Errors: exit 122 when root runs vagga in the project of another user, or with a configuration that another
-/// user has put into a directory where all may write.
+/// Fails with exit code 122 if root runs vagga in another user's project, or with a configuration file that
+/// another user has placed in a world-writable directory.
 pub fn check(project: &Project) -> Result<(), Failure> {
     let root = &project.root;
     let metadata = fs::metadata(root).map_err(|e| {
@@ -40,7 +40,8 @@ pub fn check(project: &Project) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Who owns the file, or the link that leads to it, if that is not root. What is gone by now was read before.
+/// Returns the owner of `file` or of its symlink target, if that owner is not root. A file that was deleted
+/// after it was read yields `None`.
 fn stranger(file: &Path) -> Option<u32> {
     let found = fs::symlink_metadata(file).ok()?;
     let owner = match found.uid() {
@@ -50,8 +51,10 @@ fn stranger(file: &Path) -> Option<u32> {
     (owner != 0).then_some(owner)
 }
 
-/// Root of a user namespace can do no more than the user who made it, and does not see who owns the files of
-/// others.
+/// Returns `true` if UID 0 maps to the host's root user, or if the UID map cannot be read.
+///
+/// Root in a user namespace has no more privileges than the namespace's creator, and cannot see the real
+/// owners of other users' files.
 fn is_root_of_the_host() -> bool {
     let map = read_small("/proc/self/uid_map").and_then(|text| IdMap::parse(&String::from_utf8_lossy(&text)));
     map.map_or(true, |map| map.to_inside(0) == Some(0))

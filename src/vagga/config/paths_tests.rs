@@ -1,5 +1,5 @@
-//! Every key that names something in the project, by the tables of keys: none may read what is outside, so
-//! that a new key cannot forget it.
+//! Checks that no configuration key can be used to read files outside the project. The keys are enumerated
+//! from the schema, so new keys are covered automatically.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::sys::fs::Scratch;
 use crate::vagga::version::fixture::{owners, storage_in};
 use crate::vagga::version::version;
 
-/// Names of files that steps look for in a directory.
+/// File names that build steps look for in a directory.
 const NAMES: [&str; 11] = [
     "Gemfile",
     "Gemfile.lock",
@@ -28,7 +28,8 @@ const NAMES: [&str; 11] = [
     "file",
 ];
 
-/// Contents that some step understands, with a mark that makes the difference.
+/// Returns file contents in the three formats that build steps parse. Each contains `marker`, so that
+/// changing the marker changes the container's version.
 fn contents(mark: &str) -> [String; 3] {
     [
         format!(r#"{{"dependencies": {{"a": "{mark}"}}, "require": {{"a": "{mark}"}}}}"#),
@@ -37,7 +38,7 @@ fn contents(mark: &str) -> [String; 3] {
     ]
 }
 
-/// How a value is written that may be a path, or a list of them.
+/// Returns the YAML template for a value of `kind` if it can hold a path or a list of paths.
 fn written(kind: &Kind) -> Option<&'static str> {
     match kind {
         Kind::Path(_) | Kind::PathDefault(_) | Kind::Text => Some("VALUE"),
@@ -53,7 +54,9 @@ fn is_path(kind: &Kind) -> bool {
     }
 }
 
-/// The step with nothing but what it needs, and each of its values that may be a path, as `VALUE`.
+/// Returns a minimal sample of `step` for each key that can hold a path, with `VALUE` as that key's value.
+///
+/// Each tuple contains the key's name, the YAML and whether the schema declares the key as a path.
 fn samples(step: &Variant) -> Vec<(String, String, bool)> {
     let Kind::Structure(structure) = &step.kind else {
         let value = written(&step.kind).into_iter();
@@ -90,7 +93,7 @@ fn samples(step: &Variant) -> Vec<(String, String, bool)> {
         .collect()
 }
 
-/// A container for each value that may be a path, with each way to write one, as far as it is accepted.
+/// Returns the key name and step YAML for every valid combination of a path key and a path notation.
 fn containers() -> Vec<(String, String)> {
     let Kind::Tagged { variants, .. } = Step::KIND else {
         panic!("steps have tags");
@@ -105,14 +108,15 @@ fn containers() -> Vec<(String, String)> {
         });
         let before = all.len();
         all.extend(good.map(|step| (name.clone(), step)));
-        // Texts may be names of containers.
+        // A string key may hold a container name, in which case no path is valid.
         let sampled = all.len() > before || !is_path;
         assert!(sampled, "no path is good for {name}: {step}");
     }
     all
 }
 
-/// The versions of all containers, `None` for those that have none.
+/// Returns the versions of the first `count` sample containers, with `None` where the version cannot be
+/// computed.
 fn versions(dir: &Path, number: usize) -> Vec<Option<String>> {
     let project = load_project(dir, &|_| None).unwrap();
     let (ids, storage) = (owners(dir), storage_in(dir));
@@ -120,7 +124,8 @@ fn versions(dir: &Path, number: usize) -> Vec<Option<String>> {
     (0..number).map(|n| of(n).ok().map(|v| v.hex())).collect()
 }
 
-/// Keys of steps whose version depends on the files in `target`, to which links of the project lead.
+/// Creates symlinks from the project to `target` and returns the step keys whose container version depends on
+/// the files there.
 fn readers(dir: &Path, target: &Path, containers: &[(String, String)]) -> BTreeSet<String> {
     let data = dir.join(target);
     fs::create_dir_all(&data).unwrap();
@@ -158,13 +163,13 @@ fn no_step_reads_what_links_of_the_project_lead_to_outside() {
     let lines: String = lines
         .map(|(n, (_, step))| format!("  c{n}: {{ setup: [ {step} ] }}\n"))
         .collect();
-    // What is said of containers that are named and not there is not the matter here.
+    // Define the container `text`, because errors about undefined containers are irrelevant to this test.
     fs::write(
         project.join("vagga.yaml"),
         format!("containers:\n  text: {{ setup: [] }}\n{lines}"),
     )
     .unwrap();
-    // The same links within the project: so the test can see it.
+    // As a control, point the symlinks inside the project to show that the test detects reads.
     let inside = readers(&project, Path::new("data"), &containers);
     assert!(inside.len() > 10, "{inside:?}");
     for outside in [Path::new("../outside"), &t.path().join("outside")] {
@@ -174,7 +179,7 @@ fn no_step_reads_what_links_of_the_project_lead_to_outside() {
             "{outside:?}"
         );
     }
-    // `_check` says so, with the place.
+    // `_check` must report each of these keys and name its container.
     let text = crate::vagga::check::project(&project, &|_| None).unwrap().text;
     let lines: Vec<&str> = text
         .lines()
@@ -190,7 +195,7 @@ fn no_step_reads_what_links_of_the_project_lead_to_outside() {
     assert_eq!(inside.difference(&said).collect::<Vec<_>>(), [""; 0]);
 }
 
-/// The ways to all keys that are paths.
+/// Collects the full names of all keys under `kind` that hold paths.
 fn paths(kind: &Kind, at: &str, found: &mut BTreeSet<String>) {
     match kind {
         Kind::Path(_) | Kind::PathDefault(_) => drop(found.insert(at.into())),
@@ -215,7 +220,7 @@ fn paths(kind: &Kind, at: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-/// Paths in the container, which are resolved beneath its root, and names in the cache.
+/// Keys whose paths are resolved inside the container's root or inside the cache.
 const INSIDE: [&str; 10] = [
     "!CacheDir",
     "!Tmpfs.files.PATH",
@@ -228,7 +233,7 @@ const INSIDE: [&str; 10] = [
     ".volumes.PATH",
     ".work_dir",
 ];
-/// Paths of the project, each of which is a link in [`LINKS`].
+/// Keys whose paths refer to the project. `SYMLINK_CONFIG` points each of them at a symlink.
 const OF_PROJECT: [&str; 4] = ["!BindRO", "!BindRW", ".image_cache_keyring", ".mixins"];
 const LINKS: &str = "
 mixins: [file]

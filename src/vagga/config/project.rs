@@ -1,4 +1,4 @@
-//! The project vagga was started in: where it is, what its configuration and the user's settings say.
+//! The project in which vagga runs: its location, configuration and settings.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -8,33 +8,37 @@ use crate::config::document::outside;
 use crate::sys::path::{leads_out, Root};
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Most bytes of a file that a step reads itself; lock files of large projects have some megabytes.
+/// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const LARGEST: u64 = 256 << 20;
 
 /// A loaded project. Immutable for the rest of the invocation.
 #[derive(Debug, Clone, Default)]
 pub struct Project {
-    /// Directory holding `vagga.yaml` or `.vagga/`; absolute.
+    /// Absolute path of the directory that contains `vagga.yaml` or `.vagga/`.
     pub root: PathBuf,
-    /// Current directory relative to [`Project::root`]; empty at the top.
+    /// Current directory relative to `root`. Empty in the project root.
     pub work_dir: PathBuf,
     /// The merged configuration (main file, mixins, local files).
     pub config: Config,
-    /// The files that commands and containers come from.
+    /// The file that defines each command and container.
     pub origins: Origins,
     /// The merged settings (user, environment, project).
     pub settings: Settings,
 }
 
 impl Project {
-    /// Where a file or directory is that the configuration names; links may lead to anywhere in the project.
-    /// Errors: exit 121 when it is not there, or not in the project.
+    /// Resolves a path from the configuration to a host path. Symlinks may point anywhere inside the project.
+    ///
+    /// Fails with exit code 121 if the file does not exist or is outside the project.
     pub fn file(&self, path: &Path) -> Result<PathBuf, Failure> {
         self.inside(path, |top, below| top.path_inside(below))
     }
 
-    /// Content of such a file. What was looked at is what is read: a command that runs meanwhile could put a link in
-    /// its place. Errors: as above, and larger than `LARGEST`.
+    /// Reads a file inside the project. The path is checked and opened in one step, because a concurrent
+    /// command could otherwise replace the file with a symlink.
+    ///
+    /// Fails with exit code 121 if the file does not exist, is outside the project or exceeds
+    /// `MAX_FILE_BYTES`.
     pub fn read(&self, path: &Path) -> Result<Vec<u8>, Failure> {
         let file = self.inside(path, |top, below| top.read_inside(below))?;
         let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! Which variables of the caller commands see: the patterns of `propagate-environ`.
+//! Matches the caller's environment variables against the `propagate-environ` patterns, which select the
+//! variables that commands inherit.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -6,14 +7,15 @@ use std::os::unix::ffi::OsStrExt;
 use super::Settings;
 
 impl Settings {
-    /// Whether a pattern matches the whole name.
+    /// Returns `true` if a `propagate-environ` pattern matches the whole variable name.
     pub fn propagates(&self, name: &OsStr) -> bool {
         let patterns = &self.propagate_environ;
         patterns.iter().any(|p| matches(p.as_bytes(), name.as_bytes()))
     }
 }
 
-/// `*` stands for any text, everything else for itself. Linear in both lengths but for the last star.
+/// Matches `text` against a pattern in which `*` is the only wildcard. Backtracks only to the most recent
+/// `*`.
 fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
     let mut star: Option<(usize, usize)> = None;

@@ -1,16 +1,16 @@
-//! Ranges of user and group ids as written in `uids:` and `gids:`.
+//! Ranges of user and group IDs, as written in `uids:` and `gids:`.
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::config::keys::Typed;
 use crate::config::Kind;
 
-/// A half-open range of ids, `start..end`. Written `N` or `A-B` (inclusive) in YAML.
+/// A half-open range of IDs, `start..end`. Written as `N` or `A-B` (inclusive) in YAML.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRange {
-    /// First id of the range.
+    /// First ID in the range.
     pub start: u32,
-    /// One past the last id.
+    /// One past the last ID.
     pub end: u32,
 }
 
@@ -19,18 +19,18 @@ impl Typed for IdRange {
 }
 
 impl IdRange {
-    /// Number of ids in the range.
+    /// Returns the number of IDs in the range.
     pub fn len(&self) -> u32 {
         self.end - self.start
     }
 
-    /// True when the range holds no id.
+    /// Returns `true` if the range contains no IDs.
     pub fn is_empty(&self) -> bool {
         self.end <= self.start
     }
 }
 
-/// The documented default, ids 0 to 65535.
+/// Returns the default range, IDs 0 to 65535.
 pub fn default_ranges() -> Vec<IdRange> {
     vec![IdRange { start: 0, end: 65536 }]
 }

@@ -1,5 +1,5 @@
-//! What can be used of a file that has problems: its sound commands and containers. Only for looking for
-//! further problems; nothing of it is ever run.
+//! Recovers the valid commands and containers from an invalid configuration file. The result is used only to
+//! find further problems and is never run.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +12,8 @@ use super::{Config, Container};
 use crate::config::keys::Typed;
 use crate::config::{Document, Kind, PathRule};
 
-/// The sound parts of a file. Names of the others stand for something that refers to nothing.
+/// Returns the valid parts of `document`. Invalid commands and containers are replaced by empty placeholders
+/// with the same names.
 pub fn config(document: &Document) -> Config {
     let paths = Kind::List(&Kind::Path(PathRule::Any));
     let mixins: Option<Vec<PathBuf>> = document.part("mixins", &paths).and_then(|v| v.decode().ok());
@@ -54,7 +55,7 @@ fn nothing() -> MainCommand {
     })
 }
 
-/// A container with the defaults of the table.
+/// Returns a container with no build steps and the schema's default values.
 fn empty_container() -> Option<Container> {
     let text = "containers: {empty: {setup: []}}";
     let mut config: Config = Document::parse("", text).decode(&CONFIG).ok()?;

@@ -1,11 +1,11 @@
-//! Configurations for the tests of this room.
+//! Sample configurations for vagga's unit tests.
 
 use std::collections::BTreeMap;
 
 use crate::vagga::config::command::Common;
 use crate::vagga::config::{CommandInfo, Config, Container, MainCommand, Run, SuperviseInfo};
 
-/// A command of container `c` without anything special.
+/// Returns a command that runs `true` in container `c` with default options.
 pub fn command() -> CommandInfo {
     CommandInfo {
         common: Common::default(),
@@ -29,7 +29,7 @@ pub fn command() -> CommandInfo {
     }
 }
 
-/// A supervised group with these children.
+/// Returns a `!Supervise` group with the given services.
 pub fn group<const N: usize>(children: [(&str, CommandInfo); N]) -> SuperviseInfo {
     let child = |(n, c): (&str, CommandInfo)| (n.to_string(), crate::vagga::config::ChildCommand::Command(c));
     SuperviseInfo {
@@ -40,7 +40,7 @@ pub fn group<const N: usize>(children: [(&str, CommandInfo); N]) -> SuperviseInf
     }
 }
 
-/// An empty container.
+/// Returns a container with no build steps.
 pub fn container() -> Container {
     Container {
         setup: Vec::new(),
@@ -60,7 +60,7 @@ pub fn container() -> Container {
     }
 }
 
-/// A configuration with these commands and an empty container `c`.
+/// Returns a configuration with the given commands and an empty container named `c`.
 pub fn config<const N: usize>(commands: [(&str, MainCommand); N]) -> Config {
     Config {
         commands: commands.into_iter().map(|(n, c)| (n.to_string(), c)).collect(),

@@ -1,5 +1,5 @@
-//! The tables that files are checked against: `vagga.yaml` by the keys that its types declare, and the
-//! settings.
+//! Schemas against which `vagga.yaml` and the settings files are validated. They are derived from the keys
+//! that the configuration types declare.
 
 use crate::config::keys::Typed;
 use crate::config::Kind;
@@ -7,7 +7,7 @@ use crate::vagga::config::Config;
 
 pub use super::settings::USER_SETTINGS;
 
-/// A whole configuration file.
+/// Schema of a whole configuration file.
 pub const CONFIG: Kind = Config::KIND;
 
 #[cfg(test)]
@@ -18,7 +18,8 @@ mod tests {
     use crate::config::{load_text, Document};
     use crate::vagga::config::{Container, MainCommand, Settings, Step, Volume};
 
-    /// YAML of a value of this kind; with `full` every key of a structure, else only those that are required.
+    /// Generates a YAML value for `kind`. Structures get every key if `full` is set, and otherwise only the
+    /// required keys.
     fn sample(kind: &Kind, full: bool) -> String {
         match kind {
             Kind::Text | Kind::ShellOrCommand => "text".into(),
@@ -66,7 +67,7 @@ mod tests {
         }
     }
 
-    /// Every tag with every key, and with none but the required ones, fits its type.
+    /// Checks that every tagged variant decodes, both with all keys and with only the required keys.
     #[test]
     fn tables_and_types_agree() {
         let mut number = 0;
@@ -99,7 +100,8 @@ mod tests {
         assert!(number > 120, "{number}");
     }
 
-    /// Both children of `!Supervise`, which are not the first variant.
+    /// Covers both kinds of `!Supervise` services. The generated samples use only the first variant of a
+    /// nested enum.
     #[test]
     fn children_fit_their_types() {
         let text =

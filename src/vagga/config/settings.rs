@@ -1,7 +1,7 @@
-//! Settings of the user, of the environment and of the project.
+//! vagga's settings, which come from the user's files, the environment and the project.
 //!
-//! Which file may hold which key is a matter of trust: project files come with the repository, so they may
-//! not reach outside of the project.
+//! Project settings files are part of the repository and are not trusted. They cannot set keys that affect
+//! anything outside the project.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,11 +11,11 @@ use crate::config::schema::{optional, Key, KeyRule, Kind, PathRule, Structure};
 use crate::config::value::{Error, Value};
 use crate::vagga::archive::UNPACKED_LIMIT;
 
-/// Default of [`Settings::source_date_epoch`]: 2026-01-01. Late, so that what packages say of their files
-/// mostly stays, but fixed, so that images built at any time are alike.
+/// Default for `source_date_epoch`: 2026-01-01. The date is recent so that most packaged files keep their
+/// timestamps, and fixed so that builds are reproducible.
 pub const SOURCE_DATE_EPOCH: i64 = 1_767_225_600;
 
-/// Times of files have 32 bits in some formats.
+/// Schema of `source_date_epoch`. Some file formats store timestamps in 32 bits.
 const EPOCH: Kind = Kind::Number {
     min: 0,
     max: u32::MAX as i64,
@@ -103,13 +103,13 @@ keys! {
     }
 }
 
-/// Settings of several files by key.
+/// Undecoded setting values by key, merged from several sources.
 pub type Merged = BTreeMap<String, Value>;
 
 impl Settings {
-    /// What is set, and the defaults of everything else.
+    /// Decodes `values`, using defaults for missing keys.
     ///
-    /// Errors: a value does not fit its key, which the tables should have prevented.
+    /// Fails if a value has the wrong type, which schema validation should already have prevented.
     pub fn of(mut set: Merged) -> Result<Settings, Error> {
         let entries = Settings::KEYS.iter().filter_map(|key| {
             let value = set.remove(key.name).or_else(|| Value::of_default(&key.default));
@@ -125,33 +125,33 @@ impl Default for Settings {
     }
 }
 
-/// Keys that all files may have, and those that reach outside of the project.
+/// The settings keys, split into keys allowed in any file and keys that affect the host outside the project.
 pub const GROUPS: (&[Key], &[Key]) = split(Settings::KEYS, "cache_dir");
 
-// A key that a file does not have leaves that of another file in force.
+// These keys have no defaults, so that a file that omits a key does not override the value from another file.
 const GENERAL: [Key; GROUPS.0.len()] = unset(GROUPS.0);
 const OUTSIDE: [Key; GROUPS.1.len()] = unset(GROUPS.1);
 
-/// Keys of the user's files alone.
+/// The `site-settings` key, which is allowed only in the user's settings.
 pub const SITES: &[Key] = &[optional(
     "site_settings",
     Kind::Map(KeyRule::Path(PathRule::Home), &SITE_SETTINGS),
     "Settings for individual projects, by project directory.",
 )];
 
-/// Files of the user and `VAGGA_SETTINGS`.
+/// Schema of the user's settings files and of `VAGGA_SETTINGS`.
 pub const USER_SETTINGS: Kind = Kind::Structure(&Structure {
     keys: &[&GENERAL, &OUTSIDE, SITES],
     scalar: None,
 });
 
-/// `site-settings` of one project in a file of the user.
+/// Schema of one project's entry under `site-settings`.
 pub const SITE_SETTINGS: Kind = Kind::Structure(&Structure {
     keys: &[&GENERAL, &OUTSIDE],
     scalar: None,
 });
 
-/// Files of the project.
+/// Schema of a project's settings files.
 pub const PROJECT_SETTINGS: Kind = Kind::Structure(&Structure {
     keys: &[&GENERAL],
     scalar: None,

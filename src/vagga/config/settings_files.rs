@@ -1,4 +1,5 @@
-//! Reads the settings: files of the user, `VAGGA_SETTINGS`, files of the project; later ones override.
+//! Reads and merges the user's settings files, `VAGGA_SETTINGS` and the project's settings files. Later
+//! sources override earlier ones.
 
 use std::path::{Path, PathBuf};
 
@@ -10,15 +11,15 @@ use crate::config::problem::{Problems, Stage};
 use crate::config::{Document, Value};
 use crate::vagga::failure::{exit, Failure};
 
-/// Files of the user below `$HOME`.
+/// The user's settings files, relative to `$HOME`.
 const USER_FILES: [&str; 3] = [
     ".config/vagga/settings.yaml",
     ".vagga/settings.yaml",
     ".vagga.yaml",
 ];
-/// Files of the project.
+/// The project's settings files, relative to the project root.
 const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"];
-/// Variable that holds settings.
+/// Environment variable that contains settings in YAML.
 const VARIABLE: &str = "VAGGA_SETTINGS";
 
 /// Keys whose values accumulate instead of replacing each other.
@@ -26,7 +27,7 @@ const ACCUMULATING: [&str; 3] = ["environ", "external_volumes", "propagate_envir
 
 /// Reads all settings that apply to the project in `root`.
 ///
-/// Errors: exit 126 with all problems of the first source that has any.
+/// If a source is invalid, the error has exit code 126 and lists all problems of the first such source.
 pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Settings, Failure> {
     let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
     let mut merged = Merged::new();
@@ -51,7 +52,7 @@ pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Setting
             home.as_deref(),
         )?;
     }
-    // A home directory may be a project: what its owner has said there has been read.
+    // The home directory can itself be a project. Skip files that were already read as user settings.
     let of_user = |path: &Path| home.is_some() && is_file_of(home.as_deref(), path);
     for name in PROJECT_FILES {
         let path = root.join(name);
@@ -64,14 +65,15 @@ pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<Setting
     decode(merged, home.as_deref())
 }
 
-/// Whether a file is one of those in the home directory of the user.
+/// Returns `true` if `path` resolves to one of the user's settings files in `home`.
 fn is_file_of(home: Option<&Path>, path: &Path) -> bool {
     let real = |path: &Path| std::fs::canonicalize(path).ok();
     let own = USER_FILES.iter().filter_map(|name| real(&home?.join(name)));
     own.into_iter().any(|file| Some(file) == real(path))
 }
 
-/// Names the rule when a project file holds a key that only the user may set.
+/// Replaces the "unknown key" error with an explanation when a project file contains a key that only the user
+/// may set.
 fn explain_refusal(mut problems: Problems) -> Problems {
     for problem in &mut problems.list {
         if problem.stage != Stage::Validation {
@@ -119,7 +121,8 @@ fn merge_user(
     Ok(())
 }
 
-/// Lays the keys of `value` that are set over those of `merged`.
+/// Merges the non-null keys of `value` into `merged`. Existing values are replaced, except for
+/// `ACCUMULATING_KEYS`.
 fn merge(merged: &mut Merged, value: Value) {
     for (key, value) in value.into_entries() {
         let Some(key) = key.as_str().filter(|_| value != Value::Null) else {
@@ -167,7 +170,7 @@ fn decode(mut merged: Merged, home: Option<&Path>) -> Result<Settings, Failure> 
     })
 }
 
-/// Replaces `~` at the start.
+/// Replaces a leading `~` with the home directory.
 fn expand_home(text: &str, home: Option<&Path>) -> Result<String, Failure> {
     let rest = match text.strip_prefix('~') {
         Some(rest) if rest.is_empty() || rest.starts_with('/') => rest,

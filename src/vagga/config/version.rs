@@ -1,23 +1,24 @@
-//! `minimum-vagga`: whether this vagga is new enough for a file.
+//! Version comparison for `minimum-vagga`, which sets the oldest vagga release that can read a file.
 
 use std::cmp::Ordering;
 
 /// The version of this program, as `vagga --version` prints it.
 pub const OWN: &str = env!("CARGO_PKG_VERSION");
 
-/// Suffixes that make a version smaller, besides git hashes: `v1-rc < v1`.
+/// Suffixes that mark a pre-release, so that `v1-rc < v1`. Git hashes have the same effect.
 const EARLIER: [&str; 7] = ["a", "b", "c", "rc", "pre", "dev", "dirty"];
 
-/// A run of digits, or of letters and digits that starts with a letter.
+/// One part of a version string: a run of digits, or an alphanumeric run that starts with a letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Component<'a> {
     Number(&'a str),
     Text(&'a str),
 }
 
-/// Orders two versions: component by component, numbers by value and above texts. If one is longer, a further
-/// number makes it greater; a further text makes it smaller when it names a preliminary version or a git
-/// hash.
+/// Compares two versions component by component. Numbers compare by value and are greater than text.
+///
+/// If one version has extra components, it is greater unless the first extra component is a pre-release
+/// suffix or a git hash.
 pub fn compare(a: &str, b: &str) -> Ordering {
     let (mut a, mut b) = (components(a), components(b));
     loop {
@@ -45,7 +46,7 @@ fn compare_component(a: Component<'_>, b: Component<'_>) -> Ordering {
     }
 }
 
-/// How a version with this further component compares to the one without.
+/// Compares a version that continues with `extra` to the same version without it.
 fn against_end(extra: Component<'_>) -> Ordering {
     match extra {
         Component::Text(text) if EARLIER.contains(&text) || text.starts_with('g') => Ordering::Less,

@@ -1,4 +1,4 @@
-//! `volumes:` — what is mounted while a command runs.
+//! Types for `volumes:`, the file systems that are mounted while a command runs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,11 +1,12 @@
-//! The `options` text of a command in `vagga.yaml`.
+//! Builds a docopt parser from the `options` key of a command in `vagga.yaml`.
 
 use super::{Document, Section};
 use crate::vagga::config::MainCommand;
 use crate::vagga::failure::Failure;
 
 impl Document {
-    /// The `options` text of a command, read. Errors: exit 121, only for this command.
+    /// Parses the `options` text of `command`, if it has one. An invalid text fails only this command, with
+    /// exit code 121.
     pub fn of(name: &str, command: &MainCommand) -> Result<Option<Document>, Failure> {
         let common = command.common();
         let Some(text) = &common.options else {

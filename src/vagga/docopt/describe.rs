@@ -1,9 +1,10 @@
-//! Option descriptions: lines beginning with `-`, their defaults, and vagga's own section.
+//! Parses docopt option descriptions (lines that start with `-`), including their defaults and vagga's
+//! built-in options.
 
 use super::element::{Element, Elements, Kind};
 use super::lexer::{self, Token};
 
-/// Reads all option descriptions of a part of the text.
+/// Parses all option descriptions in `text` and adds them to `elements`.
 pub(super) fn read(elements: &mut Elements, text: &str) -> Result<(), String> {
     let mut last = None;
     for line in text.lines() {
@@ -20,7 +21,7 @@ pub(super) fn read(elements: &mut Elements, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds vagga's own options. Names that the user's text uses for something else are left out.
+/// Adds vagga's built-in options, except for names that the user's text already defines.
 pub(super) fn add_builtin(elements: &mut Elements, text: &str) -> Result<(), String> {
     for line in text.lines().map(str::trim).filter(|l| is_option(l)) {
         let mut element = parse(line)?;
@@ -43,14 +44,15 @@ fn strip_header(line: &str) -> &str {
     }
 }
 
-/// `-x…` or `--x…`, but neither a list item (`- x`) nor a rule (`-----`).
+/// Returns `true` if `line` starts with `-x` or `--x`. List items (`- x`) and horizontal rules (`-----`) do
+/// not count.
 fn is_option(line: &str) -> bool {
     let name = line.strip_prefix("--").or_else(|| line.strip_prefix('-'));
     name.and_then(|n| n.chars().next())
         .is_some_and(|c| c.is_alphanumeric() || matches!(c, '?' | '#' | '@' | '_'))
 }
 
-/// One description line: `-k, --keyword <expr> ...  text`.
+/// Parses a description line such as `-k, --keyword <expr> ...  text`.
 fn parse(line: &str) -> Result<Element, String> {
     let end = [line.find("  "), line.find('\t')].into_iter().flatten().min();
     let names = line.get(..end.unwrap_or(line.len())).unwrap_or(line);
@@ -87,7 +89,7 @@ fn parse(line: &str) -> Result<Element, String> {
     Ok(element)
 }
 
-/// `name=<x>` gives both parts.
+/// Splits `name=<x>` into the name and the optional value.
 pub(super) fn split_value(word: &str) -> (&str, Option<&str>) {
     match word.split_once('=') {
         Some((name, value)) => (name, Some(value)),
@@ -95,7 +97,7 @@ pub(super) fn split_value(word: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// `x`, `x=<y>` or `x<y>`.
+/// Splits a short option written as `x`, `x=<y>` or `x<y>` into its letter and optional value.
 fn split_short(word: &str) -> Result<(char, Option<&str>), String> {
     let letter = word.chars().next().unwrap_or('-');
     check_letter(letter)?;
@@ -104,7 +106,7 @@ fn split_short(word: &str) -> Result<(char, Option<&str>), String> {
     Ok((letter, (!rest.is_empty()).then_some(rest)))
 }
 
-/// Short options are one visible ASCII character.
+/// Checks that `letter` is valid as a short option: a visible ASCII character other than `-`.
 pub(super) fn check_letter(letter: char) -> Result<(), String> {
     if letter.is_ascii_graphic() && letter != '-' {
         return Ok(());
@@ -135,7 +137,7 @@ fn set_once<T: PartialEq>(slot: &mut Option<T>, value: T, what: &str, names: &st
     Ok(())
 }
 
-/// Refuses names without letters and names described before.
+/// Rejects an option whose long name is empty or whose names are already described.
 fn check_names(elements: &Elements, id: usize) -> Result<(), String> {
     let Some(Element {
         kind: Kind::Option { short, long, .. },
@@ -165,7 +167,7 @@ fn check_names(elements: &Elements, id: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// The value of `[default: v]` in a line.
+/// Extracts `v` from `[default: v]` in `line`.
 fn default_of(line: &str) -> Result<Option<&str>, String> {
     const MARK: &str = "[default:";
     let Some(at) = line.to_ascii_lowercase().find(MARK) else {

@@ -1,42 +1,40 @@
-//! The things a usage text speaks of: options, positional arguments, literal words.
+//! The elements of a docopt text: options, positional arguments and literal words.
 
 use super::matcher::Given;
 
-/// What an element is.
+/// The kind of a docopt element, with its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// `-x`, `--xyz` or both.
+    /// An option with a short form (`-x`), a long form (`--xyz`) or both.
     Option {
-        /// The letter, ASCII.
+        /// The ASCII letter of the short form.
         short: Option<char>,
-        /// The name without dashes.
+        /// The long name, without dashes.
         long: Option<String>,
-        /// A value must follow.
         takes_value: bool,
-        /// `[default: …]`.
+        /// The value of `[default: …]`.
         default: Option<String>,
     },
-    /// `<x>` or `X`, without the angle brackets.
+    /// A positional argument, `<x>` or `X`. The name is stored without angle brackets.
     Positional(String),
-    /// A literal word: commands, `-`, `--`.
+    /// A literal word, such as a subcommand, `-` or `--`.
     Word(String),
 }
 
-/// One element of the text.
+/// An option, positional argument or literal word in a docopt text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Element {
-    /// What it is.
     pub kind: Kind,
-    /// May occur more than once.
+    /// Whether the element may occur more than once.
     pub repeatable: bool,
-    /// Has a description, so `[options]` stands for it too.
+    /// Whether the option has a description line, which includes it in `[options]`.
     pub described: bool,
-    /// Added by vagga.
+    /// Whether vagga added the option.
     pub builtin: bool,
 }
 
 impl Element {
-    /// An option without description.
+    /// Creates an option that has no description line.
     pub fn option(short: Option<char>, long: Option<String>, takes_value: bool) -> Element {
         Element {
             kind: Kind::Option {
@@ -60,7 +58,7 @@ impl Element {
         }
     }
 
-    /// `-x` and `--xyz`, short form first.
+    /// Returns the forms of an option, `-x` before `--xyz`. Other elements have none.
     pub fn spellings(&self) -> Vec<String> {
         match &self.kind {
             Kind::Option { short, long, .. } => {
@@ -75,18 +73,18 @@ impl Element {
     }
 }
 
-/// All elements of one text; an element is named by its index.
+/// All elements of a docopt text, identified by their index.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Elements(pub Vec<Element>);
 
 impl Elements {
-    /// Appends and returns the index.
+    /// Appends `element` and returns its index.
     pub fn add(&mut self, element: Element) -> usize {
         self.0.push(element);
         self.0.len() - 1
     }
 
-    /// The options with their indices.
+    /// Returns the options with their indices.
     pub fn options(&self) -> impl Iterator<Item = (usize, &Element)> {
         self.0
             .iter()
@@ -94,27 +92,27 @@ impl Elements {
             .filter(|(_, e)| matches!(e.kind, Kind::Option { .. }))
     }
 
-    /// The option with this letter.
+    /// Returns the index of the option whose short form is `letter`.
     pub fn find_short(&self, letter: char) -> Option<usize> {
         self.options()
             .find(|(_, e)| matches!(&e.kind, Kind::Option { short, .. } if *short == Some(letter)))
             .map(|(id, _)| id)
     }
 
-    /// The option with this long name.
+    /// Returns the index of the option whose long form is `name`.
     pub fn find_long(&self, name: &str) -> Option<usize> {
         self.options()
             .find(|(_, e)| matches!(&e.kind, Kind::Option { long, .. } if long.as_deref() == Some(name)))
             .map(|(id, _)| id)
     }
 
-    /// vagga's own option with this long name.
+    /// Returns the index of the built-in option whose long form is `name`.
     pub fn builtin(&self, name: &str) -> Option<usize> {
         self.find_long(name)
             .filter(|id| self.0.get(*id).is_some_and(|e| e.builtin))
     }
 
-    /// The positional argument or word; added on first mention.
+    /// Returns the index of a positional argument or literal word, adding it if it is new.
     pub fn intern(&mut self, kind: Kind) -> usize {
         match self.0.iter().position(|e| e.kind == kind) {
             Some(id) => id,
@@ -122,7 +120,7 @@ impl Elements {
         }
     }
 
-    /// True for options without value.
+    /// Returns `true` if element `id` is an option that takes no value.
     pub fn is_flag(&self, id: usize) -> bool {
         matches!(
             self.0.get(id).map(|e| &e.kind),
@@ -133,7 +131,7 @@ impl Elements {
         )
     }
 
-    /// True for options with value.
+    /// Returns `true` if element `id` is an option that takes a value.
     pub fn takes_value(&self, id: usize) -> bool {
         matches!(
             self.0.get(id).map(|e| &e.kind),
@@ -144,13 +142,13 @@ impl Elements {
         )
     }
 
-    /// How often the element may be taken at one place.
+    /// Returns `true` if element `id` may occur more than once.
     pub fn is_repeatable(&self, id: usize) -> bool {
         self.0.get(id).is_some_and(|e| e.repeatable)
     }
 
-    /// Values of every element: those given, else the default. Flags have one empty value for each
-    /// occurrence.
+    /// Returns the values of each element, using the default for options that were not given. A flag has one
+    /// empty value per occurrence.
     pub fn values(&self, given: &Given, words: &[(usize, String)]) -> Vec<Vec<String>> {
         let mut values: Vec<Vec<String>> = vec![Vec::new(); self.0.len()];
         for (id, word) in words {

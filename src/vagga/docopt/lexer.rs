@@ -1,6 +1,6 @@
 //! Splits usage lines and option descriptions into tokens.
 
-/// A piece of a usage line.
+/// A token of a docopt usage line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Token<'a> {
     /// `[`
@@ -15,11 +15,11 @@ pub(super) enum Token<'a> {
     Bar,
     /// `...`
     Dots,
-    /// Anything else; `<…>` may contain blanks and brackets.
+    /// Any other word. Whitespace and brackets are allowed inside `<…>`.
     Word(&'a str),
 }
 
-/// Tokens of a usage line. Errors: a `<` without `>`.
+/// Splits a usage line into tokens. Fails on a `<` without a matching `>`.
 pub(super) fn tokens(mut text: &str) -> Result<Vec<Token<'_>>, String> {
     let mut found = Vec::new();
     loop {
@@ -48,7 +48,7 @@ pub(super) fn tokens(mut text: &str) -> Result<Vec<Token<'_>>, String> {
     }
 }
 
-/// Bytes of the word at the beginning of the text, at least one character.
+/// Returns the length in bytes of the word at the start of `text`. A word has at least one character.
 fn word_length(text: &str) -> Result<usize, String> {
     let mut in_angle = false;
     for (at, c) in text.char_indices() {
@@ -74,7 +74,7 @@ fn ends_word(c: char, rest: &str) -> bool {
     c.is_whitespace() || matches!(c, '[' | ']' | '(' | ')' | '|') || rest.starts_with("...")
 }
 
-/// The name of a positional argument: `<x>` gives `x`, `X` stays.
+/// Returns the name of a positional argument: `x` for `<x>`, and `X` for `X`. Returns `None` for other words.
 pub(super) fn positional(word: &str) -> Option<&str> {
     if let Some(inner) = word.strip_prefix('<').and_then(|w| w.strip_suffix('>')) {
         return (!inner.is_empty()).then_some(inner);

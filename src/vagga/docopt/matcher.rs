@@ -1,64 +1,67 @@
-//! Decides whether options and words fit a pattern: a backtracking machine with its own stack and a budget of
-//! steps.
+//! Matches command-line options and words against a usage pattern, using a backtracking virtual machine with
+//! an explicit stack and a step budget.
 
 use super::element::{Elements, Kind};
 use super::pattern::Pattern;
 
-/// Most steps of one attempt, besides [`STEPS_PER_WORD`]; ordinary command lines need some dozens.
+/// Base step budget for matching one usage line. Typical command lines need a few dozen steps.
 const MAX_STEPS: usize = 200_000;
 
-/// Steps that each word may cost in addition, so that long lists of files fit.
+/// Additional step budget for each word, so that long file lists can match.
 const STEPS_PER_WORD: usize = 16;
 
-/// The options on the command line: values by element, in the order given; flags have empty values.
+/// The option values on a command line, indexed by element and in the order given. Each occurrence of a flag
+/// is an empty string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Given(pub Vec<Vec<String>>);
 
 impl Given {
-    /// How often the option was given.
+    /// Returns how many times option `id` was given.
     pub fn count(&self, id: usize) -> usize {
         self.values(id).len()
     }
 
-    /// Its values.
+    /// Returns the values given for option `id`.
     pub fn values(&self, id: usize) -> &[String] {
         self.0.get(id).map(Vec::as_slice).unwrap_or_default()
     }
 }
 
+/// An instruction of the usage matcher's virtual machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Op {
-    /// Go on at the first, on failure at the second.
+    /// Continues at the first address, and backtracks to the second on failure.
     Split(usize, usize),
     Jump(usize),
-    /// Take a word equal to the element.
+    /// Consumes a word that equals the element's literal text.
     Word(usize),
-    /// Take any word.
+    /// Consumes any word.
     Positional(usize),
-    /// Take an occurrence of an option.
+    /// Consumes one occurrence of an option.
     Option(usize),
-    /// Take whatever is there of the options of `[options]`.
+    /// Consumes the given options that `[options]` covers.
     Options,
-    /// Remember in a slot how much was taken.
+    /// Saves the number of consumed arguments in a slot.
     Mark(usize),
-    /// Fail when nothing was taken since the mark: ends loops over nothing.
+    /// Fails if nothing was consumed since the slot's `Mark`. This terminates loops whose body matches empty
+    /// input.
     Progress(usize),
     End,
 }
 
-/// A compiled usage line.
+/// A usage line compiled to matcher instructions.
 #[derive(Debug, Clone)]
 pub(super) struct Program {
     ops: Vec<Op>,
     marks: usize,
-    /// What `[options]` stands for, empty when the line has none.
+    /// The options that `[options]` covers. Empty if the line has no `[options]`.
     shortcut: Vec<usize>,
-    /// Options that the line mentions.
+    /// Sorted indices of the elements that the line names explicitly.
     explicit: Vec<usize>,
 }
 
 impl Program {
-    /// Translates a pattern.
+    /// Compiles `pattern` to matcher instructions.
     pub fn compile(pattern: &Pattern, elements: &Elements) -> Program {
         let mut explicit = Vec::new();
         pattern.each_element(&mut |id| explicit.push(id));
@@ -84,7 +87,7 @@ impl Program {
         program
     }
 
-    /// True when the line can take this option.
+    /// Returns `true` if the usage line accepts option `id`.
     pub fn takes(&self, id: usize) -> bool {
         self.shortcut.contains(&id) || self.explicit.binary_search(&id).is_ok()
     }
@@ -127,7 +130,7 @@ impl Program {
         }
     }
 
-    /// `BODY, then (BODY with progress)*`.
+    /// Emits a loop that matches `inner` once and then repeats it for as long as it consumes input.
     fn repeat(&mut self, inner: &Pattern, elements: &Elements) {
         let slot = self.marks;
         self.marks += 1;
@@ -151,8 +154,9 @@ impl Program {
         }
     }
 
-    /// Which element took which word (by index), or `None` when the arguments do not fit. A word that is
-    /// `None` is the `--` that ended the options; only a literal `--` takes it.
+    /// Matches the arguments and returns `(element, word index)` pairs, or `None` if they do not match.
+    ///
+    /// A `None` in `words` is the `--` that ended the options. Only a literal `--` in the pattern matches it.
     pub fn run(
         &self,
         elements: &Elements,
@@ -176,9 +180,9 @@ impl Program {
 #[derive(Debug, Clone, Copy, Default)]
 struct State {
     pc: usize,
-    /// Next word.
+    /// Index of the next word.
     word: usize,
-    /// Words and options taken so far.
+    /// Number of words and options consumed so far.
     taken: usize,
 }
 
@@ -191,7 +195,7 @@ struct Matcher<'a> {
     program: &'a Program,
     elements: &'a Elements,
     words: &'a [Option<&'a str>],
-    /// Occurrences of options that are not matched yet.
+    /// Number of unmatched occurrences of each option.
     left: Vec<usize>,
     marks: Vec<usize>,
     state: State,
@@ -199,7 +203,7 @@ struct Matcher<'a> {
     undo: Vec<Undo>,
 }
 
-/// A place to go back to.
+/// A saved matcher state from which matching resumes after a failure.
 struct Choice {
     state: State,
     captures: usize,
@@ -235,7 +239,7 @@ impl Matcher<'_> {
         self.state.word == self.words.len() && self.left.iter().all(|n| *n == 0)
     }
 
-    /// Executes one operation; false when it does not fit.
+    /// Executes one instruction. Returns `false` if it does not match.
     fn step(&mut self, op: Op) -> bool {
         let word = self.words.get(self.state.word).copied();
         let fits = match op {

@@ -1,9 +1,10 @@
-//! `options:` of user commands: a small reader of docopt texts.
+//! A small docopt implementation for the `options:` key of user commands.
 //!
-//! The text is read into a table of elements and one pattern per usage line; `getopts` splits the user's
-//! arguments into options and words, and a matcher with explicit stack and a budget of steps decides whether
-//! they fit. Nothing here does I/O, and no text and no arguments may make it panic, recurse deeply or run
-//! long.
+//! The usage text is parsed into a table of elements and one pattern per usage line. `getopts` splits the
+//! arguments into options and positional words. A matcher with an explicit stack and a step budget then
+//! matches them against the patterns.
+//!
+//! This module does no I/O. No input may cause a panic, deep recursion or a long run time.
 
 mod command;
 mod describe;
@@ -20,20 +21,20 @@ use self::element::Elements;
 use self::matcher::{Given, Program};
 use self::pattern::Pattern;
 
-/// Longest accepted text, in bytes.
+/// Maximum length of a docopt text.
 const MAX_TEXT: usize = 32 * 1024;
 
-/// Which built-in options are added to the user's text.
+/// The set of built-in options that is appended to a command's docopt text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Section {
-    /// `!Command` and `!CapsuleCommand`.
+    /// Options for `!Command` and `!CapsuleCommand`.
     Common,
-    /// `!Supervise`.
+    /// Options for `!Supervise`.
     Supervise,
 }
 
 impl Section {
-    /// The built-in section as it appears in the help.
+    /// Returns the help text of the built-in options.
     fn text(self) -> &'static str {
         match self {
             Section::Common => "Common options:\n  -h, --help  Show this help and exit\n",
@@ -47,31 +48,31 @@ impl Section {
     }
 }
 
-/// A read text: what the command line of one user command may look like.
+/// A parsed docopt text, which defines the valid arguments of one user command.
 #[derive(Debug, Clone)]
 pub struct Document {
-    /// The whole help: description, the user's text, the built-in section.
+    /// The full help text: description, docopt text and built-in options.
     help: String,
-    /// The usage section, printed when the arguments do not fit.
+    /// The usage section, printed when the arguments are invalid.
     usage: String,
     elements: Elements,
     /// One compiled pattern for each usage line.
     programs: Vec<Program>,
 }
 
-/// Arguments that fit.
+/// The result of successfully parsing a command's arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reading {
-    /// The user wants to see the help, here it is.
+    /// `--help` was given. Contains the help text.
     Help(String),
-    /// What to hand over to the command.
+    /// The parsed values to pass to the command.
     Values(Values),
 }
 
-/// What arguments say.
+/// The values extracted from a command's arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Values {
-    /// `VAGGAOPT_*` and `VAGGACLI_*`, two for every element of the text.
+    /// Environment variables: one `VAGGAOPT_*` and one `VAGGACLI_*` for each element of the docopt text.
     pub variables: Vec<(String, String)>,
     /// Values of the built-in `--only`.
     pub only: Vec<String>,
@@ -80,7 +81,7 @@ pub struct Values {
 }
 
 impl Document {
-    /// Reads the `options` text of the command `name`. The error says what is wrong with the text.
+    /// Parses the `options` text of the command `name`. Returns an error message if the text is invalid.
     pub fn new(
         name: &str,
         description: Option<&str>,
@@ -112,17 +113,17 @@ impl Document {
         })
     }
 
-    /// The whole help text, ends with a newline.
+    /// Returns the full help text, which ends with a newline.
     pub fn help(&self) -> &str {
         &self.help
     }
 
-    /// The usage section without trailing newline.
+    /// Returns the usage section without a trailing newline.
     pub fn usage(&self) -> &str {
         &self.usage
     }
 
-    /// All options as the user types them, in the order of the text.
+    /// Returns the short and long forms of all accepted options, in the order of the docopt text.
     pub fn option_names(&self) -> Vec<String> {
         let reachable = |id: &usize| self.programs.iter().any(|p| p.takes(*id));
         self.elements
@@ -132,8 +133,8 @@ impl Document {
             .collect()
     }
 
-    /// Reads the arguments that follow the command's name. The error is the message to print before the
-    /// usage.
+    /// Parses the arguments that follow the command name. On error, returns the message to print before the
+    /// usage section.
     pub fn read(&self, name: &str, args: &[String]) -> Result<Reading, String> {
         let split = options::split(&self.elements, args)?;
         if self.wants_help(&split.given) {
@@ -152,7 +153,7 @@ impl Document {
         }))
     }
 
-    /// `--help` was given and some usage line knows it.
+    /// Returns `true` if `--help` was given and a usage line accepts it.
     fn wants_help(&self, given: &Given) -> bool {
         match self.elements.find_long("help") {
             Some(id) => {
@@ -162,8 +163,10 @@ impl Document {
         }
     }
 
-    /// The words of the first usage line that fits, by element. A `--` is tried as a word first, since the
-    /// pattern may ask for it, then dropped.
+    /// Matches the positional words against the usage lines and returns the first match as `(element, word)`
+    /// pairs.
+    ///
+    /// A `--` is first tried as a word, because the pattern may require it, and is then dropped.
     fn fit(&self, name: &str, split: &options::Split) -> Option<Vec<(usize, String)>> {
         let mut words: Vec<Option<&str>> = vec![Some(name)];
         words.extend(split.words.iter().map(|w| Some(w.as_str())));
@@ -187,10 +190,10 @@ impl Document {
     }
 }
 
-/// The three parts of a text.
+/// A docopt text split around its usage section.
 struct Parts<'a> {
     before: &'a str,
-    /// The word `usage:` in the user's spelling, with the blanks that follow it.
+    /// The keyword `usage:` as the user wrote it, including the whitespace after it.
     head: &'a str,
     /// The usage lines.
     usage: &'a str,
@@ -227,7 +230,8 @@ fn split_text(text: &str) -> Result<Parts<'_>, String> {
     })
 }
 
-/// True for a line like `Options:` that begins another section without a blank line before it.
+/// Returns `true` for a line such as `Options:`, which starts a new section even without a preceding blank
+/// line.
 fn is_header(line: &str) -> bool {
     line.trim().to_ascii_lowercase().starts_with("options:")
 }

@@ -1,4 +1,4 @@
-//! Splits the user's arguments into options and words, with `getopts`.
+//! Splits command-line arguments into options and positional words, using `getopts`.
 
 use getopts::{Fail, HasArg, Matches, Occur, Options};
 
@@ -6,18 +6,17 @@ use super::element::{Element, Elements, Kind};
 use super::matcher::Given;
 use crate::config::suggest;
 
-/// The split arguments.
+/// Command-line arguments separated into options and positional words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Split {
-    /// Options by element.
     pub given: Given,
-    /// Everything else.
+    /// All arguments that are not options.
     pub words: Vec<String>,
-    /// Number of words before the `--` that ended the options, if there was one.
+    /// Number of words before the `--` that ended the options, if there is one.
     pub dashes: Option<usize>,
 }
 
-/// Splits. The error is the message for the user.
+/// Splits `args` into options and words. On error, returns a message for the user.
 pub(super) fn split(elements: &Elements, args: &[String]) -> Result<Split, String> {
     let mut options = Options::new();
     for (_, element) in elements.options() {
@@ -60,7 +59,8 @@ fn occurrences(matches: &Matches, name: &str, takes_value: bool) -> Vec<String> 
     vec![String::new(); matches.opt_count(name)]
 }
 
-/// Names as `getopts` wants them: it treats a long name of one letter as a short one.
+/// Returns the short and long names to register with `getopts`, which treats a one-letter long name as a
+/// short name.
 fn names(short: Option<char>, long: Option<&str>) -> (String, String) {
     let mut short = short.map(String::from).unwrap_or_default();
     let mut long = long.unwrap_or_default().to_string();

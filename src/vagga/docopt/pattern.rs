@@ -1,31 +1,31 @@
-//! Usage lines as trees.
+//! Parses docopt usage lines into syntax trees.
 
 use super::describe;
 use super::element::{Element, Elements, Kind};
 use super::lexer::{self, Token};
 
-/// Deepest accepted nesting of brackets.
+/// Maximum nesting depth of brackets.
 const MAX_DEPTH: usize = 40;
 
-/// What a usage line demands.
+/// The syntax tree of a docopt usage line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Pattern {
-    /// One element.
+    /// A single element, by index.
     Element(usize),
-    /// `[options]`: any described option that the line does not mention itself.
+    /// `[options]`: any described option that the line does not name explicitly.
     Options,
-    /// All, in this order (options anywhere).
+    /// All subpatterns in order. Options may appear at any position.
     Sequence(Vec<Pattern>),
-    /// Each of these or not.
+    /// Subpatterns that are each optional, independently of the others.
     Optional(Vec<Pattern>),
-    /// One of these.
+    /// Exactly one of the subpatterns.
     Alternatives(Vec<Pattern>),
-    /// Once or more often.
+    /// One or more repetitions of the subpattern.
     Repeat(Box<Pattern>),
 }
 
 impl Pattern {
-    /// Calls `f` for every element mentioned in the tree.
+    /// Calls `f` with the index of every element in the tree.
     pub fn each_element(&self, f: &mut dyn FnMut(usize)) {
         match self {
             Pattern::Element(id) => f(*id),
@@ -38,8 +38,8 @@ impl Pattern {
     }
 }
 
-/// Splits the usage section into patterns without the program's name. A line that does not begin with the
-/// program's name continues the one before.
+/// Splits the usage section into lines and strips the program name from each. A line that does not start with
+/// the program name continues the previous line.
 pub(super) fn usage_lines(usage: &str) -> Result<Vec<String>, String> {
     let program = usage
         .split_whitespace()
@@ -64,7 +64,7 @@ fn strip_program<'a>(line: &'a str, program: &str) -> Option<&'a str> {
     (rest.is_empty() || rest.starts_with(char::is_whitespace)).then_some(rest)
 }
 
-/// Reads one usage line; options it mentions without description are added to the elements.
+/// Parses one usage line. Adds the line's arguments, words and undescribed options to `elements`.
 pub(super) fn parse(line: &str, elements: &mut Elements) -> Result<Pattern, String> {
     let tokens = lexer::tokens(line)?;
     let mut parser = Parser {
@@ -96,7 +96,7 @@ impl<'a> Parser<'a> {
         token
     }
 
-    /// Sequences separated by bars, up to a closing bracket or the end.
+    /// Parses sequences separated by `|`, up to a closing bracket or the end of the line.
     fn alternatives(&mut self, depth: usize) -> Result<Pattern, String> {
         if depth > MAX_DEPTH {
             return Err(format!(
@@ -147,7 +147,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// After `[`.
+    /// Parses the rest of an optional group after its `[`.
     fn optional(&mut self, depth: usize) -> Result<Pattern, String> {
         if let [Token::Word("options"), Token::Close, ..] = self.tokens.get(self.at..).unwrap_or_default() {
             self.at += 2;
@@ -199,7 +199,7 @@ impl<'a> Parser<'a> {
         Ok(Pattern::Element(self.elements.intern(kind)))
     }
 
-    /// `--name`, `--name=<x>`, or `--name <x>` when the description says that a value follows.
+    /// Parses a long option: `--name`, `--name=<x>`, or `--name <x>` if its description declares a value.
     fn long(&mut self, rest: &str) -> Result<Pattern, String> {
         let (name, value) = describe::split_value(rest);
         if name.is_empty() {
@@ -225,7 +225,7 @@ impl<'a> Parser<'a> {
         Ok(Pattern::Element(id))
     }
 
-    /// `-abc`, `-a<x>`, `-aX` and `-a X` when a value is described.
+    /// Parses short options: `-abc`, `-a<x>`, or `-aX` and `-a X` if the description declares a value.
     fn stack(&mut self, letters: &str) -> Result<Pattern, String> {
         let mut list = Vec::new();
         for (at, letter) in letters.char_indices() {
@@ -275,7 +275,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Marks every element that some usage line can take more than once.
+/// Marks every element that can occur more than once in any usage line.
 pub(super) fn mark_repeatable(lines: &[Pattern], elements: &mut Elements) {
     let described: Vec<usize> = elements
         .options()
@@ -302,7 +302,8 @@ pub(super) fn mark_repeatable(lines: &[Pattern], elements: &mut Elements) {
     }
 }
 
-/// Adds how often the pattern can take each element, up to 2. Alternatives are counted apart.
+/// Adds to `counts` how many times `pattern` can match each element, capped at 2. For alternatives, the
+/// largest count of any branch is used.
 fn count(pattern: &Pattern, shortcut: &[usize], times: u8, counts: &mut [u8]) {
     let mut bump = |id: usize| {
         if let Some(n) = counts.get_mut(id) {

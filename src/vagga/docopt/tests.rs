@@ -1,4 +1,4 @@
-//! Tests of the docopt reader: rules, variables, hostile texts.
+//! Tests for the docopt parser: matching rules, environment variables and pathological input.
 
 use proptest::prelude::*;
 
@@ -335,7 +335,7 @@ proptest! {
     #[test]
     fn escaped_words_have_no_loose_characters(word in "[^\0]{0,20}") {
         let text = escape(&word);
-        // The first quote inside of the outer ones always begins an escape.
+        // Inside the outer quotes, every quote belongs to an escape sequence.
         let inner = text.strip_prefix('\'').and_then(|t| t.strip_suffix('\''));
         let undone = inner.map_or(text.clone(), |t| t.replace("'\"'\"'", "'"));
         prop_assert_eq!(undone, word);

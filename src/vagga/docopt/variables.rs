@@ -1,9 +1,9 @@
-//! What was read, as environment variables for the command.
+//! Converts parsed arguments into environment variables for the command.
 
 use super::element::{Element, Elements, Kind};
 
-/// `VAGGAOPT_NAME` and `VAGGACLI_NAME` for every element. When two elements share a name, the one that was
-/// given wins.
+/// Returns `VAGGAOPT_NAME` and `VAGGACLI_NAME` for every element. If two elements have the same name, the
+/// element that has a value wins.
 pub(super) fn variables(elements: &Elements, values: &[Vec<String>]) -> Vec<(String, String)> {
     let mut found: Vec<(String, String, String)> = Vec::new();
     for (element, values) in elements.0.iter().zip(values) {
@@ -24,7 +24,8 @@ pub(super) fn variables(elements: &Elements, values: &[Vec<String>]) -> Vec<(Str
     found.into_iter().flat_map(pair).collect()
 }
 
-/// Upper case, dashes as underscores; what an environment cannot hold becomes an underscore too.
+/// Returns the element's name in upper case. Dashes and characters that are invalid in environment variable
+/// names become underscores.
 fn variable_name(element: &Element) -> String {
     let name = match &element.kind {
         Kind::Option { long: Some(long), .. } => long.clone(),
@@ -34,12 +35,13 @@ fn variable_name(element: &Element) -> String {
     name.to_uppercase().replace(['-', '=', '\0'], "_")
 }
 
-/// The canonical spelling of an option: the long one if there is one.
+/// Returns the long form of an option, or the short form if there is no long one.
 fn spelling(element: &Element) -> String {
     element.spellings().pop().unwrap_or_default()
 }
 
-/// `VAGGAOPT_NAME`.
+/// Returns the value of `VAGGAOPT_NAME`: the space-separated values, a repetition count or `true`. The value
+/// is empty if the element is absent.
 fn plain(element: &Element, values: &[String]) -> String {
     match (&element.kind, values.len()) {
         (_, 0) => String::new(),
@@ -55,7 +57,7 @@ fn plain(element: &Element, values: &[String]) -> String {
     }
 }
 
-/// `VAGGACLI_NAME`: text that `eval` turns into the same arguments again.
+/// Returns the value of `VAGGACLI_NAME`: shell-quoted text that `eval` turns back into the same arguments.
 fn shell(element: &Element, values: &[String]) -> String {
     let n = values.len();
     if n == 0 {
@@ -83,7 +85,7 @@ fn shell(element: &Element, values: &[String]) -> String {
     }
 }
 
-/// Quotes a word for a POSIX shell; words of harmless characters stay as they are.
+/// Quotes `word` for a POSIX shell, unless it contains only safe characters.
 pub fn escape(word: &str) -> String {
     let harmless = |c: char| c.is_ascii_alphanumeric() || "@%+=:,./-".contains(c);
     if word.is_empty() {

@@ -1,4 +1,4 @@
-//! What the host says and what the experiment showed; no judgement here.
+//! Collects facts about the host and runs the namespace probe. The `findings` module evaluates the results.
 
 use std::env;
 use std::fs;
@@ -14,71 +14,70 @@ use crate::vagga::fetch::ca_bundle;
 use crate::vagga::ids::{self, Caller, Helpers, IdMaps};
 use crate::vagga::sandbox::surroundings::{number, text, Surroundings};
 
-/// Everything that is judged.
+/// All information about the host that `_doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Facts {
-    /// See there.
+    /// Host settings that can restrict user namespaces and mounts.
     pub surroundings: Surroundings,
-    /// `6.12.0-1-amd64`.
+    /// Kernel release, such as `6.12.0-1-amd64`.
     pub kernel: String,
-    /// Name of the user.
+    /// Name of the calling user.
     pub user: String,
-    /// Maps for the default `uids` and `gids`, with the warnings.
+    /// ID maps for the default `uids` and `gids`, and the warnings from computing them.
     pub ids: Result<(IdMaps, Vec<String>), Failure>,
-    /// The experiment; `None` when there are no maps to try.
+    /// Result of the namespace probe, or `None` if the ID maps could not be computed.
     pub trial: Option<Trial>,
-    /// What children with networks need.
+    /// Host support for services that have their own network.
     pub networks: Networks,
-    /// newuidmap and newgidmap; not looked for when root.
+    /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
     pub helpers: Helpers,
-    /// `fs.inotify.max_user_watches`.
+    /// Value of `fs.inotify.max_user_watches`.
     pub inotify_watches: Option<i64>,
-    /// `fs.inotify.max_user_instances`.
+    /// Value of `fs.inotify.max_user_instances`.
     pub inotify_instances: Option<i64>,
-    /// Control groups as mounted.
     pub cgroups: Cgroups,
-    /// The file system of the images.
+    /// The file system that stores the images.
     pub disk: Option<Disk>,
-    /// gpgv or sqv, the first one found.
+    /// Path of `gpgv` or `sqv`, whichever is found first.
     pub signature_checker: Option<PathBuf>,
-    /// git.
+    /// Path of the `git` executable.
     pub git: Option<PathBuf>,
-    /// Certificates for https.
+    /// Path of the CA bundle for HTTPS.
     pub certificates: Option<PathBuf>,
-    /// Where the repository of this directory has objects besides its own (`git clone --shared`).
+    /// External object directory that the current Git repository uses, as after `git clone --shared`.
     pub borrowed: Option<PathBuf>,
 }
 
-/// Control groups of the host.
+/// The cgroup hierarchies that are mounted on the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cgroups {
-    /// Not mounted.
+    /// No cgroup file system is mounted.
     None,
-    /// Version 1 controllers only.
+    /// Only cgroup v1 controllers are mounted.
     V1,
-    /// Version 1 controllers with the unified hierarchy beside.
+    /// Both cgroup v1 controllers and the unified hierarchy are mounted.
     Hybrid,
-    /// The unified hierarchy.
+    /// Only the unified hierarchy (cgroup v2) is mounted.
     V2,
 }
 
-/// Room on a file system.
+/// Free space and capabilities of the file system that stores the images.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
-    /// The existing directory that was asked.
+    /// The directory that was queried: the storage directory or its nearest existing ancestor.
     pub path: PathBuf,
     /// Bytes available to the user.
     pub bytes: u64,
-    /// Inodes available; `None` where the file system has no fixed number (btrfs).
+    /// Available inodes, or `None` if the file system has no fixed inode count (btrfs).
     pub inodes: Option<u64>,
-    /// Programs cannot be executed from it.
+    /// Whether the file system is mounted `noexec`.
     pub noexec: bool,
-    /// Errno of an overlay with its layers there (0 = it works); `None` = not tried.
+    /// Errno from mounting an overlay with layers on this file system: 0 on success, `None` if not tested.
     pub overlay: Option<i32>,
 }
 
 impl Facts {
-    /// Looks at the host and makes the experiment. `storage` need not exist yet.
+    /// Inspects the host and runs the probes. `storage` does not have to exist yet.
     pub fn collect(storage: &Path) -> Facts {
         let caller = Caller::read();
         let mut warnings = Vec::new();
@@ -107,7 +106,7 @@ impl Facts {
     }
 }
 
-/// File systems of type cgroup and cgroup2 among the mounts.
+/// Determines the cgroup mode from the contents of `/proc/self/mounts`.
 fn cgroups(mounts: &str) -> Cgroups {
     let has = |kind| mounts.lines().any(|line| line.split(' ').nth(2) == Some(kind));
     match (has("cgroup"), has("cgroup2")) {
@@ -118,7 +117,7 @@ fn cgroups(mounts: &str) -> Cgroups {
     }
 }
 
-#[allow(clippy::useless_conversion)] // the fields are narrower on some architectures
+#[allow(clippy::useless_conversion)] // The fields are narrower on some architectures.
 fn disk(path: &Path, maps: Option<&IdMaps>) -> Option<Disk> {
     if path.as_os_str().is_empty() {
         return None;
@@ -140,7 +139,7 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// The first absolute path among the alternates of the nearest repository.
+/// Returns the first absolute path in `objects/info/alternates` of the Git repository that contains `dir`.
 fn borrowed(dir: &Path) -> Option<PathBuf> {
     let repository = dir
         .ancestors()

@@ -1,4 +1,4 @@
-//! From facts to findings: pure, a function per line of output.
+//! Turns host facts into `_doctor` findings, with one pure function per line of output.
 
 use super::facts::{Cgroups, Disk, Facts};
 use super::networks;
@@ -8,20 +8,21 @@ use crate::cli::units;
 use crate::vagga::ids;
 use crate::vagga::sandbox::remedy::{self, Stage};
 
-/// First kernel on which users may mount overlays; older ones work, with copies.
+/// First kernel version that allows unprivileged overlay mounts. On older kernels, vagga copies files
+/// instead.
 const OVERLAY_KERNEL: (u32, u32) = (5, 11);
-/// First kernel with all that cannot be replaced (ambient capabilities, several lines of id maps…).
+/// Oldest kernel version with all required features, such as ambient capabilities and multi-line ID maps.
 const OLDEST_KERNEL: (u32, u32) = (4, 18);
-/// Tools that watch source trees of ordinary size fail below.
+/// Minimum inotify watch limit for file watchers to work on a typical source tree.
 const WATCHES: i64 = 65536;
-/// What to raise it to.
+/// The inotify watch limit that the hint suggests.
 const ENOUGH_WATCHES: i64 = 524_288;
-/// A small image fits.
+/// Free space needed for a small image.
 const ROOM: u64 = 1 << 30;
-/// Files of a small image.
+/// Free inodes needed for a small image.
 const INODES: u64 = 50_000;
 
-/// One finding per check, in the order of how much depends on it.
+/// Returns one finding per check, with the most fundamental checks first.
 pub fn judge(facts: &Facts) -> Vec<Finding> {
     let mut out = vec![kernel(facts), namespaces(facts), subordinate_ids(facts)];
     out.extend(helpers(facts));
@@ -103,13 +104,13 @@ fn kernel(facts: &Facts) -> Finding {
     }
 }
 
-/// `6.12.0-1` → (6, 12).
+/// Extracts the major and minor version from a kernel release, such as `(6, 12)` from `6.12.0-1`.
 fn version(release: &str) -> Option<(u32, u32)> {
     let mut parts = release.split(|c: char| !c.is_ascii_digit());
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Failure of a stage: the errno in words and the remedy.
+/// Creates the finding for a failed probe stage, with the description of `errno` and a hint.
 fn failed(facts: &Facts, level: Level, check: &'static str, stage: Stage, errno: i32) -> Finding {
     let e = std::io::Error::from_raw_os_error(errno);
     let remedy = remedy::remedy(stage, errno, &facts.surroundings);
@@ -158,7 +159,7 @@ fn subordinate_ids(facts: &Facts) -> Finding {
     }
 }
 
-/// Root writes maps itself.
+/// Checks for `newuidmap` and `newgidmap`. Returns `None` for root, which writes ID maps directly.
 fn helpers(facts: &Facts) -> Option<Finding> {
     const CHECK: &str = "newuidmap, newgidmap";
     if facts.surroundings.root {
@@ -231,7 +232,8 @@ fn inotify(facts: &Facts) -> Option<Finding> {
     })
 }
 
-/// Some file systems (NFS, another overlay, old ZFS) cannot carry the layers of one.
+/// Checks that the storage file system can hold overlay layers. NFS, overlayfs and old versions of ZFS
+/// cannot.
 fn storage_overlay(disk: &Disk) -> Option<Finding> {
     const CHECK: &str = "overlay on disk";
     Some(match disk.overlay? {
@@ -249,7 +251,7 @@ fn storage_overlay(disk: &Disk) -> Option<Finding> {
     })
 }
 
-/// vagga itself needs none; the tools for production do.
+/// Reports the cgroup mode. This check always passes, because only the production tools need cgroups.
 fn cgroups(cgroups: Cgroups) -> Finding {
     let what = match cgroups {
         Cgroups::None => "not mounted (vagga does not need them)",

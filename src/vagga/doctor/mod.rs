@@ -1,8 +1,8 @@
-//! `vagga _doctor`: can vagga work here, and if not, what exactly has to be done?
+//! `vagga _doctor`, which checks whether vagga can work on this host and explains how to fix any problems.
 //!
-//! Whatever can be tried is tried (a user namespace with its maps, mounts, an overlay); the rest is read.
-//! From the facts the findings follow by pure functions. The same remedies appear when a run or a build
-//! fails: [`super::sandbox::hint_for`].
+//! Features are tested directly where possible: a user namespace with ID maps, mounts and an overlay.
+//! Everything else is read from the system. Pure functions then turn these facts into findings. A failed run
+//! or build shows the same hints through [`super::sandbox::hint_for`].
 
 mod facts;
 mod findings;
@@ -17,27 +17,26 @@ use super::failure::{exit, Failure};
 use super::sandbox::Stage;
 use crate::cli::output::print;
 
-/// How a check went.
+/// The outcome of a `_doctor` check, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Nothing to do.
+    /// No action is needed.
     Ok,
-    /// vagga works, but not everything or not well.
+    /// vagga works, but with missing features or reduced performance.
     Warn,
     /// vagga cannot work.
     Fail,
 }
 
-/// The result of one check: one line of output.
+/// The result of one `_doctor` check, printed as one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// How it went.
     pub level: Level,
-    /// What was checked, two or three words.
+    /// Short name of the check, such as `user namespaces`.
     pub check: &'static str,
-    /// What was found.
+    /// Description of the result.
     pub what: String,
-    /// The command to type, or what to ask the administrator for.
+    /// The fix: a command to run, or a change to request from the administrator.
     pub remedy: Option<String>,
 }
 
@@ -56,13 +55,15 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks the host and prints a line per check on stdout. `storage` is where images are (or would be) kept.
-/// Returns the exit code: 0 = vagga can work, 1 = it cannot.
+/// Checks the host and prints one line per check to stdout. `storage` is the image directory, which may not
+/// exist yet.
+///
+/// Returns exit code 0 if vagga can work and 1 otherwise.
 pub fn run(storage: &Path) -> u8 {
     let findings = findings::judge(&facts::Facts::collect(storage));
     let mut worst = Level::Ok;
     for finding in &findings {
-        // A reader that has seen enough (`| head`) is no reason to fail.
+        // Ignore write errors, such as a pipe closed by `head`.
         let _ = print(&format!("{finding}\n"));
         worst = worst.max(finding.level);
     }
@@ -72,8 +73,8 @@ pub fn run(storage: &Path) -> u8 {
     }
 }
 
-/// Whether an overlay can be mounted and used in a container. Errors: exit 122 when no container can be made
-/// at all.
+/// Tests whether overlayfs can be mounted and used in a container. Fails with exit code 122 if no container
+/// can be created at all.
 pub fn overlay_support() -> Result<bool, Failure> {
     let setup =
         |why: String| Failure::new(format!("cannot set up a container: {why}")).with_exit(exit::USAGE);

@@ -1,6 +1,7 @@
-//! What networks of children need: network namespaces, bridges, cables and packet filters of the kernel, and
-//! for the way to the outside a gateway. Nothing here is needed by commands without `network`, so nothing
-//! here is a failure.
+//! Checks host support for service networks: network namespaces, bridges, veth pairs, packet filtering and a
+//! gateway for external access.
+//!
+//! Only services with `network` need these features, so problems are reported as warnings.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,24 +19,25 @@ use super::findings::finding;
 use super::probe::{attempt_networks, Trial};
 use super::{Finding, Level};
 
-/// Name of the devices and tables of the experiment; they end with its namespace.
+/// Name of the bridge and the nftables tables that the probe creates. They are destroyed with the probe's
+/// namespace.
 const TRIAL: &str = "doctor";
 
-/// The facts.
+/// Facts about the host's support for service networks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Networks {
-    /// The experiment; `None` when there are no maps to try.
+    /// Result of the network probe, or `None` if the ID maps could not be computed.
     pub trial: Option<Trial>,
-    /// `net.ipv4.ip_forward`.
+    /// Value of `net.ipv4.ip_forward`.
     pub ip_forward: Option<i64>,
-    /// `vagga _create_netns` has been run.
+    /// Whether `vagga _create_netns` has set up the gateway.
     pub gateway: bool,
-    /// sudo, which `_create_netns` of an ordinary user needs.
+    /// Path of `sudo`, which `_create_netns` needs when it is not run as root.
     pub sudo: Option<PathBuf>,
 }
 
 impl Networks {
-    /// Looks at the host and makes the experiment.
+    /// Inspects the host and runs the network probe.
     pub fn look(maps: Option<&IdMaps>) -> Networks {
         Networks {
             trial: maps.map(attempt_networks),
@@ -45,7 +47,7 @@ impl Networks {
         }
     }
 
-    /// A host that has everything.
+    /// Returns the facts of a host that supports every network feature.
     #[cfg(test)]
     pub fn healthy() -> Networks {
         Networks {
@@ -61,7 +63,7 @@ impl Networks {
     }
 }
 
-/// Tries one stage in the network of this process.
+/// Runs one probe stage in the current network namespace.
 pub fn attempt(stage: Stage) -> io::Result<()> {
     match stage {
         Stage::Bridge => Netlink::route()?.add_link(TRIAL, LinkKind::Bridge),
@@ -94,7 +96,8 @@ fn filter(family: Family, hook: Hook, verdict: Verdict) -> io::Result<()> {
         .or_else(older)
 }
 
-/// One finding per check; nothing when not even a user namespace could be made, which has a line of its own.
+/// Returns one finding per network check. Returns no findings if the ID maps are unusable, which a separate
+/// check reports.
 pub fn judge(facts: &Networks, s: &Surroundings) -> Vec<Finding> {
     let Some(trial) = facts.trial.as_ref() else {
         return Vec::new();
@@ -116,7 +119,7 @@ fn failed(check: &'static str, stage: Stage, errno: i32, s: &Surroundings) -> Fi
     finding(Level::Warn, check, what, remedy::remedy(stage, errno, s))
 }
 
-/// What does not work without it.
+/// Describes the feature that is unavailable if `stage` fails.
 fn lost(stage: Stage) -> &'static str {
     match stage {
         Stage::Filter => "services with `network` cannot reach external hosts",
@@ -139,7 +142,8 @@ fn device((stage, errno): (Stage, i32), s: &Surroundings) -> Finding {
     }
 }
 
-/// The way to the outside. Not to have it is no fault; to have half of it is one.
+/// Checks the gateway for external access. The gateway is optional, so this warns only if IP forwarding is
+/// off or if `sudo` is missing for the setup.
 fn gateway(facts: &Networks, s: &Surroundings) -> Finding {
     const CHECK: &str = "gateway";
     match (facts.gateway, facts.ip_forward) {

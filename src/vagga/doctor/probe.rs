@@ -1,6 +1,7 @@
-//! The experiment: a child in new namespaces that maps ids and mounts what containers need.
+//! The namespace probe: a child process in new namespaces that maps IDs and attempts the mounts that
+//! containers need.
 //!
-//! Everything it mounts is in its own mount namespace and ends with it.
+//! All mounts are made in the child's mount namespace and disappear when it exits.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -14,34 +15,35 @@ use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::sandbox::Stage;
 
-/// How far the experiment came.
+/// The result of each step of a namespace probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trial {
-    /// Whether clone(2) worked.
+    /// Result of `clone(2)`, with the errno on failure.
     pub clone: Result<(), i32>,
-    /// Whether the maps could be written, or the message.
+    /// Result of writing the ID maps, with the error message on failure.
     pub maps: Result<(), String>,
-    /// Stages inside that were reached, with errno (0 = success).
+    /// The stages that the child ran, each with its errno (0 on success).
     pub inside: Vec<(Stage, i32)>,
 }
 
-/// Makes the namespaces of a container with these maps and tries the stages.
+/// Creates the namespaces of a container with the ID maps `maps` and runs the mount stages.
 pub fn attempt(maps: &IdMaps) -> Trial {
     experiment(of_container(), maps, &std::env::temp_dir(), &Stage::INSIDE)
 }
 
-/// Makes a network namespace with these maps and tries what networks of children need.
+/// Creates user and network namespaces with the ID maps `maps` and tests the features that service networks
+/// need.
 pub fn attempt_networks(maps: &IdMaps) -> Trial {
     let namespaces = Namespaces::USER | Namespaces::NET;
     experiment(namespaces, maps, &std::env::temp_dir(), &Stage::NETWORKS)
 }
 
-/// Tries an overlay whose layers are in the directory `dir`, that is, on the file system of it: not every one
-/// can carry them. Errno (0 = it works), `None` when it did not come to that. What is made in `dir` is
-/// removed.
+/// Tests whether the file system of `dir` can hold overlay layers, and removes the test files afterwards.
+///
+/// Returns the errno (0 on success), or `None` if the mount was not attempted.
 pub fn attempt_overlay(maps: &IdMaps, dir: &Path) -> Option<i32> {
     let dir = dir.join(format!(".tmp.doctor.{}", std::process::id()));
-    // Such characters have a meaning in the options of the mount.
+    // These characters have a special meaning in overlayfs mount options.
     if dir.to_string_lossy().contains([',', ':', '\\']) {
         return None;
     }
@@ -57,12 +59,11 @@ pub fn attempt_overlay(maps: &IdMaps, dir: &Path) -> Option<i32> {
     found.map(|(_, errno)| errno)
 }
 
-/// The namespaces of a container.
 fn of_container() -> Namespaces {
     Namespaces::USER | Namespaces::MOUNT | Namespaces::PID | Namespaces::IPC
 }
 
-/// Makes the namespaces and goes through `stages` in `dir`.
+/// Creates `namespaces` and runs `stages` in them, using `dir` for mounts.
 fn experiment(namespaces: Namespaces, maps: &IdMaps, dir: &Path, stages: &[Stage]) -> Trial {
     let mut trial = Trial {
         clone: Ok(()),
@@ -105,7 +106,8 @@ fn try_all(
     }
 }
 
-/// The parent's side: maps, go, listen. Closing `go` without a byte ends the child.
+/// Runs the parent side of the probe: writes the ID maps, signals the child through `go` and reads its
+/// report. If `go` is closed without a write, the child exits.
 fn direct(
     child: &Child,
     maps: &IdMaps,
@@ -123,7 +125,7 @@ fn direct(
     Ok(out)
 }
 
-/// Pairs of bytes: index in `stages`, errno.
+/// Parses the child's report, which has two bytes per stage: the index in `stages` and the errno.
 fn parse(stages: &[Stage], report: &[u8]) -> Vec<(Stage, i32)> {
     report
         .chunks_exact(2)
@@ -134,7 +136,7 @@ fn parse(stages: &[Stage], report: &[u8]) -> Vec<(Stage, i32)> {
         .collect()
 }
 
-/// The child's side. A failed overlay or `/proc` does not end the experiment.
+/// Runs the child side of the probe. The probe continues after a failed overlay or `/proc` mount.
 fn inside(dir: &Path, stages: &[Stage], mut go: File, mut report: File) -> io::Result<()> {
     go.read_exact(&mut [0])?;
     for (index, &stage) in stages.iter().enumerate() {

@@ -1,7 +1,7 @@
-//! Addresses: what a redirect leads to, and what may stand in a request line.
+//! URL handling: redirect resolution, credentials in URLs and percent-encoding.
 
-/// The address that `location` means in an answer from `base` (RFC 3986 §5); `None` unless it is http or
-/// https.
+/// Resolves the redirect target `location` against `base` (RFC 3986 §5). Returns `None` unless the result is
+/// an HTTP or HTTPS URL.
 pub fn join(base: &str, location: &str) -> Option<String> {
     let location = location.split('#').next().unwrap_or_default();
     let (scheme, rest) = base.split_once("://")?;
@@ -32,7 +32,7 @@ pub fn join(base: &str, location: &str) -> Option<String> {
     known.then_some(joined)
 }
 
-/// True for `word:…` where the word is a scheme.
+/// Returns `true` if `text` starts with a URL scheme and a colon.
 fn has_scheme(text: &str) -> bool {
     text.split_once(':').is_some_and(|(scheme, _)| {
         scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -42,7 +42,7 @@ fn has_scheme(text: &str) -> bool {
     })
 }
 
-/// A path without `.` and `..` components.
+/// Resolves the `.` and `..` segments of a URL path. The query is unchanged.
 fn without_dots(path_and_query: &str) -> String {
     let (path, query) = match path_and_query.find('?') {
         Some(at) => path_and_query
@@ -61,7 +61,8 @@ fn without_dots(path_and_query: &str) -> String {
     format!("/{}{query}", parts.join("/"))
 }
 
-/// The address without `user:password@`, and these two decoded (RFC 3986 §3.2.1).
+/// Splits `user:password@` off `url` (RFC 3986 §3.2.1). Returns the remaining URL and the percent-decoded
+/// credentials.
 pub fn split_user(url: &str) -> (String, Option<Vec<u8>>) {
     let Some((scheme, rest)) = url.split_once("://") else {
         return (url.to_owned(), None);
@@ -74,7 +75,7 @@ pub fn split_user(url: &str) -> (String, Option<Vec<u8>>) {
     }
 }
 
-/// The bytes that `%XX` stand for, and all others.
+/// Decodes `%XX` sequences. Invalid sequences are kept unchanged.
 fn unescape(text: &str) -> Vec<u8> {
     let mut parts = text.split('%');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -93,7 +94,7 @@ fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// `url` with characters that a request line cannot carry as `%XX`.
+/// Percent-encodes the characters of `url` that are not allowed in an HTTP request line.
 pub fn escape(url: &str) -> String {
     let mut escaped = String::with_capacity(url.len());
     for byte in url.bytes() {

@@ -1,4 +1,5 @@
-//! Many files of known digest and size, as a package archive lists them, over connections that are kept.
+//! Downloads many files of known size and digest, such as the packages of a repository, over keep-alive
+//! connections.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -9,33 +10,35 @@ use super::digest::sha256_of;
 use super::{FetchError, OnProgress};
 use crate::sys::process::{self, exit_now, fork, Fork, Namespaces, Status, WaitOptions};
 
-/// Processes that fetch side by side.
+/// Number of parallel download processes.
 const WORKERS: usize = 4;
 
-/// One file of an archive.
+/// One file to download in a batch, such as a package from a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Address.
     pub url: String,
-    /// SHA-256, 64 lower-case hex digits. Without, the caller checks what it gets.
+    /// Expected SHA-256 digest as 64 lowercase hex digits. If `None`, the caller must verify the file.
     pub sha256: Option<String>,
-    /// Length in bytes.
+    /// Expected size in bytes.
     pub size: u64,
-    /// Where it shall be.
+    /// Destination path.
     pub target: PathBuf,
 }
 
 impl Wanted {
-    /// True when the file is there with the right length. Its digest was checked when it was written.
+    /// Returns `true` if the target exists and has the expected size. Its digest was verified when it was
+    /// written.
     fn is_there(&self) -> bool {
         fs::metadata(&self.target).is_ok_and(|m| m.is_file() && m.len() == self.size)
     }
 }
 
-/// Fetches what is missing, a few files at a time. A file is renamed to its target only with the right
-/// digest; until then it is in `scratch`, a directory of the caller alone on the same file system.
+/// Downloads the missing `files`, several at a time.
 ///
-/// Errors: the first file that could not be had, by URL. Files that did arrive stay.
+/// Each file is written to `scratch` and renamed to its target only if its digest matches. `scratch` must be
+/// private to the caller and on the same file system as the targets.
+///
+/// The error names the URL of the first failed download. Completed files are kept.
 pub fn fetch_all(
     make: &dyn Fn() -> Client,
     files: &[Wanted],
@@ -72,7 +75,7 @@ fn in_this_process(
     Ok(())
 }
 
-/// Forks workers that take every n-th file, and watches what has arrived.
+/// Forks worker processes that each download every n-th file, and polls the targets to report progress.
 fn in_workers(
     make: &dyn Fn() -> Client,
     files: &[&Wanted],
@@ -122,7 +125,7 @@ fn in_workers(
     }
     progress(arrived(files), Some(total));
     if failed {
-        // Whatever a worker could not get is tried once more here, for its error.
+        // Retry the failed downloads in this process to obtain their error.
         let rest: Vec<&Wanted> = files.iter().filter(|f| !f.is_there()).copied().collect();
         return in_this_process(&make(), &rest, scratch, total, progress);
     }
@@ -134,7 +137,7 @@ fn arrived(files: &[&Wanted]) -> u64 {
 }
 
 fn fetch_one(client: &Client, file: &Wanted, scratch: &Path, progress: OnProgress) -> Result<(), FetchError> {
-    // Workers have the same scratch directory and may want one file twice.
+    // Include the PID, because workers share the scratch directory and may download the same file.
     let name = file.target.file_name().unwrap_or_default().to_string_lossy();
     let part = scratch.join(format!("{name}.{}.part", std::process::id()));
     let actual = match file.url.strip_prefix("file://") {
@@ -145,7 +148,7 @@ fn fetch_one(client: &Client, file: &Wanted, scratch: &Path, progress: OnProgres
         None => {
             client
                 .download(&file.url, &part, false, Some(file.size), progress)
-                // A later download would not continue it.
+                // Batch downloads are never resumed, so delete the partial file.
                 .inspect_err(|_| drop(fs::remove_file(&part)))?
                 .sha256
         }

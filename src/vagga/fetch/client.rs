@@ -1,4 +1,5 @@
-//! The HTTP client: one agent with the host's trust store, proxies, timeouts, resuming and retries.
+//! The HTTP client for downloads. It uses the host's trust store and proxies, and supports timeouts,
+//! resumption and retries.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -19,52 +20,51 @@ use super::patience::{Patience, Trouble};
 use super::route::{Proxies, Routes};
 use super::{trust, FetchError, OnProgress};
 
-/// Bytes that make up for the attempts before: a long transfer may break often as long as it goes on.
+/// Amount of progress that resets the retry count. A long download may be interrupted any number of times as
+/// long as it keeps advancing.
 const GAIN: u64 = 1 << 20;
-/// Redirects followed in one transfer.
+/// Maximum number of redirects in one request.
 const REDIRECTS: u32 = 10;
-/// Bytes read at once.
 const CHUNK: usize = 128 * 1024;
 
-/// Connections that are kept. Opening a client reads the trust store, so one serves many files.
+/// An HTTP client with a connection pool. Creating one reads the trust store, so reuse it for many files.
 #[derive(Debug, Clone)]
 pub struct Client {
     routes: Routes,
-    /// False when this host has no certificates to verify servers with.
+    /// Whether any CA certificates were found for verifying servers.
     trusts: bool,
-    /// Neither an address nor a redirect may be without encryption.
+    /// Whether redirects to unencrypted URLs are rejected.
     https_only: bool,
-    /// Credentials for one server; others get none.
+    /// Credentials for one server. They are never sent to other servers.
     identity: Option<Identity>,
 }
 
-/// A finished transfer.
+/// The digest and size of a completed download.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// SHA-256 of the whole file, lower-case hex.
+    /// SHA-256 digest of the whole file, in lowercase hex.
     pub sha256: String,
-    /// Length in bytes.
+    /// File size in bytes.
     pub size: u64,
 }
 
-/// What tells that a file on the server is still the one whose beginning is here.
+/// The means of verifying that a partial download still matches the file on the server.
 enum Validator {
-    /// Nothing: a new attempt begins at the first byte.
+    /// No validator is available, so a retry starts from the first byte.
     None,
-    /// The server's entity tag or date, sent as `If-Range`.
+    /// The server's `ETag` or `Last-Modified` value, sent as `If-Range`.
     Tag(String),
-    /// The digest that the caller will check.
+    /// The caller verifies the digest of the complete file.
     Digest,
 }
 
 impl Client {
-    /// A client for this process.
+    /// Creates a client that trusts the host's CA certificates.
     pub fn new(proxies: &Proxies) -> Client {
         Client::trusting(proxies, &[])
     }
 
-    /// A client that also trusts the certificates in the files `*.crt` of these directories, as far as there
-    /// are any.
+    /// Creates a client that also trusts the certificates in any `*.crt` files in `directories`.
     pub fn trusting(proxies: &Proxies, directories: &[PathBuf]) -> Client {
         let mut certificates = trust::certificates();
         certificates.extend(directories.iter().flat_map(|dir| trust::in_directory(dir)));
@@ -76,7 +76,8 @@ impl Client {
         }
     }
 
-    /// The same connections; `value` is sent as `Authorization` to the server of `url`.
+    /// Returns a client that shares this connection pool and sends `value` as the `Authorization` header to
+    /// the server of `url`.
     pub fn authorized(&self, url: &str, value: Option<String>) -> Client {
         Client {
             identity: Some(Identity::new(url, value, None)),
@@ -84,7 +85,8 @@ impl Client {
         }
     }
 
-    /// The same connections; `login` answers the server of `url` when it asks who we are.
+    /// Returns a client that shares this connection pool and uses `authenticator` for 401 responses from the
+    /// server of `url`.
     pub fn known_to(&self, url: &str, login: Arc<dyn Login>) -> Client {
         Client {
             identity: Some(Identity::new(url, None, Some(login))),
@@ -92,16 +94,16 @@ impl Client {
         }
     }
 
-    /// Fetches a small document whatever its status is; `accept` are media types.
+    /// Fetches a small response into memory, regardless of its HTTP status. `accept` is the value of the
+    /// `Accept` header.
     ///
-    /// Errors: one line naming the URL; more than `limit` bytes are one.
+    /// Fails if the body exceeds `limit` bytes. Errors are one line and name the URL.
     pub fn document(&self, url: &str, accept: &str, limit: u64) -> Result<Document, FetchError> {
         let headers = [("Accept", accept.to_owned())];
         document::read(url, limit, || self.answer(url, &headers))
     }
 
-    /// Sends a form to the server of `url`, and to no other, and returns its answer as [`Client::document`]
-    /// does.
+    /// Posts `form` to `url` without following redirects, and buffers the response like `get_buffered`.
     pub fn post(&self, url: &str, form: &str, limit: u64) -> Result<Document, FetchError> {
         let ask = || {
             let request = self.routes.agent_for(url).post(url);
@@ -111,7 +113,7 @@ impl Client {
         document::read(url, limit, ask)
     }
 
-    /// The same client, which follows no redirect to an address without encryption.
+    /// Makes the client reject redirects to unencrypted URLs.
     pub fn https_only(self) -> Client {
         Client {
             https_only: true,
@@ -119,11 +121,13 @@ impl Client {
         }
     }
 
-    /// Fetches `url` into `part`. With `resume`, what `part` holds from an earlier call is kept and
-    /// continued: only for files whose digest the caller checks, since nothing else tells whether the
-    /// beginning still fits.
+    /// Downloads `url` into the file `part`.
     ///
-    /// Errors: one line naming the URL; 4xx answers are final, other trouble is retried a few times.
+    /// If `resume` is set, the download continues after the existing contents of `part`. Set it only if the
+    /// caller verifies the digest, because nothing else detects stale partial data.
+    ///
+    /// Transient errors are retried a few times, but most 4xx responses are not. Errors are one line and name
+    /// the URL.
     pub fn download(
         &self,
         url: &str,
@@ -209,7 +213,8 @@ impl Client {
         })
     }
 
-    /// The answer at the end of all redirects.
+    /// Sends a GET request, follows redirects and handles authentication challenges. Returns the final
+    /// response.
     fn answer(&self, url: &str, headers: &[(&str, String)]) -> Result<Response<Body>, Trouble> {
         let (mut here, user) = split_user(&escape(url));
         let user = user.map(|user| Identity::of_user(&here, user));
@@ -263,7 +268,8 @@ impl Client {
         let text = error.to_string();
         match error {
             Error::Rustls(_) | Error::Tls(_) => Trouble::Final(self.about_trust(text)),
-            // What the TLS library reports while it reads: a certificate that is not trusted, mostly.
+            // The TLS library reports errors during reads as `InvalidData`. The usual cause is an untrusted
+            // certificate.
             Error::Io(e) if e.kind() == io::ErrorKind::InvalidData => Trouble::Final(self.about_trust(text)),
             Error::BadUri(_) | Error::Http(_) | Error::InvalidProxyUrl => Trouble::Final(text),
             _ => Trouble::Passing(text),
@@ -284,7 +290,7 @@ impl Client {
     }
 }
 
-/// Where an answer sends us, if it does.
+/// Returns the `Location` header if `response` is a redirect.
 fn redirect(response: &Response<Body>) -> Option<String> {
     let location = response.headers().get(LOCATION)?;
     matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308)
@@ -300,7 +306,7 @@ fn open_part(part: &Path, resume: bool) -> io::Result<File> {
         .open(part)
 }
 
-/// True when a partial answer begins at byte `have`, which is what was asked for.
+/// Returns `true` if the `Content-Range` of a partial response starts at the requested `offset`.
 fn continues_at(headers: &HeaderMap, have: u64) -> bool {
     let range = headers.get(CONTENT_RANGE).and_then(|v| v.to_str().ok());
     range.is_some_and(|r| {
@@ -309,7 +315,7 @@ fn continues_at(headers: &HeaderMap, have: u64) -> bool {
     })
 }
 
-/// What `If-Range` may carry: a strong entity tag, or the date (RFC 9110 §13.1.5).
+/// Returns a value for `If-Range`: a strong entity tag, or else the modification date (RFC 9110 §13.1.5).
 fn validator_of(headers: &HeaderMap) -> Option<String> {
     let text = |name| headers.get(name).and_then(|v| v.to_str().ok()).map(str::to_owned);
     text(ETAG)
@@ -317,7 +323,7 @@ fn validator_of(headers: &HeaderMap) -> Option<String> {
         .or_else(|| text(LAST_MODIFIED))
 }
 
-/// Cuts `file` to its first `have` bytes and returns the hash of them, ready to go on.
+/// Truncates `file` to `offset` bytes, seeks to its end and returns a hasher that has consumed those bytes.
 fn restart(file: &mut File, have: u64) -> io::Result<Sha256> {
     file.set_len(have)?;
     file.seek(SeekFrom::Start(0))?;
@@ -327,7 +333,7 @@ fn restart(file: &mut File, have: u64) -> io::Result<Sha256> {
     Ok(hash)
 }
 
-/// Copies the body, and checks that it is as long as announced.
+/// Appends `body` to `file` and checks the resulting size against `total` and `limit`.
 fn copy(
     mut body: impl Read,
     file: &mut File,

@@ -1,4 +1,4 @@
-//! Digests of what is fetched, as hexadecimal digits in lower case.
+//! Digests of downloaded files, formatted as lowercase hex.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -7,20 +7,19 @@ use std::path::Path;
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
-/// Bytes read at once.
 const CHUNK: usize = 128 * 1024;
 
-/// Lower-case hexadecimal digits of `bytes`.
+/// Encodes `bytes` as lowercase hex.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.to_hex()
 }
 
-/// SHA-256 of the file at `path`.
+/// Returns the SHA-256 digest of the file at `path`.
 pub fn sha256_of(path: &Path) -> io::Result<String> {
     sha256_of_open(&mut File::open(path)?)
 }
 
-/// SHA-256 of what is left to read of an open file.
+/// Returns the SHA-256 digest of `file` from its current position to the end.
 pub fn sha256_of_open(file: &mut File) -> io::Result<String> {
     let mut hash = Sha256::new();
     let mut chunk = vec![0; CHUNK];
@@ -32,7 +31,7 @@ pub fn sha256_of_open(file: &mut File) -> io::Result<String> {
     }
 }
 
-/// Hash of a list of texts, each ended by a zero byte, so that no two lists are alike.
+/// Hashes a list of strings. Each string is terminated with a NUL byte to keep the boundaries unambiguous.
 pub fn of_texts<'a, D: Digest>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let mut hash = D::new();
     for text in texts {

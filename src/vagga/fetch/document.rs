@@ -1,4 +1,4 @@
-//! Small answers, whatever their status is: the caller knows what it means.
+//! Reads small HTTP responses into memory. The caller interprets the status code.
 
 use std::io::Read;
 
@@ -9,16 +9,16 @@ use super::client::{stopped, too_large};
 use super::patience::{Patience, Trouble};
 use super::FetchError;
 
-/// A small document.
+/// The status and complete body of a small HTTP response.
 #[derive(Debug)]
 pub struct Document {
-    /// Status of the answer.
+    /// HTTP status code.
     pub status: u16,
-    /// Its body.
     pub body: Vec<u8>,
 }
 
-/// Asks until there is an answer that is not only about the moment, or patience ends.
+/// Calls `send` until the response is not a transient error. If the retries run out on an error status,
+/// returns that last response.
 pub fn read(
     url: &str,
     limit: u64,
@@ -38,7 +38,7 @@ pub fn read(
     }
 }
 
-/// The answer, and what speaks for asking again.
+/// Reads the whole response. Also returns the retryable error that its status indicates, if any.
 fn whole(mut response: Response<Body>, limit: u64) -> Result<(Document, Option<Trouble>), Trouble> {
     let mut body = Vec::new();
     let mut reader = response.body_mut().as_reader().take(limit + 1);

@@ -1,7 +1,8 @@
-//! Plain http through a proxy: the request line carries the whole address (absolute form, RFC 9112 §3.2.2).
+//! Sends plain HTTP requests through a proxy, with the full URL in the request line (absolute form, RFC 9112
+//! §3.2.2).
 //!
-//! ureq itself only knows tunnels (`CONNECT`), which proxies commonly refuse for port 80. Here its connector
-//! is replaced: the connection leads to the proxy, and the request line is completed on its way out.
+//! ureq supports only `CONNECT` tunnels, which proxies often refuse for port 80. This module provides a
+//! connector that connects to the proxy and rewrites each outgoing request line.
 
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use ureq::config::Config;
@@ -14,7 +15,7 @@ use ureq::{Agent, Error, Proxy};
 
 use super::resolver::Remembering;
 
-/// Connections to http servers by way of `proxy`.
+/// Creates an agent that sends plain HTTP requests through `proxy`.
 pub fn agent(config: Config, proxy: &Proxy) -> Agent {
     let address = format!("http://{}:{}/", proxy.host(), proxy.port());
     let credentials = proxy.username().map(|user| {
@@ -32,7 +33,8 @@ pub fn agent(config: Config, proxy: &Proxy) -> Agent {
     Agent::with_parts(config, connector, resolver)
 }
 
-/// Resolves the proxy in place of the server, whose name only the proxy may know.
+/// A resolver that always returns the proxy's address. The target host name may be resolvable only by the
+/// proxy.
 #[derive(Debug)]
 struct ProxyAddress {
     address: String,
@@ -46,10 +48,10 @@ impl Resolver for ProxyAddress {
     }
 }
 
-/// Wraps the connection to the proxy.
+/// A connector that wraps each proxy connection in a `ForwardProxyTransport`.
 #[derive(Debug)]
 struct Forward {
-    /// Header line with name and password.
+    /// The complete `Proxy-Authorization` header line.
     credentials: Option<String>,
 }
 
@@ -67,7 +69,7 @@ impl<In: Transport> Connector<In> for Forward {
     }
 }
 
-/// A connection whose requests for `/path` become requests for `http://server/path`.
+/// A proxy connection that rewrites requests for `/path` to `http://server/path`.
 #[derive(Debug)]
 struct Forwarded<T> {
     proxy: T,
@@ -109,7 +111,8 @@ impl<T: Transport> Transport for Forwarded<T> {
     }
 }
 
-/// The head of a request in absolute form; `None` when `head` is not the beginning of a request.
+/// Rewrites a request head to absolute form and inserts the `credentials` header. Returns `None` if `head` is
+/// not the start of a request.
 fn completed(head: &[u8], server: &str, credentials: &str) -> Option<Vec<u8>> {
     let method = [&b"GET "[..], b"POST "]
         .into_iter()

@@ -1,5 +1,5 @@
-//! Credentials for a server: what is sent to it as `Authorization`, and to no other that a redirect may lead
-//! to.
+//! Credentials for one HTTP server. They are sent in the `Authorization` header to that server only, even
+//! after a redirect.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,25 +10,25 @@ use ureq::http::HeaderMap;
 
 use super::FetchError;
 
-/// Answers a server that asks who we are (401). It does so again when it believes an answer no longer: tokens
-/// live for minutes, large files take longer.
+/// Responds to HTTP 401 challenges. It is called again whenever the server rejects the credentials, because
+/// tokens can expire during a large download.
 pub trait Login: Debug + Send + Sync {
-    /// The value of `Authorization` for what the server's `WWW-Authenticate` asks for, a text for each such
-    /// header; `None`: we have nothing to say.
+    /// Returns the `Authorization` value for `challenges`, which has one entry per `WWW-Authenticate` header.
+    /// Returns `None` if no credentials are available.
     fn answer(&self, challenges: &[&str]) -> Result<Option<String>, FetchError>;
 }
 
-/// What one server knows about us. Copies share what they learn, within a process.
+/// The credentials for one HTTP origin. Clones in the same process share updated credentials.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Scheme and host with port, in lower case.
+    /// Scheme, host and port, in lower case.
     origin: String,
     value: Arc<Mutex<Option<String>>>,
     login: Option<Arc<dyn Login>>,
 }
 
 impl Identity {
-    /// For the server of `url`.
+    /// Creates credentials for the origin of `url`, with `value` as the initial `Authorization` header.
     pub fn new(url: &str, value: Option<String>, login: Option<Arc<dyn Login>>) -> Identity {
         Identity {
             origin: origin(url),
@@ -37,7 +37,7 @@ impl Identity {
         }
     }
 
-    /// For the server of `url`, with `NAME:PASSWORD` or a name alone.
+    /// Creates HTTP Basic credentials for the origin of `url`. `user` is `NAME:PASSWORD` or just a name.
     pub fn of_user(url: &str, mut user: Vec<u8>) -> Identity {
         if !user.contains(&b':') {
             user.push(b':');
@@ -45,17 +45,17 @@ impl Identity {
         Identity::new(url, Some(format!("Basic {}", user.to_base64(STANDARD))), None)
     }
 
-    /// True when `url` leads to the server that we know.
+    /// Returns `true` if `url` has the origin that these credentials belong to.
     pub fn is_for(&self, url: &str) -> bool {
         self.origin == origin(url)
     }
 
-    /// The value of `Authorization`.
+    /// Returns the current value of the `Authorization` header.
     pub fn value(&self) -> Option<String> {
         self.value.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Answers a refusal. False when there is nothing to say that was not said before.
+    /// Handles the challenges of a 401 response. Returns `true` if there are new credentials to retry with.
     pub fn answer(&self, headers: &HeaderMap) -> Result<bool, FetchError> {
         let Some(login) = &self.login else {
             return Ok(false);
@@ -72,7 +72,7 @@ impl Identity {
     }
 }
 
-/// Scheme, host and port of an address: what must be equal for credentials to be sent.
+/// Returns the scheme, host and port of `url`, which must all match for credentials to be sent.
 fn origin(url: &str) -> String {
     let end = url
         .find("://")

@@ -1,7 +1,7 @@
-//! Downloads: the cache of fetched files, the host's certificates and proxies.
+//! File downloads with a cache, using the host's CA certificates and proxies.
 //!
-//! A file is fetched once and kept in `CACHE/downloads`; a digest, when given, is checked on every use.
-//! Everything here is blocking and single-threaded, so that the caller may fork afterwards.
+//! Each file is downloaded once and stored in `CACHE/downloads`. If a digest is given, it is verified on
+//! every use. All code here is blocking and single-threaded, so that the caller can fork afterwards.
 
 mod address;
 mod batch;
@@ -28,7 +28,7 @@ pub use trust::{ca_bundle, ca_file};
 
 use std::fmt;
 
-/// Why a file could not be had: one line that names the file.
+/// An error from fetching a file, as a one-line message that names the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchError(pub String);
 
@@ -40,5 +40,5 @@ impl fmt::Display for FetchError {
 
 impl std::error::Error for FetchError {}
 
-/// Called with the bytes that are there and, when known, the bytes there will be.
+/// Progress callback. Receives the number of bytes downloaded and the total size, if known.
 pub type OnProgress<'a> = &'a mut dyn FnMut(u64, Option<u64>);

@@ -1,4 +1,4 @@
-//! When a transfer that failed is tried again, and for how long.
+//! Retry and backoff policy for failed downloads.
 
 use std::thread;
 use std::time::Duration;
@@ -10,28 +10,28 @@ use super::FetchError;
 use crate::cli::units;
 use crate::sys::calendar;
 
-/// How often a transfer is begun or taken up again before it counts as failed.
+/// Maximum number of attempts to start or resume a download.
 const ATTEMPTS: u32 = 4;
-/// Longest time that a server may ask us to wait for, in all.
+/// Maximum total delay that a server may request with `Retry-After`.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// A wait that is worth a line to the user.
+/// Retry delays of at least this length are logged as warnings.
 const LONG: Duration = Duration::from_secs(2);
 
-/// Why one attempt failed.
+/// The error of one download attempt, classified by whether a retry can help.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trouble {
-    /// Another attempt may help.
+    /// A temporary error that is worth retrying.
     Passing(String),
-    /// The server has too much to do; it may say how long that will take.
+    /// The server is overloaded. Contains the `Retry-After` delay, if any.
     Busy(String, Option<Duration>),
-    /// Nothing will help.
+    /// An error that a retry cannot fix.
     Final(String),
-    /// Something else that was needed could not be had: the error names it.
+    /// A prerequisite request failed, such as fetching a token. The error already names that request.
     Elsewhere(FetchError),
 }
 
 impl Trouble {
-    /// What is wrong with an answer, if anything is.
+    /// Classifies an HTTP response by its status. Only 200 and 206 count as success.
     pub fn of(status: StatusCode, headers: &HeaderMap) -> Result<(), Trouble> {
         let why = || format!("the server returned HTTP {status}");
         let after = headers.get(RETRY_AFTER).and_then(|v| v.to_str().ok());
@@ -48,7 +48,7 @@ impl Trouble {
     }
 }
 
-/// `Retry-After`: seconds, or a date (RFC 9110 §10.2.3).
+/// Parses a `Retry-After` value, which is a number of seconds or a date (RFC 9110 §10.2.3).
 fn retry_after(text: &str, now: i64) -> Option<Duration> {
     let seconds = text.trim().parse().ok();
     let seconds =
@@ -56,7 +56,7 @@ fn retry_after(text: &str, now: i64) -> Option<Duration> {
     seconds.map(Duration::from_secs)
 }
 
-/// What is left of the will to go on with one transfer.
+/// Tracks the failed attempts and server-requested delays of one download.
 #[derive(Debug, Default)]
 pub struct Patience {
     failed: u32,
@@ -64,7 +64,7 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// Waits as long as `trouble` asks for. Errors: it is the last straw.
+    /// Sleeps until the next attempt is due. Fails if `error` is permanent or the budget is exhausted.
     pub fn wait(&mut self, url: &str, trouble: Trouble) -> Result<(), FetchError> {
         let (pause, why) = match trouble {
             Trouble::Elsewhere(error) => return Err(error),
@@ -80,12 +80,13 @@ impl Patience {
         Ok(())
     }
 
-    /// The transfer went on for a good while: what failed before does not count any more.
+    /// Resets the count of failed attempts after the download has made substantial progress.
     pub fn restore(&mut self) {
         self.failed = 0;
     }
 
-    /// How long to wait, and why. Errors: why there is no other attempt.
+    /// Returns the delay before the next attempt and the reason for the retry. Returns the reason as an error
+    /// if no retry is allowed.
     fn pause(&mut self, trouble: Trouble) -> Result<(Duration, String), String> {
         let (why, unit) = match trouble {
             Trouble::Final(why) | Trouble::Elsewhere(FetchError(why)) => return Err(why),

@@ -1,5 +1,5 @@
-//! Host names are looked up once per client: ureq asks for every request, also when the connection is kept,
-//! and a package archive is hundreds of requests to one host.
+//! A DNS cache that resolves each host name once per client. ureq resolves the name for every request, even
+//! on a reused connection, and installing packages takes hundreds of requests to one host.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -13,15 +13,15 @@ use ureq::{Agent, Error};
 
 use crate::sys::names;
 
-/// Most addresses of one host that are tried: as many as ureq has room for.
+/// Maximum number of addresses tried per host. This is the capacity of ureq's address list.
 const MOST: usize = 16;
 
-/// An agent that looks every host up once.
+/// Creates an agent that resolves each host name only once.
 pub fn agent(config: Config) -> Agent {
     Agent::with_parts(config, DefaultConnector::new(), Remembering::default())
 }
 
-/// Remembers the addresses of `host:port`.
+/// A resolver that caches the addresses of each `host:port`.
 #[derive(Debug, Default)]
 pub struct Remembering {
     known: Mutex<HashMap<String, Vec<SocketAddr>>>,
@@ -47,7 +47,7 @@ impl Resolver for Remembering {
     }
 }
 
-/// The addresses of `host:port`, where an address of IPv6 is in brackets.
+/// Resolves `host:port`. An IPv6 address must be in brackets.
 fn look_up(server: &str) -> Result<Vec<SocketAddr>, Error> {
     let (host, port) = server.rsplit_once(':').ok_or(Error::HostNotFound)?;
     let port = port.parse().map_err(|_| Error::HostNotFound)?;

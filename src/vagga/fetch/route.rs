@@ -1,4 +1,4 @@
-//! The way to a server: directly, or through the proxy that the environment names for the scheme.
+//! Chooses between a direct connection and the proxy that the environment sets for a URL's scheme.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,30 +11,30 @@ use super::forward;
 use super::resolver;
 use crate::vagga::proxies;
 
-/// Whether the proxy variables of the environment apply.
+/// The source of the proxy settings for downloads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proxies {
-    /// `http_proxy`, `https_proxy`, `all_proxy`, `no_proxy`, in small letters or capitals, see [`proxies`].
+    /// Uses `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in lower or upper case. See [`proxies`].
     Environment,
-    /// The same, else those.
+    /// Uses the environment variables, and the given proxies where the environment sets none.
     EnvironmentElse(Fallback),
-    /// Connect directly (setting `proxy-env-vars: false`).
+    /// Connects directly (the setting `proxy-env-vars: false`).
     None,
 }
 
-/// Proxies to use where the environment names none.
+/// Proxies to use if the environment does not set any.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fallback {
-    /// Address of the proxy for `http:`.
+    /// Proxy URL for HTTP requests.
     pub http: Option<String>,
-    /// Address of the proxy for `https:`.
+    /// Proxy URL for HTTPS requests.
     pub https: Option<String>,
-    /// Hosts that are reached directly.
+    /// Hosts that bypass the proxy.
     pub direct: Vec<String>,
 }
 
 impl Proxies {
-    /// As the setting `proxy-env-vars` says.
+    /// Returns the mode for the value of the `proxy-env-vars` setting.
     pub fn by_setting(on: bool) -> Proxies {
         match on {
             true => Proxies::Environment,
@@ -43,12 +43,12 @@ impl Proxies {
     }
 }
 
-/// Variables that name the proxy for `http:`.
+/// Environment variables that set the HTTP proxy, in order of precedence.
 const HTTP_VARIABLES: [&str; 2] = ["http_proxy", "all_proxy"];
-/// Variables that name the proxy for `https:`.
+/// Environment variables that set the HTTPS proxy, in order of precedence.
 const HTTPS_VARIABLES: [&str; 2] = ["https_proxy", "all_proxy"];
 
-/// One pool of connections for each way.
+/// The connection pools for direct, HTTP-proxied and HTTPS-proxied requests.
 #[derive(Debug, Clone)]
 pub struct Routes {
     direct: Agent,
@@ -58,7 +58,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Reads the environment.
+    /// Creates the pools, reading the proxy variables from the environment.
     pub fn new(proxies: &Proxies, roots: &RootCerts) -> Routes {
         let none = Fallback::default();
         let fallback = match proxies {
@@ -85,7 +85,7 @@ impl Routes {
         }
     }
 
-    /// The connections to use for `url`.
+    /// Returns the agent that should send requests for `url`.
     pub fn agent_for(&self, url: &str) -> &Agent {
         let proxied = match url.starts_with("https:") {
             true => &self.https,
@@ -98,8 +98,8 @@ impl Routes {
     }
 }
 
-/// For plain http the proxy is given whole addresses (RFC 9112 §3.2.2): most proxies refuse tunnels to port
-/// 80.
+/// Creates the agent for plain HTTP through `proxy`. HTTP proxies receive absolute URLs (RFC 9112 §3.2.2),
+/// because most refuse to tunnel to port 80.
 fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
     match proxy.protocol() {
         ProxyProtocol::Http => forward::agent(config(roots, None), &proxy),
@@ -107,12 +107,14 @@ fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
     }
 }
 
-/// Only per-read and connect timeouts are set: a resolve or global timeout would start threads, after which
-/// this process could not fork any more. Redirects are followed by the caller, since each may need another
-/// way.
+/// Builds the agent configuration.
+///
+/// Only the connect and per-read timeouts are set. A resolve or global timeout would spawn threads, and the
+/// process could then no longer fork. The caller follows redirects itself, because each target may need a
+/// different proxy.
 fn config(roots: &RootCerts, proxy: Option<Proxy>) -> Config {
-    // Newer versions of rustls prefer another provider, which knows algorithms for later and takes minutes to
-    // compile.
+    // Use the `ring` provider. Newer rustls versions default to one with post-quantum algorithms, which takes
+    // minutes to compile.
     #[allow(deprecated)]
     let tls = TlsConfig::builder()
         .root_certs(roots.clone())
@@ -138,9 +140,10 @@ fn proxy_from(name: &str, value: &str) -> Option<Proxy> {
     proxy.ok()
 }
 
-/// True when the host of `url` is in the list, as curl, Go and Python read `no_proxy`: `*`, a name, a domain
-/// with or without a leading dot, an address or a network (`10.0.0.0/8`), each but the networks perhaps with
-/// a port.
+/// Returns `true` if the host of `url` matches the `no_proxy` list, interpreted as in curl, Go and Python.
+///
+/// An entry is `*`, a host name, a domain with or without a leading dot, an IP address or a network such as
+/// `10.0.0.0/8`. All entries except networks may include a port.
 fn bypasses_proxy(url: &str, list: &str) -> bool {
     let (host, port) = host_of(url);
     let host = host.trim_end_matches('.').to_ascii_lowercase();
@@ -156,9 +159,9 @@ fn bypasses_proxy(url: &str, list: &str) -> bool {
     })
 }
 
-/// True when an entry of `no_proxy` names the host, and this port if it names one.
+/// Returns `true` if the `no_proxy` entry matches `host`. If the entry has a port, the port must match too.
 fn is_host(entry: &str, host: &str, address: Option<IpAddr>, port: &str) -> bool {
-    // An address of IPv6 has colons of its own.
+    // The colons in a bare IPv6 address are not port separators.
     let (name, wanted) = match entry.parse::<IpAddr>() {
         Ok(_) => (entry, ""),
         Err(_) => split_port(entry),
@@ -174,7 +177,7 @@ fn is_host(entry: &str, host: &str, address: Option<IpAddr>, port: &str) -> bool
     (entry == "*" || is_named) && (wanted.is_empty() || wanted == port)
 }
 
-/// True for an address within `network/bits`.
+/// Returns `true` if `address` is in `network/bits`.
 fn is_in(address: IpAddr, network: &str, bits: &str) -> bool {
     let number = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),
@@ -188,7 +191,8 @@ fn is_in(address: IpAddr, network: &str, bits: &str) -> bool {
     width == same && bits <= width && differing == 0
 }
 
-/// Host name or address in a URL, without user and brackets, and its port.
+/// Returns the host of `url`, without credentials or brackets, and its port. The port defaults to that of the
+/// scheme.
 fn host_of(url: &str) -> (&str, &str) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
@@ -200,7 +204,7 @@ fn host_of(url: &str) -> (&str, &str) {
     }
 }
 
-/// `name:port` and `[address]:port`; the port may be missing.
+/// Splits `name:port` or `[address]:port`. The port is empty if it is missing.
 fn split_port(text: &str) -> (&str, &str) {
     match text.strip_prefix('[').and_then(|v6| v6.split_once(']')) {
         Some((v6, rest)) => (v6, rest.trim_start_matches(':')),

@@ -1,4 +1,5 @@
-//! Where a step's file comes from: the project, an external volume, or the network by way of the cache.
+//! Obtains a build step's input file from the project, an external volume or the network. Downloads are
+//! cached.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,31 +14,32 @@ use crate::config::document::outside;
 use crate::sys::fs::{lock_waiting, Lock};
 use crate::sys::path::{leads_out, Root};
 
-/// Digits of a SHA-256 digest.
+/// Number of hex digits in a SHA-256 digest.
 const DIGEST_LEN: usize = 64;
-/// Fewer digits than this say nothing.
+/// Minimum number of hex digits in a truncated digest. A shorter prefix would verify too little.
 const DIGEST_MIN: usize = 8;
-/// Most bytes of a name in the cache, so that suffixes still fit in a file name.
+/// Maximum length of a name in the cache, which leaves space for suffixes in the file name.
 const NAME_MAX: usize = 200;
 
-/// One file wanted by a step.
+/// Describes a file that a build step needs.
 #[derive(Debug, Clone)]
 pub struct Request<'a> {
-    /// Addresses of the same file, tried in order. The first decides the name in the cache.
+    /// Alternative URLs of the file, tried in order. The first one determines the name in the cache.
     pub urls: &'a [String],
-    /// Beginning of the SHA-256 digest in hex, of any case; all 64 digits unless the user chose fewer.
+    /// Expected SHA-256 digest in hex, in either case. The user may give only a prefix of the 64 digits.
     pub sha256: Option<&'a str>,
     /// The cache directory.
     pub cache: &'a Path,
-    /// The project: sources that begin with `.` are below it.
+    /// The project directory, which is the base for sources that start with `.`.
     pub project: &'a Path,
-    /// Sources that begin with `/volumes/NAME`.
+    /// Host directories by volume name, for sources that start with `/volumes/NAME`.
     pub external_volumes: &'a BTreeMap<PathBuf, PathBuf>,
 }
 
-/// Makes the file available and returns its path: a local source as it is, a download in the cache.
+/// Returns the path of the requested file. A local source is used in place, and a URL is downloaded to the
+/// cache if necessary.
 ///
-/// Errors: one line; a digest that does not fit is `Hashsum mismatch: expected X but was Y`.
+/// Errors are one line. A wrong digest is reported as `checksum mismatch: expected X but got Y`.
 pub fn fetch(
     client: &mut Option<Client>,
     request: &Request,
@@ -47,7 +49,8 @@ pub fn fetch(
     obtain(client, request, make, progress, true)
 }
 
-/// [`fetch`] that fetches again what is in the cache; if that fails, what was there stays.
+/// Like [`fetch`], but downloads the file even if it is cached. If the download fails, the cached file is
+/// kept.
 pub fn refresh(
     client: &mut Option<Client>,
     request: &Request,
@@ -57,7 +60,7 @@ pub fn refresh(
     obtain(client, request, make, progress, false)
 }
 
-/// Whether the cache has a file for this, or it needs none.
+/// Returns `true` if the download cache contains the requested file.
 pub fn is_cached(request: &Request) -> bool {
     let downloads = request.cache.join("downloads");
     let name = |url: &String| cache_name(url, request.sha256);
@@ -101,7 +104,7 @@ fn obtain(
     Ok(target)
 }
 
-/// Fetches into `target` from the first address that works.
+/// Downloads to `target` from the first of `urls` that works.
 fn download(
     client: &Client,
     urls: &[String],
@@ -130,9 +133,10 @@ fn download(
     Err(last.unwrap_or_else(|| FetchError("no URL specified".into())))
 }
 
-/// Fetches one address into `part`. What was received of a file of known digest stays there after a broken
-/// transfer, to be continued by the next build; a wrong digest is given a second chance when its beginning
-/// was an old one.
+/// Downloads `url` into `part`.
+///
+/// If the full digest is known, an interrupted download is kept so that the next build can resume it. If a
+/// resumed download has the wrong digest, it is retried once from the start.
 fn download_one(
     client: &Client,
     url: &str,
@@ -175,7 +179,7 @@ fn mismatch(expected: &str, actual: &str, what: &str) -> FetchError {
     ))
 }
 
-/// A cached file that has the digest asked for. One that has not is removed, to be fetched again.
+/// Returns `true` if the cached file exists and has the expected digest. Logs a warning on a mismatch.
 fn is_usable(path: &Path, expected: Option<&str>) -> bool {
     if !path.is_file() {
         return false;
@@ -213,7 +217,7 @@ fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FetchEr
     }
 }
 
-/// The digits in lower case, if they are a digest or a long enough beginning of one.
+/// Validates a hex SHA-256 digest, or a long enough prefix of one, and returns it in lower case.
 fn check_digest(text: &str) -> Result<String, FetchError> {
     let digits = text.to_ascii_lowercase();
     if !digits.bytes().all(|c| c.is_ascii_hexdigit())
@@ -230,8 +234,8 @@ fn check_digest(text: &str) -> Result<String, FetchError> {
     Ok(digits)
 }
 
-/// Host path of a source that is not downloaded: `./x` of the project, `/volumes/NAME/x` of an external
-/// volume. `None` for everything else.
+/// Returns the host path of a local source: `./x` in the project or `/volumes/NAME/x` in an external volume.
+/// Returns `None` for any other source.
 pub fn local_path(
     url: &str,
     project: &Path,
@@ -253,8 +257,8 @@ pub fn local_path(
     })
 }
 
-/// Where `path` is below `base`, links resolved: one that leads out is not followed, since what is read here
-/// ends up in a container.
+/// Resolves `path` inside `base`. Symlinks that leave `base` are rejected, because the file's contents end up
+/// in a container.
 fn below(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
     if path.components().any(|c| c == Component::ParentDir) {
         return Err(FetchError(format!("{url}: the path must not contain `..`")));
@@ -266,8 +270,8 @@ fn below(base: &Path, path: &Path, url: &str) -> Result<PathBuf, FetchError> {
     })
 }
 
-/// Name in the cache: eight digits of the digest, else of the SHA-256 of the URL, and the last component of
-/// its path.
+/// Returns the file name in the cache: eight hex digits followed by the last segment of the URL's path. The
+/// digits come from `sha256`, or else from the SHA-256 digest of the URL.
 pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
     let digits = match sha256 {
         Some(digest) => digest.chars().take(DIGEST_MIN).collect::<String>(),
@@ -284,7 +288,7 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
         .unwrap_or("");
     match name {
         "" | "." | ".." => format!("{digits}-file.bin"),
-        // The end of a long name, where the kind of the file is told.
+        // Keep the end of a long name, because it contains the file extension.
         name => {
             let mut starts = name.char_indices().map(|(at, _)| at);
             let start = starts.find(|at| name.len() - at <= NAME_MAX);
@@ -293,7 +297,7 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
     }
 }
 
-/// Holds `TARGET.lock`, waiting for a concurrent download of the same file.
+/// Locks `TARGET.lock`, waiting for any concurrent download of the same file.
 fn lock_for(target: &Path) -> Result<Lock, FetchError> {
     let path = with_suffix(target, ".lock");
     let say = || crate::tell!("Another process is downloading {}. Waiting...", target.display());

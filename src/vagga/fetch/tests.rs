@@ -1,4 +1,4 @@
-//! Downloads against a small server on the loopback interface.
+//! Download tests against a small HTTP server on the loopback interface.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,7 +31,8 @@ impl Drop for Temp {
     }
 }
 
-/// Serves `answer(request number, path, range) -> bytes of the whole answer` until the process ends.
+/// Starts a server that runs until the process exits, and returns its URL and a request counter. `handler`
+/// maps the request number, path and `Range` header to the raw response.
 fn serve(
     answer: impl Fn(usize, &str, Option<&str>) -> Vec<u8> + Send + 'static,
 ) -> (String, Arc<AtomicUsize>) {
@@ -91,7 +92,7 @@ fn get(url: &str, sha256: Option<&str>, cache: &Path) -> Result<Vec<u8>, FetchEr
     Ok(fs::read(path).unwrap())
 }
 
-/// SHA-256 of `payload`.
+/// SHA-256 digest of the string `payload`.
 const PAYLOAD_DIGEST: &str = "239f59ed55e737c77147cf55ad0c1b030b6d7ee748a7426952f9b852d5a935e5";
 
 fn parts(cache: &Path) -> usize {
@@ -299,14 +300,14 @@ fn the_next_address_is_tried() {
 fn no_threads_remain_that_would_forbid_to_fork() {
     let temp = Temp::new();
     let (url, _) = serve(|_, _, _| ok(b"payload", 7, ""));
-    // By name, since localhost has to be resolved.
+    // Use a host name so that the resolver runs.
     let url = url.replace("127.0.0.1", "localhost");
     let client = Client::new(&Proxies::None);
     let name = format!("fetch-{}", std::process::id());
     let (sender, receiver) = std::sync::mpsc::channel();
     let threads = thread::Builder::new().name(name);
     let worker = threads.spawn(move || {
-        // Threads inherit the name of the one that starts them, so those of other tests do not count.
+        // New threads inherit their parent's name, so counting by name excludes the threads of other tests.
         let part = temp.0.join("x.part");
         client.download(&url, &part, false, None, &mut |_, _| ()).unwrap();
         sender.send(comm_count()).unwrap();
@@ -315,7 +316,7 @@ fn no_threads_remain_that_would_forbid_to_fork() {
     assert_eq!(receiver.recv().unwrap(), 1);
 }
 
-/// Threads of this process that have the name of the calling one.
+/// Counts the threads in this process that have the same name as the calling thread.
 fn comm_count() -> usize {
     let own = fs::read_to_string("/proc/thread-self/comm").unwrap();
     let tasks = fs::read_dir("/proc/self/task").unwrap().flatten();
@@ -334,7 +335,7 @@ fn many_files_at_once() {
         size: 7,
         target: temp.0.join(format!("store/{n}")),
     };
-    // Two files are fetched without forking, which a test with threads must not do.
+    // Use only two files, which are downloaded without forking. A multithreaded test must not fork.
     let files = [wanted(PAYLOAD_DIGEST, 1), wanted(PAYLOAD_DIGEST, 2)];
     let mut seen = 0;
     fetch_all(

@@ -1,4 +1,4 @@
-//! The certificates that this host trusts.
+//! Loads the CA certificates that the host trusts.
 
 use std::env;
 use std::ffi::OsStr;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ureq::tls::{parse_pem, Certificate, PemItem};
 
-/// Where distributions keep the bundle of trusted certificates, most common first.
+/// Locations of the CA bundle on various distributions, most common first.
 const BUNDLES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -17,13 +17,13 @@ const BUNDLES: [&str; 6] = [
     "/usr/share/ssl/certs/ca-bundle.crt",
 ];
 
-/// The host's bundle of certificates as one PEM file: `SSL_CERT_FILE`, else the first of the usual places.
-/// An `SSL_CERT_FILE` that cannot be read does not count, as in OpenSSL's tools.
+/// Returns the path of the host's PEM CA bundle: `SSL_CERT_FILE`, or else the first standard location that
+/// exists. As in OpenSSL's tools, an unusable `SSL_CERT_FILE` is ignored.
 pub fn ca_bundle() -> Option<PathBuf> {
     ca_file().map(|(path, _)| path)
 }
 
-/// The same with what the file system says about it.
+/// Returns the path and file metadata of the host's CA bundle.
 pub fn ca_file() -> Option<(PathBuf, fs::Metadata)> {
     let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let mut all = named.into_iter().chain(BUNDLES.iter().map(PathBuf::from));
@@ -35,9 +35,11 @@ pub fn ca_file() -> Option<(PathBuf, fs::Metadata)> {
     })
 }
 
-/// The certificates to verify servers with, as OpenSSL finds them: those of the bundle, and those of every
-/// file in the directories that `SSL_CERT_DIR` lists. Unreadable files and entries that are no certificates
-/// are passed over; no certificate at all means that https cannot work.
+/// Loads the trusted certificates as OpenSSL does: from the CA bundle and from every file in the
+/// `SSL_CERT_DIR` directories.
+///
+/// Unreadable files and PEM items other than certificates are skipped. If the result is empty, HTTPS cannot
+/// work.
 pub fn certificates() -> Vec<Certificate<'static>> {
     let listed = env::var_os("SSL_CERT_DIR").unwrap_or_default();
     let bundle = ca_bundle().map(|bundle| read(&bundle));
@@ -48,7 +50,8 @@ pub fn certificates() -> Vec<Certificate<'static>> {
         .collect()
 }
 
-/// The certificates in the files `*.crt` of a directory, which names of certificates for clients do not have.
+/// Loads the certificates from the `*.crt` files in `dir`. Client certificates use a different extension and
+/// are skipped.
 pub fn in_directory(dir: &Path) -> Vec<Certificate<'static>> {
     let paths = fs::read_dir(dir)
         .into_iter()
@@ -61,7 +64,7 @@ pub fn in_directory(dir: &Path) -> Vec<Certificate<'static>> {
         .collect()
 }
 
-/// The certificates in a list of directories, separated by colons.
+/// Loads the certificates from all files in a colon-separated list of directories.
 fn in_directories(list: &OsStr) -> impl Iterator<Item = Certificate<'static>> + '_ {
     let dirs = env::split_paths(list).filter_map(|dir| fs::read_dir(dir).ok());
     dirs.flatten().flatten().flat_map(|entry| read(&entry.path()))

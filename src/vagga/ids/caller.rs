@@ -1,4 +1,5 @@
-//! The user who runs vagga, and the ids that the host grants: the facts behind the id maps, read once.
+//! Reads the identity and subordinate IDs of the user who runs vagga. These are the inputs for computing ID
+//! maps.
 
 use std::fs;
 use std::io;
@@ -12,57 +13,57 @@ use crate::sys::names;
 use crate::sys::namespace::IdMap;
 use crate::sys::user::{parse_getsubids, parse_passwd, parse_subids};
 
-/// Where the helpers are when PATH does not lead to them.
+/// Directory to search for `newuidmap` and `newgidmap` if they are not in `PATH`.
 const USUAL_PLACE: &str = "/usr/bin";
 
-/// A file of subordinate ids.
+/// The result of reading `/etc/subuid` or `/etc/subgid`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IdFile {
-    /// There is none.
+    /// The file does not exist.
     Missing,
-    /// It exists, but reading failed for this reason.
+    /// Reading failed with the given error message.
     Unreadable(String),
-    /// What it contains.
+    /// The contents of the file.
     Content(Vec<u8>),
 }
 
-/// The set-user-id programs that install maps for ordinary users.
+/// Locations of the setuid programs that write ID maps for unprivileged users.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Helpers {
-    /// newuidmap(1).
+    /// Path of `newuidmap(1)`.
     pub newuidmap: Option<PathBuf>,
-    /// newgidmap(1).
+    /// Path of `newgidmap(1)`.
     pub newgidmap: Option<PathBuf>,
-    /// Found in the usual place, although not in PATH.
+    /// Whether a helper was missing from `PATH` but found in `/usr/bin`.
     pub fallback: bool,
 }
 
-/// Everything that decides about id maps.
+/// The identity, privileges and subordinate IDs of the user who runs vagga.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// Effective user id.
+    /// Effective user ID.
     pub uid: u32,
-    /// Effective group id.
+    /// Effective group ID.
     pub gid: u32,
-    /// Name of the user, the key of both files.
+    /// User name, which is the lookup key in `/etc/subuid` and `/etc/subgid`.
     pub name: String,
-    /// `/etc/subuid`.
+    /// Contents of `/etc/subuid`.
     pub subuid: IdFile,
-    /// `/etc/subgid`.
+    /// Contents of `/etc/subgid`.
     pub subgid: IdFile,
-    /// `/proc/self/uid_map`; empty unless root.
+    /// Contents of `/proc/self/uid_map`. Empty unless the caller is root.
     pub own_uid_map: IdMap,
-    /// `/proc/self/gid_map`; empty unless root.
+    /// Contents of `/proc/self/gid_map`. Empty unless the caller is root.
     pub own_gid_map: IdMap,
-    /// Root who may map more ids than his own. Root of a container that was started without capabilities may
-    /// not.
+    /// Whether the caller is root with `CAP_SETUID` and `CAP_SETGID`, which are needed to map other IDs. Root
+    /// in a container may lack them.
     pub is_mighty: bool,
-    /// newuidmap and newgidmap; not looked for when root.
+    /// Locations of `newuidmap` and `newgidmap`. They are not looked up for root.
     pub helpers: Helpers,
 }
 
 impl Caller {
-    /// Reads the facts about this process.
+    /// Reads the information for the current process.
     pub fn read() -> Caller {
         let uid = nix::unistd::geteuid().as_raw();
         let gid = nix::unistd::getegid().as_raw();
@@ -90,8 +91,10 @@ impl Caller {
     }
 }
 
-/// The file of subordinate ids. Where it has none for the user and the host keeps them elsewhere (`subid:` in
-/// nsswitch.conf(5), as with FreeIPA), getsubids(1) is asked; its answer is given in the form of the file.
+/// Reads a subordinate ID file.
+///
+/// If it has no entry for the user and `subid:` in `nsswitch.conf(5)` names another source, such as FreeIPA,
+/// runs `getsubids(1)` and converts its output to the file's format.
 fn subordinate(file: &str, options: &[&str], (uid, name): (u32, &str)) -> IdFile {
     let found = id_file(Path::new(file));
     let has_some = match &found {
@@ -133,7 +136,8 @@ fn id_file(path: &Path) -> IdFile {
     }
 }
 
-/// Name from `/etc/passwd`; only for users of other sources (LDAP…) `id -u -n` is asked; at worst the number.
+/// Returns the user name from `/etc/passwd`. Falls back to `id -u -n` for users from other sources such as
+/// LDAP, and finally to the numeric ID.
 fn user_name(uid: u32) -> String {
     let users = parse_passwd(&read_small("/etc/passwd").unwrap_or_default());
     if let Some(user) = users.into_iter().find(|user| user.uid == uid) {

@@ -1,5 +1,5 @@
-//! From a process of vagga to a program in a container: what is given up on the way, for commands, build steps, and
-//! what `_exec` starts beside them.
+//! Drops vagga's privileges and inherited state before a program is executed in a container. Used for
+//! commands, build steps and `_exec`.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -12,39 +12,43 @@ use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
 use crate::sys::{descriptors, keyring, seccomp};
 use crate::vagga::failure::{exit, Failure};
 
-/// Ids of a command.
+/// The user and group IDs that a command runs with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ids {
-    /// User id.
+    /// User ID that the command sees.
     pub uid: u32,
-    /// Id of the container that stands behind `uid`, in a further user namespace.
+    /// Container user ID that `uid` maps to through a nested user namespace (`external-user-id`).
     pub external: Option<u32>,
-    /// Group id.
+    /// Primary group ID.
     pub gid: u32,
-    /// Supplementary groups, exactly these.
+    /// The complete list of supplementary groups.
     pub groups: Vec<u32>,
 }
 
-/// Forks the process that is to be a command. No program of the container can look into this one from then on:
-/// its memory has the environment of the caller.
+/// Forks the process that will execute a command.
+///
+/// The current process is made non-dumpable first, so that container processes cannot read the caller's
+/// environment from its memory.
 pub fn fork() -> io::Result<Fork> {
     descriptors::hide()?;
     process::fork(Namespaces::empty())
 }
 
-/// Lets another user open the standard streams anew where they are pipes.
+/// Allows other users to reopen stdin, stdout and stderr if they are pipes.
 pub fn share_streams() {
     for stream in [io::stdin().as_fd(), io::stdout().as_fd(), io::stderr().as_fd()] {
-        // Pipes of other users of the host are not ours to change.
+        // Ignore errors: pipes that belong to other host users cannot be changed.
         let _ = descriptors::share_pipe(stream);
     }
 }
 
-/// Becomes a user with a group and further groups (see [`process::set_ids`]), and gives up all else that a program
-/// must not have of vagga, so that only exec is left. It closes the descriptors from `first_closed` on.
-/// `terminal`: there is one that a shell outside may read.
+/// Prepares the current process for `exec`: switches to the user, group and supplementary groups in `ids`,
+/// and drops the session keyring and signal settings inherited from vagga.
 ///
-/// Errors: exit 124; the process must end.
+/// File descriptors from `first_closed` upwards are closed on `exec`. Set `terminal` if the process shares a
+/// terminal with an outside shell, to block input injection.
+///
+/// Errors have exit code 124, and the process must exit after one.
 pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32) -> Result<(), Failure> {
     if terminal {
         seccomp::refuse_typing().map_err(|e| {
@@ -54,7 +58,7 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
             ))
         })?;
     }
-    // Kernels and sandboxes without keyrings have no keys to hide.
+    // Ignore errors: without keyring support, there are no keys to hide.
     let _ = keyring::forget_session();
     process::reset_signals().map_err(|e| {
         fail(format!(
@@ -71,7 +75,7 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
         ))
     })?;
     descriptors::close_at_exec(first_closed);
-    // The kernel forgets it when ids change.
+    // Set the parent-death signal last, because the kernel clears it when IDs change.
     process::set_parent_death_signal(libc::SIGKILL).map_err(|e| {
         fail(format!(
             "cannot make the command exit together with vagga (PR_SET_PDEATHSIG): {e}; a seccomp \
@@ -81,10 +85,10 @@ pub fn leave(ids: (u32, u32, Option<&[u32]>), terminal: bool, first_closed: i32)
 }
 
 impl Ids {
-    /// Goes from the first process to the command in `work_dir`, as [`leave`] does, by way of a further user
-    /// namespace if there is an external id.
+    /// Changes to `work_dir` and calls `drop_privileges` with these IDs. If there is an external user ID,
+    /// enters a nested user namespace first.
     ///
-    /// Errors: exit 124; the process must end.
+    /// Errors have exit code 124, and the process must exit after one.
     pub fn take(
         &self,
         maps: &IdMaps,
@@ -113,8 +117,8 @@ impl Ids {
         leave((self.uid, self.gid, groups), terminal, first_closed)
     }
 
-    /// Moves to a further user namespace, where one user stands for another one, and groups are as they are. A
-    /// helper that stays outside writes the maps.
+    /// Enters a nested user namespace that maps `self.uid` to `external` and leaves group IDs unchanged. A
+    /// helper process stays in the outer namespace to write the maps.
     fn nest(&self, external: u32, maps: &IdMaps) -> io::Result<()> {
         let uid = IdMap(vec![IdMapping {
             inside: self.uid,
@@ -124,8 +128,9 @@ impl Ids {
         let command = i32::try_from(std::process::id()).map_err(io::Error::other)?;
         let (begun, begin) = process::pipe()?;
         let (reason, failed) = process::pipe()?;
-        // The maps of a hidden process belong to the root of the host. Programs that run here already (when this is
-        // a probe) are in other user namespaces, and may not look into this process either way.
+        // Become dumpable, because the ID map files of a non-dumpable process belong to the host's root. This
+        // is safe during a readiness check too: the programs that already run are in other user namespaces
+        // and cannot inspect this process.
         descriptors::show()?;
         match process::fork(Namespaces::empty())? {
             Fork::Child => {

@@ -1,14 +1,12 @@
-//! Which ids of the host stand behind the ids inside a container.
+//! Maps the user and group IDs inside a container to host IDs.
 //!
-//! Inside id 0 is always the caller (effective ids). The other ids that a container asks for (`uids`, `gids`)
-//! are laid, in order, over the caller's subordinate ids: the first requested id gets the first available
-//! one, and so on across ranges. The decision is a pure function over [`Caller`]; only [`Caller::read`] looks
-//! at the host.
+//! ID 0 in the container is always the caller's effective ID. The other IDs in the container's `uids` and
+//! `gids` are assigned to the caller's subordinate IDs in order, continuing across ranges. The mapping is a
+//! pure function of [`Caller`]. Only [`Caller::read`] accesses the host.
 //!
-//! Without subordinate ids (or without newuidmap and newgidmap) there is the *single-id mode*: only id 0
-//! exists. It serves containers that keep the default `uids`/`gids` or ask for less, with a warning, because
-//! most programs never change their user. A container that asks explicitly for ids above the default 65535
-//! fails instead.
+//! Without subordinate IDs, or without `newuidmap` and `newgidmap`, vagga uses *single-ID mode*, in which
+//! only ID 0 exists. Containers that use the default `uids` and `gids` or a subset still run with a warning,
+//! because most programs never switch users. A container that requests IDs above 65535 fails.
 
 mod caller;
 pub mod command;
@@ -27,56 +25,57 @@ pub use command::Ids;
 pub use mounts::{fix_mounts, vfork_fixed};
 pub use nested::{method_inside, nested};
 
-/// Most lines the kernel takes in one map (user_namespaces(7), since Linux 4.15).
+/// Maximum number of lines in an ID map (`user_namespaces(7)`, since Linux 4.15).
 const MAX_LINES: usize = 340;
-/// First id above the default of `uids` and `gids`.
+/// Exclusive end of the default `uids` and `gids` range.
 const DEFAULT_END: u32 = 65536;
-/// Below this, subordinate ids usually belong to the system's own users.
+/// Lowest subordinate ID that is unlikely to collide with a real user of the host.
 const FIRST_SAFE: u32 = 65536;
 
-/// How to get newuidmap and newgidmap.
+/// Hint that explains how to install `newuidmap` and `newgidmap`.
 pub const PACKAGES: &str =
     "sudo apt install uidmap (on distributions other than Debian and Ubuntu, install shadow-utils, \
      shadow or shadow-subids)";
 
-/// Why root without capabilities cannot even have one id (user_namespaces(7), since Linux 5.12).
+/// Hint for root without `CAP_SETFCAP`, which cannot map even its own ID (`user_namespaces(7)`, since Linux
+/// 5.12).
 pub const LACKS_SETFCAP: &str =
     "root needs the SETFCAP capability to map itself into a container; grant it (docker: \
      --cap-add=SETFCAP), or run vagga as an ordinary user";
 
-/// The maps of one container and the way to install them.
+/// The UID and GID maps of a container, and the method used to write them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdMaps {
-    /// User ids.
     pub uid: IdMap,
-    /// Group ids.
     pub gid: IdMap,
-    /// How the kernel gets them.
+    /// The mechanism that writes the maps to the kernel.
     pub method: MapMethod,
 }
 
 impl IdMaps {
-    /// Only id 0 exists inside: chown(2) and setuid(2) to other ids cannot work, see
-    /// [`crate::sys::seccomp::fake_ownership`].
+    /// Returns `true` if only ID 0 is mapped, so that `chown(2)` and `setuid(2)` to other IDs cannot work.
+    /// See [`crate::sys::seccomp::fake_ownership`].
     pub fn is_single(&self) -> bool {
         self.method == MapMethod::SingleId
     }
 
-    /// A user of the container is the host's root: what belongs to root on the host yields to it.
+    /// Returns `true` if a container user maps to the host's root and can therefore access root's files.
     pub fn reach_root(&self) -> bool {
         self.uid.0.iter().any(|line| line.outside == 0)
     }
 
-    /// The groups that a program gets as `user`, for [`set_ids`](crate::sys::process::set_ids). User 0 is the
-    /// caller, who keeps those of the host (`None`) unless others are `wanted`: they open directories of a
-    /// team. They have no number inside, so that they can be kept or given up, but not given. Root has no need
-    /// of them.
+    /// Returns the supplementary groups to pass to [`set_ids`](crate::sys::process::set_ids) for `user`, or
+    /// `None` to keep the current groups.
+    ///
+    /// User 0 is the caller and keeps its host groups unless `requested` lists others, because the host
+    /// groups may grant access to shared directories. They are unmapped in the container, so they can be kept
+    /// or dropped but not assigned. The host's root does not need them.
     pub fn groups<'a>(&self, user: u32, wanted: &'a [u32]) -> Option<&'a [u32]> {
         let keeps = user == 0 && wanted.is_empty() && !self.reach_root();
         (!keeps).then_some(wanted)
     }
 
-    /// Installs the maps in the user namespace of `pid`.
+    /// Writes the maps for the user namespace of `pid`.
     pub fn write(&self, pid: i32) -> Result<(), Failure> {
         namespace::write_maps(pid, &self.uid, &self.gid, &self.method).map_err(|e| {
             fail(format!("cannot set the uid/gid mappings: {e}")).with_hint(match self.method {
@@ -91,11 +90,13 @@ impl IdMaps {
     }
 }
 
-/// The maps for a container with these `uids` and `gids`. What there is to warn of is said at once when there
-/// is no map, else by [`announce`], so that it accompanies builds and not every run of every command.
+/// Returns the ID maps for a container with the given `uids` and `gids`.
 ///
-/// Errors (exit 121): syntax of `/etc/subuid` or `/etc/subgid`, a range with the caller's own id, too few
-/// ids.
+/// On failure, warnings are logged immediately. On success, they are deferred until `log_deferred_warnings`,
+/// so that they appear during builds and not on every run.
+///
+/// Fails with exit code 121 if `/etc/subuid` or `/etc/subgid` is malformed, a range contains the caller's own
+/// ID, or there are too few IDs.
 pub fn maps_for(uids: &[IdRange], gids: &[IdRange]) -> Result<IdMaps, Failure> {
     let mut warnings = Vec::new();
     let result = with_caller(|caller| maps_of(caller, uids, gids, &mut warnings));
@@ -108,13 +109,13 @@ pub fn maps_for(uids: &[IdRange], gids: &[IdRange]) -> Result<IdMaps, Failure> {
 
 thread_local!(static HELD_BACK: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) });
 
-/// Logs the warnings of all maps made so far, each once per process. Called when a build begins.
+/// Logs the deferred ID map warnings, each at most once per process. Called when a build starts.
 pub fn announce() {
     warn_once(&HELD_BACK.take());
 }
 
-/// The map in which files of every container can be removed: id 0 is the caller, and every other available id
-/// stands for itself. For root it is the identity.
+/// Returns maps that cover all available IDs, so that the files of any container can be deleted. ID 0 maps to
+/// the caller and every other ID maps to itself. For root, this is the identity map.
 pub fn maximal() -> Result<IdMaps, Failure> {
     let mut warnings = Vec::new();
     let result = with_caller(|caller| maximal_of(caller, &mut warnings));
@@ -124,8 +125,8 @@ pub fn maximal() -> Result<IdMaps, Failure> {
     result
 }
 
-/// The maps as the parent of our own user namespace sees them: the same for vagga on the host and in a
-/// capsule.
+/// Translates the outside IDs of `maps` to the parent of the current user namespace. The result is the same
+/// on the host and inside a capsule.
 pub fn outermost(maps: &IdMaps) -> (IdMap, IdMap) {
     with_caller(|caller| {
         (
@@ -135,7 +136,7 @@ pub fn outermost(maps: &IdMaps) -> (IdMap, IdMap) {
     })
 }
 
-/// The outside ids of a map, seen through the map of the namespace they belong to.
+/// Translates the outside IDs of `map` through `namespace_map`, the map of the namespace that they belong to.
 fn through(map: &IdMap, own: &IdMap) -> IdMap {
     let mut map = map.split_by(own);
     for line in &mut map.0 {
@@ -144,7 +145,7 @@ fn through(map: &IdMap, own: &IdMap) -> IdMap {
     map
 }
 
-/// Runs `f` with what the host says about the caller, read at most once per process.
+/// Calls `f` with the caller's ID information, which is read at most once per process.
 fn with_caller<T>(f: impl FnOnce(&Caller) -> T) -> T {
     thread_local!(static CALLER: Caller = Caller::read());
     CALLER.with(f)
@@ -166,7 +167,7 @@ fn fail(message: String) -> Failure {
     Failure::new(message)
 }
 
-/// User or group ids: what differs is only names in messages.
+/// Selects user or group IDs. The distinction affects only the names in messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     User,
@@ -189,11 +190,11 @@ impl Kind {
     }
 }
 
-/// What the caller may map besides himself.
+/// The IDs that the caller may map in addition to its own.
 enum Allowed {
-    /// Nothing: single-id mode.
+    /// No other IDs, which results in single-ID mode.
     Nothing,
-    /// These ranges of ids, in the order in which they are to be used.
+    /// The available ranges, in allocation order.
     Ranges {
         uids: Vec<IdRange>,
         gids: Vec<IdRange>,
@@ -201,7 +202,7 @@ enum Allowed {
     },
 }
 
-/// [`maps_for`] as a pure function.
+/// Computes the ID maps of a container for `caller`. This is the pure core of [`maps_for`].
 pub fn maps_of(
     caller: &Caller,
     uids: &[IdRange],
@@ -234,7 +235,7 @@ pub fn maps_of(
     Ok(maps)
 }
 
-/// [`maximal`] as a pure function.
+/// Computes the maps that cover all IDs available to `caller`. This is the pure core of `maximal_maps`.
 pub fn maximal_of(caller: &Caller, warnings: &mut Vec<String>) -> Result<IdMaps, Failure> {
     let maps = match allowed(caller, warnings)? {
         Allowed::Nothing => single(caller),
@@ -249,8 +250,9 @@ pub fn maximal_of(caller: &Caller, warnings: &mut Vec<String>) -> Result<IdMaps,
     Ok(maps)
 }
 
-/// Lines that the kernel takes from us: none may span two lines of the caller's own map. The helpers see to
-/// it themselves, and are called in the namespace of the host.
+/// Splits directly written maps so that no line spans two lines of the caller's own map, which the kernel
+/// would reject. Maps for `newuidmap` and `newgidmap` are unchanged, because the helpers run in the host's
+/// namespace.
 fn in_own_namespace(caller: &Caller, maps: IdMaps) -> IdMaps {
     match maps.method {
         MapMethod::Direct => IdMaps {
@@ -262,7 +264,7 @@ fn in_own_namespace(caller: &Caller, maps: IdMaps) -> IdMaps {
     }
 }
 
-/// id 0 → caller, nothing else.
+/// Returns maps that contain only ID 0, mapped to the caller.
 fn single(caller: &Caller) -> IdMaps {
     let map = |outside| {
         IdMap(vec![IdMapping {
@@ -310,8 +312,8 @@ fn allowed(caller: &Caller, warnings: &mut Vec<String>) -> Result<Allowed, Failu
     Ok(Allowed::Ranges { uids, gids, method })
 }
 
-/// Root that no file mentions: everything mapped in its own namespace (a container in a container, CI as
-/// root).
+/// Returns all other IDs mapped in the current namespace. This applies to root without subordinate IDs, as in
+/// nested containers and CI jobs.
 fn of_own_namespace(caller: &Caller, warnings: &mut Vec<String>) -> Allowed {
     let uids = ranges::mapped_except(&caller.own_uid_map, caller.uid);
     let gids = ranges::mapped_except(&caller.own_gid_map, caller.gid);
@@ -328,7 +330,7 @@ fn of_own_namespace(caller: &Caller, warnings: &mut Vec<String>) -> Allowed {
     }
 }
 
-/// The caller's ranges in both files; `None` when neither mentions him.
+/// Returns the caller's subordinate UID and GID ranges, or `None` if neither file lists the caller.
 #[allow(clippy::type_complexity)]
 fn read_files(
     caller: &Caller,
@@ -344,7 +346,7 @@ fn read_files(
     Ok((!uids.is_empty() || !gids.is_empty()).then_some((uids, gids)))
 }
 
-/// Refuses ranges with the caller's own id, warns of low ones.
+/// Rejects ranges that contain the caller's own ID, and warns about ranges that start below `MIN_SAFE_SUBID`.
 fn check_ranges(
     caller: &Caller,
     kind: Kind,
@@ -408,7 +410,7 @@ fn not_found(caller: &Caller) -> String {
     )
 }
 
-/// Command that gives the user subordinate ids.
+/// Returns the shell command that assigns subordinate IDs to the user `name`.
 pub fn remedy(name: &str) -> String {
     let range = ranges::SUGGESTED;
     format!("sudo usermod --add-subuids {range} --add-subgids {range} {name}")

@@ -1,4 +1,4 @@
-//! What has been mounted for a container stays so, whatever its programs do.
+//! Locks a container's mounts so that its programs cannot unmount or change them.
 
 use std::io;
 
@@ -6,8 +6,9 @@ use super::IdMaps;
 use crate::sys::process::{self, Child};
 use crate::sys::{capability, descriptors, mount};
 
-/// [`fix_mounts`] for a single program, which `work` executes in a new process ([`process::vfork`]): the first process itself
-/// stays outside, and no program of the container can look into it.
+/// Runs `work` in a child process ([`process::vfork`]) whose mounts are locked as by `lock_mounts`.
+///
+/// The calling process stays outside the child's namespaces, and container processes cannot inspect it.
 pub fn vfork_fixed<T>(
     maps: &IdMaps,
     may_mount: bool,
@@ -28,15 +29,18 @@ pub fn vfork_fixed<T>(
             process::vfork(work)?
         }
     };
-    // A change of ids in the shared memory has set it to `fs.suid_dumpable`.
+    // The child changed IDs while sharing this process's memory, which reset the dumpable flag to
+    // `fs.suid_dumpable`.
     descriptors::hide()?;
     Ok(started)
 }
 
-/// Called by the first process of a container when its root is complete, before any other program runs.
+/// Locks the existing mounts. The container's first process calls this after setting up the root file system
+/// and before any other program runs.
 ///
-/// Root inside can mount more with `may_mount`, unless it is the root of the host or rules a network: then
-/// that takes a user namespace of its own (`unshare --user --mount`).
+/// If `may_mount` is set, the container's root user can still add mounts, unless it maps to the host's root
+/// or owns a network namespace. In those cases, mounting requires a new user namespace (`unshare --user
+/// --mount`).
 pub fn fix_mounts(maps: &IdMaps, may_mount: bool) -> io::Result<()> {
     if may_mount && !maps.reach_root() {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {

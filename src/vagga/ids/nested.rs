@@ -1,10 +1,11 @@
-//! Id maps as a process in another user namespace writes them.
+//! Translates ID maps so that a process in an outer user namespace can write them.
 
 use std::io;
 
 use crate::sys::namespace::{IdMap, IdMapping, MapMethod};
 
-/// How a process of the outer user namespace, which may map all its ids, writes a map.
+/// Returns the method for writing maps from inside the outer user namespace. A process there may map all of
+/// that namespace's IDs, so it needs no helpers.
 pub fn method_inside(method: &MapMethod) -> MapMethod {
     match method {
         MapMethod::SingleId => MapMethod::SingleId,
@@ -12,7 +13,7 @@ pub fn method_inside(method: &MapMethod) -> MapMethod {
     }
 }
 
-/// A map whose outside ids are those of the host, as seen from a namespace with the map `outer`.
+/// Translates the outside IDs of `map` from host IDs to the IDs of a namespace whose own map is `outer`.
 pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
     let ours = IdMap(outer.0.iter().map(swap).collect());
     let translate = |m: &IdMapping| {
@@ -20,7 +21,7 @@ pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
         let last = outer.to_inside(m.outside.checked_add(m.count - 1)?)?;
         (last.checked_sub(first)? == m.count - 1).then_some(IdMapping { outside: first, ..*m })
     };
-    // Lines of the container that span two lines of the spawner come apart first.
+    // First split any line of the container's map that spans two lines of `outer`.
     let lines: Option<Vec<_>> = map.split_by(&ours).0.iter().map(translate).collect();
     lines.map(IdMap).ok_or_else(|| {
         io::Error::other(format!(
@@ -32,7 +33,7 @@ pub fn nested(map: &IdMap, outer: &IdMap) -> io::Result<IdMap> {
     })
 }
 
-/// The line read in the other direction.
+/// Swaps the inside and outside IDs of a mapping.
 fn swap(m: &IdMapping) -> IdMapping {
     IdMapping {
         inside: m.outside,

@@ -1,14 +1,16 @@
-//! Arithmetic of id ranges: laying requested ids over allowed ones, in order, without overlaps.
+//! ID range arithmetic: assigns requested IDs to available IDs in order and without overlaps.
 
 use super::{fail, Caller, Failure, IdFile, Kind};
 use crate::sys::namespace::{IdMap, IdMapping};
 use crate::sys::user::parse_subids;
 use crate::vagga::config::range::IdRange;
 
-/// A range that no distribution gives to real users, and that holds the default `uids`.
+/// Subordinate ID range to suggest in hints. It is large enough for the default `uids`, and no distribution
+/// assigns it to real users.
 pub(super) const SUGGESTED: &str = "100000-165535";
 
-/// Ranges of the caller in one file, in file order, overlaps removed. A missing file is an empty one.
+/// Returns the caller's ranges in `file`, in file order and with overlaps removed. A missing file counts as
+/// empty.
 pub(super) fn of_user(caller: &Caller, kind: Kind, file: &IdFile) -> Result<Vec<IdRange>, Failure> {
     let path = kind.file();
     let content = match file {
@@ -27,7 +29,7 @@ pub(super) fn of_user(caller: &Caller, kind: Kind, file: &IdFile) -> Result<Vec<
     })))
 }
 
-/// The ids mapped in a namespace, without `own`, ascending.
+/// Returns the inside IDs of `map` except `caller_id`, in ascending order.
 pub(super) fn mapped_except(map: &IdMap, own: u32) -> Vec<IdRange> {
     let mut ranges: Vec<IdRange> = map
         .0
@@ -41,7 +43,8 @@ pub(super) fn mapped_except(map: &IdMap, own: u32) -> Vec<IdRange> {
     without(&ranges, own)
 }
 
-/// id 0 → `own`, then every other requested id, in order, over `have`. `None` = too few.
+/// Builds a map from ID 0 to `caller_id`, and from the other `requested` IDs to the `available` IDs in order.
+/// Returns `None` if too few IDs are available.
 pub(super) fn lay(own: u32, requested: &[IdRange], have: &[IdRange]) -> Option<IdMap> {
     let mut map = vec![caller_line(own)];
     let mut free = have.iter().copied();
@@ -68,7 +71,7 @@ pub(super) fn lay(own: u32, requested: &[IdRange], have: &[IdRange]) -> Option<I
     Some(IdMap(map))
 }
 
-/// id 0 → `own`, every other allowed id → itself.
+/// Builds a map from ID 0 to `caller_id`, and from every other `available` ID to itself.
 pub(super) fn identity(own: u32, have: &[IdRange]) -> IdMap {
     let mut map = vec![caller_line(own)];
     for r in without(have, 0) {
@@ -92,7 +95,8 @@ fn caller_line(own: u32) -> IdMapping {
     }
 }
 
-/// Appends a line, or lengthens the last one where the new one continues it on both sides.
+/// Appends `line` to `map`, merging it into the last line if both the inside and outside ranges are
+/// contiguous.
 fn push(map: &mut Vec<IdMapping>, line: IdMapping) {
     if let Some(last) = map.last_mut() {
         let follows = |a: u32, b: u32| a.checked_add(last.count) == Some(b);
@@ -104,7 +108,7 @@ fn push(map: &mut Vec<IdMapping>, line: IdMapping) {
     map.push(line);
 }
 
-/// The ranges in their order, each without the ids that an earlier one has.
+/// Removes from each range the IDs that an earlier range contains, preserving the order.
 fn disjoint(ranges: impl Iterator<Item = IdRange>) -> Vec<IdRange> {
     let mut out: Vec<IdRange> = Vec::new();
     for range in ranges {
@@ -117,7 +121,7 @@ fn disjoint(ranges: impl Iterator<Item = IdRange>) -> Vec<IdRange> {
     out
 }
 
-/// The ranges in their order, without one id.
+/// Removes `id` from `ranges`, preserving the order.
 fn without(ranges: &[IdRange], id: u32) -> Vec<IdRange> {
     let one = IdRange {
         start: id,
@@ -126,7 +130,7 @@ fn without(ranges: &[IdRange], id: u32) -> Vec<IdRange> {
     ranges.iter().flat_map(|r| subtract(*r, one)).collect()
 }
 
-/// What is left of `a` before and after `b`.
+/// Returns the non-empty parts of `a` that lie before and after `b`.
 fn subtract(a: IdRange, b: IdRange) -> impl Iterator<Item = IdRange> {
     let before = IdRange {
         start: a.start,
@@ -139,7 +143,7 @@ fn subtract(a: IdRange, b: IdRange) -> impl Iterator<Item = IdRange> {
     [before, after].into_iter().filter(|r| !r.is_empty())
 }
 
-/// How many ids besides 0 are asked for.
+/// Counts the distinct requested IDs other than 0.
 pub(super) fn wanted(requested: &[IdRange]) -> u64 {
     without(&disjoint(requested.iter().copied()), 0)
         .iter()
@@ -147,7 +151,7 @@ pub(super) fn wanted(requested: &[IdRange]) -> u64 {
         .sum()
 }
 
-/// `0-65535, 100` as in vagga.yaml.
+/// Formats ranges in `vagga.yaml` notation, such as `0-65535, 100`.
 pub(super) fn show(ranges: &[IdRange]) -> String {
     let one = |r: &IdRange| match r.len() {
         1 => r.start.to_string(),

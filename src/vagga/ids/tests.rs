@@ -1,4 +1,4 @@
-//! Tests of the id maps: the rules as scenarios, then properties.
+//! Example-based and property-based tests for ID maps.
 
 use std::path::PathBuf;
 
@@ -45,7 +45,7 @@ fn range(start: u32, last: u32) -> IdRange {
 
 const DEFAULT: [IdRange; 1] = [IdRange { start: 0, end: 65536 }];
 
-/// The uid map and the warnings, for the same request of uids and gids.
+/// Returns the formatted UID map and the warnings when `requested` is used for both `uids` and `gids`.
 fn uid_map(caller: &Caller, want: &[IdRange]) -> Result<(String, Vec<String>), Failure> {
     let mut warnings = Vec::new();
     let maps = maps_of(caller, want, want, &mut warnings)?;
@@ -239,8 +239,8 @@ fn some_ranges(from: u32) -> impl Strategy<Value = Vec<IdRange>> {
 }
 
 proptest! {
-    /// Whatever is asked and allowed: id 0 is the caller, every requested id is mapped, nothing twice, to
-    /// allowed ids only, and the lower requested id of one range gets the lower allowed one.
+    /// Checks for arbitrary ranges that ID 0 maps to the caller, every requested ID is mapped, no ID is
+    /// mapped twice and only available IDs are used.
     #[test]
     fn maps_are_sound(want in some_ranges(0), have in some_ranges(100_000)) {
         let file: String = have.iter().map(|r| format!("alice:{}:{}\n", r.start, r.len())).collect();

@@ -1,4 +1,4 @@
-//! Processes that see the files of an image with the owners that its container sees.
+//! Runs code in a user namespace in which an image's files have the same owners as in its container.
 
 use std::fs;
 use std::io;
@@ -10,20 +10,20 @@ use crate::vagga::failure::Failure;
 use crate::vagga::ids::{self, IdMaps};
 use crate::vagga::sandbox;
 
-/// Longest id map that is read, bytes: the kernel takes 340 lines.
+/// Size limit for a stored ID map. The kernel accepts at most 340 lines.
 const MAP_MAX: u64 = 16 << 10;
 
-/// How the files of an image are seen.
+/// The ID maps under which an image's files are accessed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
     maps: IdMaps,
-    /// The maps are those of the build, so that owners mean what they meant then.
+    /// Whether these are the maps that the image was built with, so that file owners are correct.
     pub own: bool,
 }
 
 impl View {
-    /// As the container of the image sees them, if its maps are still there and still ours, else with all our
-    /// ids.
+    /// Uses the ID maps stored with the image in `dir`. Falls back to all available IDs if the maps are
+    /// missing or unusable.
     pub fn of_image(dir: &Path) -> Result<View, Failure> {
         let all = ids::maximal()?;
         let read = |name: &str| -> io::Result<IdMap> {
@@ -47,7 +47,7 @@ impl View {
         })
     }
 
-    /// With all our ids, each standing for itself.
+    /// Uses all available IDs, with each subordinate ID mapped to itself.
     pub fn of_everything() -> Result<View, Failure> {
         Ok(View {
             maps: ids::maximal()?,
@@ -55,7 +55,8 @@ impl View {
         })
     }
 
-    /// Does `work` in a process of its own that is user 0 of that view. Its stdout is our stderr.
+    /// Runs `work` in a child process as user 0 of this namespace. The child's stdout is redirected to
+    /// stderr.
     pub fn run(&self, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
         sandbox::run(&self.maps, work)
     }

@@ -1,9 +1,8 @@
-//! One file of an image replaced by a hard link to the same file of another image.
+//! Deduplicates images by replacing a file with a hard link to the identical file in another image.
 //!
-//! Images are read-only, so sharing an inode shows nothing of one in the other. Persistent volumes, caches
-//! and unfinished builds never come here. Files are linked only when everything a program could see is alike:
-//! content, mode, owner, time, extended attributes. What an index says about content is checked against the
-//! bytes first.
+//! Images are read-only, so a shared inode cannot leak changes between them. Persistent volumes, caches and
+//! unfinished builds are never linked. Files are linked only if their content, mode, owner, modification time
+//! and extended attributes all match. The content is verified against the index first.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -16,17 +15,17 @@ use crate::sys::at;
 use crate::sys::fs::{xattr, Kind, Moment, Stat, Visit};
 use crate::sys::path::{Place, Root};
 
-/// An image that takes part.
+/// An open image that is the source or target of hard links.
 #[derive(Debug)]
 pub struct Side {
-    /// Its directory.
+    /// The image's directory.
     pub dir: Root,
-    /// Its file system.
+    /// The image's root file system.
     pub root: Root,
 }
 
 impl Side {
-    /// Opens the image `version` in the directory of images.
+    /// Opens the image named `version` in the image directory `roots`.
     pub fn open(roots: &Root, version: impl AsRef<Path>) -> io::Result<Side> {
         let dir = roots.sub(version)?;
         let root = dir.sub("root")?;
@@ -34,47 +33,48 @@ impl Side {
     }
 }
 
-/// What an index says of a file's content.
+/// The size and block digests of a file, as recorded in an image index.
 #[derive(Debug, Clone, Copy)]
 pub struct Content<'a> {
-    /// Function of the digests.
+    /// Hash algorithm of the digests.
     pub hash: HashKind,
-    /// Bytes that one digest is for.
+    /// Number of bytes that each digest covers.
     pub block_size: u64,
-    /// Bytes of the file.
+    /// File size in bytes.
     pub size: u64,
-    /// Its digests, one after the other.
+    /// The concatenated block digests.
     pub digests: &'a [u8],
 }
 
-/// What became of a pair.
+/// The result of trying to hard-link two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The file is a link now.
+    /// The target was replaced with a hard link.
     Linked,
-    /// It was one before.
+    /// The files already shared an inode.
     Shared,
-    /// They differ in something, or the file system does not link them.
+    /// The files differ, or the file system cannot link them.
     Unlike,
 }
 
-/// Links files and counts.
+/// Replaces identical image files with hard links and keeps statistics.
 #[derive(Debug, Default)]
 pub struct Linker {
-    /// Files that were replaced by links.
+    /// Number of files replaced with links.
     pub files: u64,
-    /// Bytes of the files they are links to, each counted once.
+    /// Total size of the source files, counting each inode once.
     pub bytes: u64,
     counted: HashSet<(u64, u64)>,
-    /// Whether the content of an inode is what its index says.
+    /// Whether each inode's content matches its index, by device and inode number.
     checked: HashMap<(u64, u64), bool>,
 }
 
 impl Linker {
-    /// Replaces `path` in `target` by a link to `path` in `source`. `check_target`: nor is the target's index
-    /// believed.
+    /// Replaces `path` in `target` with a hard link to `path` in `source`. The source is always verified
+    /// against `content`, and the target only if `check_target` is set.
     ///
-    /// Errors: of the file system; what vanished meanwhile is [`Outcome::Unlike`].
+    /// Returns file system errors, except that a deleted or unlinkable file yields
+    /// `HardLinkOutcome::Skipped`.
     pub fn link(
         &mut self,
         path: &Path,
@@ -123,7 +123,7 @@ impl Linker {
         Ok(Outcome::Linked)
     }
 
-    /// Compares the content with the index, once for each inode.
+    /// Returns `true` if the file's content matches the index. Each inode is read only once.
     fn is_intact(
         &mut self,
         place: &Place<'_>,
@@ -160,14 +160,16 @@ fn visit<'a>(place: &'a Place<'_>, path: &'a Path, stat: Stat) -> Visit<'a> {
     }
 }
 
-/// Nothing but the names tells them apart, as far as `stat(2)` knows.
+/// Returns `true` for regular files with the same mode, owner, size, modification time and device.
 fn alike(a: &Stat, b: &Stat) -> bool {
     let seen = |s: &Stat| (s.mode, s.uid, s.gid, s.size, s.mtime.sec, s.dev);
     a.kind() == Kind::File && seen(a) == seen(b)
 }
 
-/// Links under a name outside of the root first, so that a process that is killed leaves the root whole.
-/// False when the source was replaced since it was checked.
+/// Replaces `to` with a hard link to `from`. Returns `false` if the source was replaced after it was checked.
+///
+/// The link is created outside the root file system and then renamed, so that the image stays intact if the
+/// process is killed.
 fn swap(from: &Place<'_>, checked: Stat, to: &Place<'_>, target: &Side) -> io::Result<bool> {
     let temporary = std::ffi::OsString::from(format!(".link.{}", std::process::id()));
     let dir = target.dir.as_fd();
@@ -178,7 +180,7 @@ fn swap(from: &Place<'_>, checked: Stat, to: &Place<'_>, target: &Side) -> io::R
     if !at::stat(dir, &temporary)?.same_file(&checked) {
         return at::unlink(dir, &temporary).map(|()| false);
     }
-    // The new name must not show in the time of the directory: images are compared by it.
+    // Restore the directory's timestamps after the rename, because image comparisons include them.
     let parent = at::fstat(to.dir())?;
     let done = at::rename(dir, &temporary, to.dir(), to.name)
         .and_then(|()| at::set_times(to.dir(), std::ffi::OsStr::new("."), parent.atime, parent.mtime));
@@ -188,7 +190,8 @@ fn swap(from: &Place<'_>, checked: Stat, to: &Place<'_>, target: &Side) -> io::R
     done.map(|()| true)
 }
 
-/// It was removed, the file has all the names it can have, or linking is not allowed here.
+/// Returns `true` if the error only means that this file cannot be linked: it was deleted, it has too many
+/// links, or linking is not permitted.
 fn is_passing(e: &io::Error) -> bool {
     let refused = [
         libc::EMLINK,

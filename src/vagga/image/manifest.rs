@@ -1,34 +1,35 @@
-//! The manifest of a packed image: which container and version an archive is, and its digest. Signed by a
-//! trusted key it is what makes an archive from elsewhere acceptable. Without the name and the version in it,
-//! a good archive could be served in the place of another one.
+//! The manifest of a packed image, which records the archive's container, version and digest.
+//!
+//! A downloaded archive is accepted if a trusted key has signed its manifest. The container name and version
+//! prevent a server from substituting a different signed archive.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use crate::vagga::signature::{verify, Keyring, Verifier};
 
-/// First line.
+/// The first line of every manifest.
 const TITLE: &str = "vagga image 1";
-/// Bytes of a signed manifest, at most.
+/// Size limit for a signed manifest.
 pub const MANIFEST_MAX: u64 = 64 << 10;
-/// What is appended to the address of an archive for its signed manifest.
+/// Suffix that turns an archive's URL into the URL of its signed manifest.
 pub const SUFFIX: &str = ".asc";
 
-/// See the module.
+/// The identity and digest of a packed image archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// Name of the container.
     pub container: String,
-    /// The 8 hex digits of its version.
+    /// The container's version hash, shortened to 8 hex digits.
     pub short_hash: String,
-    /// SHA-256 of the archive, 64 lower-case hex digits.
+    /// SHA-256 digest of the archive, as 64 lowercase hex digits.
     pub sha256: String,
-    /// Bytes of the archive.
+    /// Archive size in bytes.
     pub size: u64,
 }
 
 impl Manifest {
-    /// As text.
+    /// Serializes the manifest.
     pub fn text(&self) -> String {
         format!(
             "{TITLE}\ncontainer: {}\nversion: {}\nsha256: {}\nsize: {}\n",
@@ -36,7 +37,7 @@ impl Manifest {
         )
     }
 
-    /// Reads the text. Errors: one line.
+    /// Parses a serialized manifest. Errors are one-line messages.
     pub fn parse(text: &[u8]) -> Result<Manifest, String> {
         let text = std::str::from_utf8(text).map_err(|_| {
             "the manifest is not valid UTF-8; publish the image again with a push-image-script that \
@@ -71,8 +72,8 @@ impl Manifest {
         })
     }
 
-    /// The manifest in the signed message `file`, if a key of `keyring` has signed it. `scratch` is a
-    /// directory for temporary files.
+    /// Verifies that a key in `keyring` signed `file` and parses the manifest in it. `path` is the `PATH` in
+    /// which to find the verifier, and `scratch` is a directory for temporary files.
     pub fn signed(file: &Path, keyring: PathBuf, path: &OsStr, scratch: &Path) -> Result<Manifest, String> {
         let verifier =
             Verifier::find(path).ok_or("cannot verify signatures; install gpgv or sqv on the host")?;
@@ -90,7 +91,7 @@ impl Manifest {
         Manifest::parse(&text)
     }
 
-    /// Refuses what is signed, but is not what was asked for.
+    /// Checks that the manifest is for the requested container and version.
     pub fn check(&self, container: &str, short_hash: &str) -> Result<(), String> {
         match self.container == container && self.short_hash == short_hash {
             true => Ok(()),
@@ -103,8 +104,8 @@ impl Manifest {
     }
 }
 
-/// The address of the signed manifest of an archive: the suffix belongs to the path, not to a query behind
-/// it.
+/// Returns the URL of the signed manifest for the archive at `url`. The suffix is inserted before any query
+/// or fragment.
 pub fn address(url: &str) -> String {
     let end = url.find(['?', '#']).unwrap_or(url.len());
     let (path, query) = url.split_at_checked(end).unwrap_or((url, ""));

@@ -1,8 +1,7 @@
-//! Built images as files: what is in them (`index.ds1`), whether that is still true, what they share, and how
-//! they travel from one machine to another.
+//! Operations on built images: indexing (`index.ds1`), verification, deduplication, packing and publishing.
 //!
-//! Nothing here builds. Content of an image is read and written by descriptor beneath its root; whatever
-//! comes from elsewhere (an index, an archive, a manifest) is checked before it is used.
+//! This module does not build images. Image contents are accessed through file descriptors beneath the
+//! image's root. External input, such as an index, archive or manifest, is validated before use.
 
 mod ids;
 mod linker;
@@ -21,11 +20,11 @@ use digest::HashKind;
 pub use crate::image::{digest, index};
 pub use ids::View;
 
-/// Name of the index in the directory of an image.
+/// File name of the index in an image's directory.
 pub const INDEX: &str = "index.ds1";
 
-/// Makes the index of the files below `root` and puts it into the directory `dir`, atomically. To be called
-/// with the ids of the container, or the owners in it would mean nothing.
+/// Indexes the files under `root` and writes the index atomically to `dir`. Must run with the container's ID
+/// maps, so that the recorded owners are correct.
 pub fn write_index(root: &Root, dir: &Path) -> std::io::Result<()> {
     let text = scan::scan(root, HashKind::Blake2b, index::BLOCK_SIZE)?;
     crate::sys::fs::replace(&dir.join(INDEX), text.as_bytes(), 0o644)

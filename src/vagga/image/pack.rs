@@ -1,9 +1,10 @@
-//! `_pack_image`: an image as a tar archive. The same image gives the same bytes: entries are sorted, times
-//! are whole seconds not after the fixed time, owners are the ids inside of the container, names of users are
-//! left out.
+//! `_pack_image`, which writes an image as a tar archive.
 //!
-//! The format is that of GNU tar (long names as entries of their own), with pax records where a file has
-//! extended attributes. Sockets are left out.
+//! The output is reproducible: entries are sorted, times are whole seconds clamped to a fixed epoch, owners
+//! are numeric container IDs and user names are omitted.
+//!
+//! The format is GNU tar, which stores long names in separate entries, with pax records for extended
+//! attributes. Sockets are skipped.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -23,35 +24,32 @@ use crate::sys::process::Status;
 use crate::vagga::failure::Failure;
 use crate::vagga::storage::{metadata::read_environ, Image};
 
-/// Bytes of a name that fit into a header.
+/// Size of the name field in a tar header.
 const NAME_MAX: usize = 100;
-/// Name, after the common beginning of whiteouts, of the one that hides a whole directory.
+/// Name of the opaque whiteout, which hides a whole lower directory, without the leading `.wh.` of all
+/// whiteouts.
 const OPAQUE: &[u8] = b".wh..opq";
-/// GNU tar's name for entries that hold the name of the next one.
+/// Name of the GNU tar entry that holds the long name of the next entry.
 const LONG: &str = "././@LongLink";
-/// Levels of compressors: the usual ones of the programs of these names.
+/// Compression level for xz, equal to the default of the `xz` program.
 const XZ_LEVEL: u32 = 6;
 const ZSTD_LEVEL: i32 = 9;
 
-/// How an archive is compressed.
+/// The compression format of a packed image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Compression {
-    /// Not at all.
     #[default]
     None,
-    /// As gzip does.
     Gzip,
-    /// As bzip2 does.
     Bzip2,
-    /// As xz does.
     Xz,
-    /// As zstd does.
     Zstd,
 }
 
-/// Writes the image into `out`, which may be a pipe. `epoch`: times after it, in seconds, are set back to it.
+/// Writes `image` as an archive to `out`, which may be a pipe. Modification times are clamped to `epoch`, in
+/// Unix seconds.
 ///
-/// Errors: exit 121; what was written then is not an archive.
+/// Errors have exit code 121 and leave the output incomplete.
 pub fn pack(image: &Image, compression: Compression, epoch: i64, out: &File) -> Result<(), Failure> {
     let view = View::of_image(&image.dir)?;
     if !view.own {
@@ -120,21 +118,21 @@ fn compressed(root: &Root, compression: Compression, epoch: i64, out: &File) -> 
     .flush()
 }
 
-/// Writes the plain archive of everything below `root`. To be called with the ids of the container.
+/// Writes an uncompressed archive of everything under `root`. Must run with the container's ID maps.
 pub fn plain(root: &Root, epoch: i64, out: impl Write) -> io::Result<()> {
     archive(root, epoch, out).map(drop)
 }
 
-/// What a build has from its machine for name resolution.
+/// Name resolution files that a build copies from the host.
 const RESOLVER: [&str; 2] = ["etc/resolv.conf", "etc/hosts"];
 
-/// Writes a kept layer as the tar stream of an OCI layer: marks of overlayfs become whiteouts. To be called
-/// with the ids of the container; returns `out`.
+/// Writes a cached layer as an OCI layer tar stream and returns `out`. Overlayfs deletion markers become OCI
+/// whiteouts. Must run with the container's ID maps.
 pub fn layer<W: Write>(root: &Root, epoch: i64, out: W) -> io::Result<W> {
     entries(root, epoch, true, out)
 }
 
-/// Writes the plain archive of everything below `root`; returns `out`.
+/// Writes an uncompressed archive of everything under `root` and returns `out`.
 fn archive<W: Write>(root: &Root, epoch: i64, out: W) -> io::Result<W> {
     entries(root, epoch, false, out)
 }
@@ -156,11 +154,11 @@ fn entries<W: Write>(root: &Root, epoch: i64, whiteouts: bool, out: W) -> io::Re
 }
 
 struct Packer<W: Write> {
-    /// The tree is the upper directory of an overlay.
+    /// Whether the tree is an overlayfs upper directory, whose deletion markers are converted to whiteouts.
     whiteouts: bool,
     tar: Builder<W>,
     epoch: i64,
-    /// Names of files that have several.
+    /// The first archived name of each hard-linked file, by device and inode number.
     names: HashMap<(u64, u64), Vec<u8>>,
 }
 
@@ -228,12 +226,13 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// Files that the end of a build empties; layers of earlier steps have those of the machine that built.
+    /// Returns `true` for a layer file that must be archived as empty. These files are cleared at the end of
+    /// a build, but earlier layers still contain the build host's copies.
     fn is_of_host(&self, path: &Path) -> bool {
         self.whiteouts && RESOLVER.iter().any(|file| path == Path::new(file))
     }
 
-    /// The mark that `name` of a lower layer is gone (OCI image specification, "Layer").
+    /// Appends a whiteout, which marks `name` in a lower layer as deleted (OCI image specification, "Layer").
     fn whiteout(&mut self, dir: &Path, name: &[u8]) -> io::Result<()> {
         let mut mark = b".wh.".to_vec();
         mark.extend_from_slice(name);
@@ -265,7 +264,7 @@ impl<W: Write> Packer<W> {
         header.set_mtime(u64::try_from(stat.mtime.sec.min(self.epoch)).unwrap_or(0));
         header.set_size(if stat.kind() == Kind::File { stat.size } else { 0 });
         if matches!(stat.kind(), Kind::CharDevice | Kind::BlockDevice) {
-            // Both fields exist in GNU headers, and device numbers fit.
+            // These calls cannot fail: GNU headers have both fields, and device numbers fit in them.
             let _ = header.set_device_major(nix::sys::stat::major(stat.rdev) as u32);
             let _ = header.set_device_minor(nix::sys::stat::minor(stat.rdev) as u32);
         }
@@ -289,7 +288,7 @@ impl<W: Write> Packer<W> {
         self.tar.append(header, data)
     }
 
-    /// A name that does not fit into the header goes before it.
+    /// Appends a GNU long-name entry if `name` does not fit in a tar header.
     fn long(&mut self, kind: EntryType, name: &[u8]) -> io::Result<()> {
         if name.len() <= NAME_MAX {
             return Ok(());
@@ -298,7 +297,8 @@ impl<W: Write> Packer<W> {
         self.preceding(kind, LONG.as_bytes(), &text)
     }
 
-    /// Extended attributes as pax records, each with its own length in it.
+    /// Appends extended attributes as pax records. Each record starts with its length, including the length
+    /// field itself.
     fn attributes(&mut self, attributes: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
         let mut text = Vec::new();
         for (name, value) in attributes {
@@ -332,20 +332,20 @@ impl<W: Write> Packer<W> {
     }
 }
 
-/// Whether the directory hides that of lower layers.
+/// Returns `true` if overlayfs marks `dir` as opaque, which hides its contents in lower layers.
 fn is_opaque(dir: &OwnedFd) -> io::Result<bool> {
     let value = xattr::get(dir.as_fd(), OsStr::new("user.overlay.opaque"))?;
     Ok(value.as_deref() == Some(b"y"))
 }
 
-/// As much as fits.
+/// Copies `text` into `field`, truncating it if necessary.
 fn put(field: &mut [u8], text: &[u8]) {
     for (to, from) in field.iter_mut().zip(text) {
         *to = *from;
     }
 }
 
-/// A file of the size that the header says. Errors: it ends before.
+/// Reads exactly the number of bytes declared in the tar header. Fails if the file is shorter.
 struct Exactly {
     file: File,
     left: u64,
@@ -389,7 +389,7 @@ mod tests {
         fs::set_permissions(dir.join("again"), fs::Permissions::from_mode(0o4751)).unwrap();
         let root = Root::open(dir).unwrap();
         let name = std::ffi::OsStr::new("user.test");
-        // Not every file system has them.
+        // Ignore errors, because some file systems do not support extended attributes.
         let _ = root.set_xattr("again", name, &[b'='; 90]);
         let _ = root.set_xattr(".", name, b"top");
         root.chmod(".", 0o1751).unwrap();

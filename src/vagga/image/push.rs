@@ -1,4 +1,5 @@
-//! `_push_image`: packs an image beside it and lets a script of the user's carry it away.
+//! `_push_image`, which packs an image into its own directory and runs the user's script to upload the
+//! archive.
 
 use std::fs;
 use std::io;
@@ -13,10 +14,10 @@ use crate::vagga::fetch::digest::sha256_of;
 use crate::vagga::storage::Image;
 use crate::vagga::version;
 
-/// Name of the archive in the image's directory while it is pushed.
+/// File name of the temporary archive in the image's directory.
 const ARCHIVE: &str = "image.tar.xz";
 
-/// Removes files when dropped; missing ones are fine.
+/// Deletes files when dropped, ignoring missing ones.
 struct Removed(Vec<PathBuf>);
 
 impl Drop for Removed {
@@ -30,7 +31,8 @@ impl Drop for Removed {
     }
 }
 
-/// The setting, or an error that names it. To be asked for before anything is built.
+/// Returns the `push-image-script` setting, or an error if it is missing. Call this before building, so that
+/// the command fails early.
 pub fn script(setting: Option<&str>) -> Result<&str, Failure> {
     setting.ok_or_else(|| {
         fail("_push_image: the push-image-script setting is missing".into())
@@ -38,19 +40,19 @@ pub fn script(setting: Option<&str>) -> Result<&str, Failure> {
     })
 }
 
-/// Packs the image and runs the script on the host. The archive is gone afterwards, whatever happened.
+/// Packs `image` and runs `script` on the host. The archive is deleted afterwards, even on failure.
 pub fn push(image: &Image, script: &str, epoch: i64) -> Result<(), Failure> {
     let path = image.dir.join(ARCHIVE);
     let manifest_path = with_suffix(&path, ".manifest");
     let say = || crate::tell!("Another process is pushing {:?}. Waiting...", image.name);
     let lock = lock_waiting(&path, say).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
-    // Dropped before the lock, so that the archive of another process is not removed.
+    // This guard is dropped before the lock, so it cannot delete the archive of another process.
     let _removed = Removed(vec![
         path.clone(),
         manifest_path.clone(),
         with_suffix(&manifest_path, ".asc"),
     ]);
-    // An interrupted push has left something.
+    // Discard any data left by an interrupted push.
     lock.file()
         .set_len(0)
         .map_err(|e| fail(format!("cannot write {path:?}: {e}")))?;

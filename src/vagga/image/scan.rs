@@ -1,4 +1,4 @@
-//! From the files of an image to its index. Nothing is changed; links are not followed.
+//! Builds the index of an image from its files. The scan is read-only and does not follow symlinks.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -16,9 +16,9 @@ use crate::sys::fs::{walk, xattr, Kind, Moment, Visit};
 use crate::sys::path::Root;
 use crate::vagga::fetch::digest::hex;
 
-/// The text of the index of everything below `root`, with digests by `hash`.
+/// Returns the serialized index of everything under `root`, with digests computed by `hash`.
 ///
-/// Errors: name the path. Devices, pipes and sockets are not part of an index.
+/// Devices, FIFOs and sockets are not listed. Errors name the affected path.
 pub fn scan(root: &Root, hash: HashKind, block_size: u64) -> io::Result<String> {
     let mut scan = Scan {
         hash,
@@ -74,11 +74,12 @@ impl Scan {
         Ok(())
     }
 
-    /// Adds what the format leaves out: type, mode, owner, seconds of the last change, device, attributes.
+    /// Hashes the metadata that the index format omits: type, mode, owner, modification time in seconds,
+    /// device number and extended attributes.
     fn note(&mut self, visit: &Visit<'_>, more: &[(Vec<u8>, Vec<u8>)]) {
         let s = &visit.stat;
         self.attributes.update(visit.path.as_os_str().as_bytes());
-        // Modes of links mean nothing.
+        // Symlink permissions are meaningless, so use a fixed mode.
         let mode = if s.kind() == Kind::Symlink {
             0o120777
         } else {
@@ -101,7 +102,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{symlink, PermissionsExt};
 
-    /// The tree of the example in the format's description.
+    /// Creates the directory tree of the example in the index format's documentation.
     fn example(t: &Temp) -> Root {
         for dir in ["bin", "data", "data/empty dir"] {
             fs::create_dir(t.0.join(dir)).unwrap();

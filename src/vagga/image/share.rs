@@ -1,6 +1,8 @@
-//! Which images share files: after a build with those before it, by `_hardlink` all with each other.
+//! Selects the image files to deduplicate. After a build, the new image is compared with earlier ones.
+//! `_hardlink` compares all images with each other.
 //!
-//! Only the same path is considered. Indexes say what could be linked, `Linker` decides.
+//! Only files with the same path are compared. The indexes identify candidates, and `Linker` verifies and
+//! links them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
@@ -24,21 +26,21 @@ use crate::vagga::failure::{exit, Failure};
 use crate::vagga::storage::{is_project_dir, Storage};
 use crate::vagga::version;
 
-/// Versions of one container that a new image is compared with.
+/// Maximum number of versions per container that a new image is compared with.
 const VERSIONS: usize = 3;
 
-/// A finished image on disk.
+/// A finished image that is considered for deduplication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Found {
     dir: PathBuf,
-    /// Name of its container.
+    /// Name of the image's container.
     container: OsString,
-    /// It belongs to the project at hand.
+    /// Whether the image belongs to the current project.
     own: bool,
     modified: SystemTime,
 }
 
-/// All finished images in a directory of images; none when it is missing.
+/// Lists the finished images in the image directory `roots`. A missing directory counts as empty.
 fn images(roots: &Path, own: bool) -> io::Result<Vec<Found>> {
     let entries = match fs::read_dir(roots) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -69,7 +71,8 @@ fn images(roots: &Path, own: bool) -> io::Result<Vec<Found>> {
     Ok(found)
 }
 
-/// Images of the project, and with `global` of all projects of the storage directory.
+/// Lists the project's images. If `global` is a storage directory, also lists the images of the other
+/// projects in it.
 fn all_images(storage: &Storage, global: Option<&Path>) -> io::Result<Vec<Found>> {
     let mut found = images(&storage.roots(), true)?;
     let Some(all) = global else {
@@ -85,7 +88,8 @@ fn all_images(storage: &Storage, global: Option<&Path>) -> io::Result<Vec<Found>
     Ok(found)
 }
 
-/// What a new image is compared with, the best first: of this project, of this container, young.
+/// Returns the images to compare a new image with, best first. Images of the current project rank first, then
+/// images of the same container, then newer ones.
 fn candidates(mut found: Vec<Found>, container: &str, replaced: &Path) -> Vec<Found> {
     found.retain(|image| image.dir != replaced);
     found.sort_by_key(|image| std::cmp::Reverse(image.modified));
@@ -100,8 +104,10 @@ fn candidates(mut found: Vec<Found>, container: &str, replaced: &Path) -> Vec<Fo
     found
 }
 
-/// Links files of the finished build in `dir` to those of other images, if the settings say so. `replaced` is
-/// the image that it takes the place of. It only saves space, so trouble is said and does not stop the build.
+/// Hard-links the files of the finished build in `dir` to identical files in other images, if the settings
+/// enable this. `replaced` is the image that the build replaces.
+///
+/// Deduplication only saves space, so errors are logged and do not fail the build.
 pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &Path, replaced: &Path) {
     let settings = &project.settings;
     if !settings.index_all_images || !settings.hard_link_identical_files {
@@ -126,7 +132,7 @@ pub fn after_build(project: &Project, storage: &Storage, container: &str, dir: &
     }
 }
 
-/// `vagga _hardlink [--global]`.
+/// Runs `vagga _hardlink [--global]`.
 pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8, Failure> {
     let storage_dir = project.settings.storage_dir.as_deref();
     if global && storage_dir.is_none() {
@@ -150,7 +156,7 @@ pub fn hardlink(project: &Project, storage: &Storage, global: bool) -> Result<u8
     check(status).map(|()| 0)
 }
 
-/// Prints the outcome, in the child; returns its exit code.
+/// Prints the result in the child process and returns the child's exit code.
 fn finish(result: io::Result<Linker>, from: &str) -> u8 {
     match result {
         Ok(linker) => {
@@ -180,7 +186,7 @@ fn fail(message: String) -> Failure {
     Failure::new(message)
 }
 
-/// Makes the index of an image that has none, or none that can be used.
+/// Indexes the image in `dir` unless it already has a usable index.
 fn ensure_index(dir: &Path) -> Result<(), Failure> {
     let usable = read_index(&dir.join(INDEX)).is_ok_and(|index| index.is_some_and(|i| is_ours(&i)));
     if usable {
@@ -191,7 +197,7 @@ fn ensure_index(dir: &Path) -> Result<(), Failure> {
         let root = Root::open(dir).and_then(|dir| dir.sub("root"));
         match root.and_then(|root| write_index(&root, dir)) {
             Ok(()) => 0,
-            // Removed meanwhile.
+            // The image was deleted concurrently.
             Err(e) if e.kind() == io::ErrorKind::NotFound && !dir.exists() => 0,
             Err(e) => {
                 crate::tell!("cannot index {dir:?}: {e}");
@@ -205,12 +211,12 @@ fn ensure_index(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Digests can be compared with those of our own indexes.
+/// Returns `true` if `index` uses vagga's hash algorithm and block size, so that its digests are comparable.
 fn is_ours(index: &Index) -> bool {
     (index.hash, index.block_size) == (HashKind::Blake2b, super::index::BLOCK_SIZE)
 }
 
-/// Opens an image with its index; `None` when it has none that can be used, or is gone.
+/// Opens an image and its index. Returns `None` if the image no longer exists or has no usable index.
 fn open(dir: &Path) -> Option<(Side, Index)> {
     let index = match read_index(&dir.join(INDEX)) {
         Ok(index) => index.filter(is_ours)?,
@@ -272,7 +278,7 @@ fn link_new(dir: &Path, candidates: &[Found]) -> io::Result<Linker> {
     Ok(linker)
 }
 
-/// Images that hold a certain file, by what their indexes say of it.
+/// Maps the digest of a file's index entry to the images that contain a separate copy of the file.
 type Holders = HashMap<[u8; DIGEST], Vec<usize>>;
 
 fn link_all(found: &[Found]) -> io::Result<Linker> {
@@ -282,7 +288,8 @@ fn link_all(found: &[Found]) -> io::Result<Linker> {
         let Some((target, index)) = open(&image.dir) else {
             continue;
         };
-        // Runs of files have the same source, and only so many can be open.
+        // Keep only the last source image open. Consecutive files usually share a source, and file
+        // descriptors are limited.
         let mut opened: Option<(usize, Side)> = None;
         for (path, node) in &index.nodes {
             let Some(content) = content(&index, node) else {
@@ -308,7 +315,7 @@ fn link_all(found: &[Found]) -> io::Result<Linker> {
     Ok(linker)
 }
 
-/// Path, kind, size and content of a file as one digest, which is smaller than all of that.
+/// Hashes a file's path, executable bit, size and block digests into a compact map key.
 fn key(path: &Path, node: &Node) -> [u8; DIGEST] {
     let mut text = path.as_os_str().as_bytes().to_vec();
     if let Node::File { exec, size, digests } = node {

@@ -1,6 +1,7 @@
-//! `_verify`: an index against the files of the current version, its own index or one made elsewhere.
+//! `_verify`, which compares the files of a container's current image with an index. The index is either the
+//! image's own or one supplied by the user.
 //!
-//! Exit codes: 0 everything agrees, 1 it does not, 124 there is nothing to compare.
+//! The exit code is 0 if the files match, 1 if they differ and 124 if no comparison is possible.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -18,26 +19,26 @@ use crate::sys::process::Status;
 use crate::vagga::failure::{exit, Failure};
 use crate::vagga::storage::{Image, Storage};
 
-/// Largest index that is read, bytes.
+/// Size limit for reading an index.
 const INDEX_MAX: u64 = 256 << 20;
-/// Exit code when something differs.
+/// Exit code if the image differs from the index.
 const DIFFERS: u8 = 1;
 
-/// What is not as the index says, sorted.
+/// The differences between an image and an index. All path lists are sorted.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Difference {
-    /// In the index only.
+    /// Paths that are only in the index.
     pub missing: Vec<PathBuf>,
-    /// In the image only.
+    /// Paths that are only in the image.
     pub extra: Vec<PathBuf>,
-    /// Of another type, text, content or executable flag.
+    /// Paths whose type, symlink target, content or executable bit differs.
     pub corrupted: Vec<PathBuf>,
-    /// Paths and content agree; modes, owners, times or extended attributes do not.
+    /// Whether only modes, owners, times or extended attributes differ.
     pub attributes: bool,
 }
 
 impl Difference {
-    /// Compares; what one of them does not say about attributes is not held against the other.
+    /// Compares two indexes. Attributes are compared only if both indexes record them.
     pub fn between(expected: &Index, found: &Index) -> Difference {
         let mut out = Difference::default();
         for (path, node) in &expected.nodes {
@@ -63,7 +64,7 @@ impl Difference {
             .all(|list| list.is_empty())
     }
 
-    /// The lists as they are printed.
+    /// Formats the differences for printing.
     fn text(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for (title, list) in [
@@ -90,8 +91,10 @@ impl Difference {
     }
 }
 
-/// Reads the index of an image. `None` = there is none. Errors: one line without the path; also for what
-/// programs may have put in its place, links and pipes.
+/// Reads an image's index. Returns `None` if the file does not exist.
+///
+/// Symlinks and FIFOs are rejected, because a program could have replaced the index with one. Errors are one
+/// line and omit the path.
 pub fn read_index(path: &Path) -> Result<Option<Index>, String> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = match OpenOptions::new().read(true).custom_flags(flags).open(path) {
@@ -113,7 +116,7 @@ fn parse(file: File) -> Result<Index, String> {
     Index::parse(&text)
 }
 
-/// `vagga _verify NAME [--against FILE]`; returns the exit code.
+/// Runs `vagga _verify NAME [--against FILE]` and returns the exit code.
 pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u8, Failure> {
     let image = storage.current(name).ok_or_else(|| {
         fail(format!("container {name:?} is not built"))
@@ -123,7 +126,7 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
     let own = image.dir.join(INDEX);
     let path = against.unwrap_or(&own);
     let read = match against {
-        // The user's own choice, a pipe perhaps.
+        // The user chose this path explicitly, so any file type is allowed, including a pipe.
         Some(path) => File::open(path)
             .map_err(|e| e.to_string())
             .and_then(parse)
@@ -161,7 +164,8 @@ pub fn verify(storage: &Storage, name: &str, against: Option<&Path>) -> Result<u
     }
 }
 
-/// In a process with the ids of the container.
+/// Compares `image` with `index`, writes the result to `out` and returns the exit code. Must run with the
+/// container's ID maps.
 fn report(image: &Image, mut index: Index, owners: bool, elsewhere: bool, out: &mut File) -> u8 {
     let compared = compare(image, &mut index, owners);
     let mut text = format!("Checking container: {:?}\n", image.dir).into_bytes();

@@ -1,24 +1,25 @@
-//! `.env` and `env_file` as Compose reads them: quotes, comments behind values, variables of earlier lines.
+//! Parses `.env` and `env_file` files as Compose does, with quotes, trailing comments and references to
+//! earlier variables.
 
 use std::collections::BTreeMap;
 
 use super::interpolate::{fill, Filled, Variables};
 use crate::vagga::expansion::Budget;
 
-/// One variable.
+/// One variable assignment in a `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
-    /// Its line, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// Its name.
     pub name: String,
-    /// `None`: that of the caller's environment is meant.
+    /// The assigned value. `None` means that the variable is inherited from the caller's environment.
     pub value: Option<String>,
-    /// There is a `$` in it that begins no variable.
+    /// Whether the value contains a `$` that does not start a variable reference.
     pub odd: bool,
 }
 
-/// Names, their values known so far, and those from before.
+/// The variables visible while a `.env` file is parsed. Assignments on earlier lines take precedence over
+/// `parent`.
 struct Known<'a> {
     own: BTreeMap<String, String>,
     before: &'a dyn Variables,
@@ -37,9 +38,9 @@ impl Variables for Known<'_> {
     }
 }
 
-/// Reads a file. Values may use variables of earlier lines and those of `before`.
+/// Parses a `.env` file. Values can refer to variables from earlier lines and from `parent`.
 ///
-/// Errors: the line, and what is wrong there.
+/// An error consists of the line number and a message.
 pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usize, String)> {
     let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut rest = text.as_str();
@@ -66,7 +67,7 @@ pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usi
         let (filled, lines) = match value {
             None => (None, 1),
             Some(value) if value.starts_with(['"', '\'']) => {
-                // It may go on over several lines.
+                // A quoted value can span several lines.
                 let from = value.as_ptr() as usize - rest.as_ptr() as usize;
                 let (filled, lines) = quoted(rest.get(from..).unwrap_or_default(), &known)
                     .map_err(|why| fail(format!("invalid value of {name}: {why}")))?;
@@ -91,7 +92,7 @@ pub fn parse(text: &str, before: &dyn Variables) -> Result<Vec<Assignment>, (usi
     Ok(all)
 }
 
-/// A value in quotes, and on how many lines it is.
+/// Parses the quoted value at the start of `text`. Returns the value and the number of lines that it spans.
 fn quoted(text: &str, known: &Known<'_>) -> Result<(Filled, usize), String> {
     let quote = if text.starts_with('"') { '"' } else { '\'' };
     let text = text.get(1..).unwrap_or_default();
@@ -131,7 +132,7 @@ fn closing(text: &str, quote: char) -> Option<usize> {
     })
 }
 
-/// Without backslashes; `\$` becomes `$$`, which is a dollar sign for [`fill`].
+/// Resolves backslash escapes. `\$` becomes `$$`, which interpolation later turns into a literal dollar sign.
 fn unescaped(text: &str) -> String {
     let mut out = String::new();
     let mut chars = text.chars();

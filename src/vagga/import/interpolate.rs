@@ -1,22 +1,22 @@
-//! `${NAME}` in compose files and `.env`.
+//! Interpolation of `${NAME}` references in Compose files and `.env` files.
 
 use std::collections::BTreeMap;
 
 use crate::vagga::expansion::{nest, Budget};
 
-/// Values of variables.
+/// A source of variable values for interpolation.
 pub trait Variables {
-    /// The value; `None`: not set.
+    /// Returns the value of the variable `name`, or `None` if it is not set.
     fn get(&self, name: &str) -> Option<&str>;
 
-    /// The budget that every expansion with these variables is charged to.
+    /// Returns the budget that limits the total size of all expansions of these variables.
     fn budget(&self) -> &Budget;
 }
 
-/// Variables in a map.
+/// A variable source backed by a map.
 #[derive(Debug, Default)]
 pub struct VariableMap {
-    /// Values by name.
+    /// Variable values, keyed by name.
     pub values: BTreeMap<String, String>,
     budget: Budget,
 }
@@ -31,22 +31,23 @@ impl Variables for VariableMap {
     }
 }
 
-/// A text with the values of its variables.
+/// The result of interpolating the variables in a string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filled {
-    /// The text.
+    /// The string with all variable references replaced.
     pub text: String,
-    /// Variables that it has values of.
+    /// Names of the variables whose values were substituted.
     pub used: Vec<String>,
-    /// Variables without value and default.
+    /// Names of the referenced variables that have neither a value nor a default.
     pub unset: Vec<String>,
-    /// There is a `$` that begins no variable, and has been left as it is.
+    /// Whether the string contains a `$` that does not start a variable reference. Such a `$` is kept
+    /// literally.
     pub odd: bool,
 }
 
-/// Replaces variables; `$$` is a dollar sign.
+/// Replaces the variable references in `text`. `$$` produces a literal dollar sign.
 ///
-/// Errors: what is wrong, or what a `${NAME:?…}` wants to say.
+/// Fails on a syntax error, or with the message of a `${NAME:?…}` whose variable is not set.
 pub fn fill(text: &str, variables: &dyn Variables) -> Result<Filled, String> {
     let mut reader = Reader {
         rest: text,
@@ -60,7 +61,7 @@ pub fn fill(text: &str, variables: &dyn Variables) -> Result<Filled, String> {
 
 struct Reader<'a> {
     rest: &'a str,
-    /// Number of `${` that are open.
+    /// Number of `${` expressions that are currently open.
     depth: u32,
     variables: &'a dyn Variables,
     out: Filled,
@@ -136,7 +137,7 @@ impl<'a> Reader<'a> {
                     ('-', false) | ('+', true) => word,
                     ('?', false) => return Err(format!("required variable {name} is not set: {word}")),
                     _ => {
-                        // What was not needed does not matter.
+                        // The operand is unused, so discard the variables recorded while expanding it.
                         self.out.used.truncate(used);
                         self.out.unset.truncate(unset);
                         self.out.odd = odd;
@@ -206,7 +207,7 @@ mod tests {
             (filled.used, filled.unset, filled.odd),
             (vec!["A".to_string()], vec!["NO".to_string()], false)
         );
-        // As passwords have it, and their hashes.
+        // Passwords and password hashes often contain a literal `$`.
         let filled = fill("5$ ${NO:-$2a$14$x}", &variables()).unwrap();
         assert_eq!((filled.text.as_str(), filled.odd), ("5$ $2a$14", true));
     }

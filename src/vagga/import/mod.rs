@@ -1,8 +1,8 @@
-//! `vagga _import`: a compose file or a Procfile as a `vagga.yaml` that runs as it is; `vagga _init`: a first
-//! file for the language of a project.
+//! Generates `vagga.yaml`. `vagga _import` converts a Compose file or Procfile into a ready-to-run
+//! configuration, and `vagga _init` creates a starter file for the project's language.
 //!
-//! What has no counterpart becomes a comment with the line that it comes from: nothing is guessed in silence.
-//! The translation is pure but for reading files of the project.
+//! Anything that cannot be converted becomes a comment with its source line, so nothing is guessed silently.
+//! Apart from reading project files, the conversion does no I/O.
 
 pub mod compose;
 mod dotenv;
@@ -18,20 +18,20 @@ use std::path::Path;
 use crate::sys::path::{leads_out, Root};
 use crate::vagga::failure::{exit, Failure};
 
-/// Largest file that is read, bytes.
+/// Size limit for an imported file.
 const MAX: u64 = 1 << 20;
 
-/// Something that has no counterpart, or another one than people may think.
+/// A warning about an imported setting that vagga does not support or handles differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
-    /// `FILE:LINE`.
+    /// Source location as `FILE:LINE`.
     pub at: String,
-    /// What, and what to do.
+    /// Description of the difference and the suggested action.
     pub text: String,
 }
 
 impl Note {
-    /// A note about a line.
+    /// Creates a warning for the source line at `location`.
     pub fn new(at: &str, text: impl Into<String>) -> Note {
         Note {
             at: at.into(),
@@ -39,40 +39,40 @@ impl Note {
         }
     }
 
-    /// As a comment.
+    /// Formats the warning as `FILE:LINE: TEXT`.
     fn line(&self) -> String {
         format!("{}: {}", self.at, self.text)
     }
 }
 
-/// A file to be written.
+/// A generated `vagga.yaml` and the messages to show to the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Written {
-    /// The `vagga.yaml`.
+    /// Contents of `vagga.yaml`.
     pub text: String,
-    /// What people should know at once; the rest is in the comments.
+    /// Important messages to print immediately. Other warnings appear only as comments in the file.
     pub notes: Vec<String>,
-    /// The command to begin with.
+    /// The command line that the user should run first.
     pub first: String,
-    /// An image without the host of its registry, if there is one.
+    /// An image reference that has no registry host, if the configuration uses one.
     pub short_name: Option<String>,
 }
 
-/// What a project has that can be taken over.
+/// A file from which `vagga.yaml` can be generated. Each variant holds the file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// A compose file.
+    /// A Docker Compose file.
     Compose(&'static str),
-    /// A Procfile.
     Procfile(&'static str),
-    /// Files of a language, or a Dockerfile.
+    /// A Dockerfile or a file that identifies the project's language.
     Project(&'static str),
 }
 
-/// Procfiles, that for development first.
+/// Procfile names in order of preference, with the development variant first.
 const PROCFILES: [&str; 2] = ["Procfile.dev", "Procfile"];
 
-/// What is in a directory, the most telling first.
+/// Returns the best source file in `dir`: a Compose file, then a Procfile, then a language marker or
+/// Dockerfile.
 pub fn found(dir: &Path) -> Option<Found> {
     let is_there = |name: &&&'static str| dir.join(name).is_file();
     let compose = compose::NAMES
@@ -89,9 +89,9 @@ pub fn found(dir: &Path) -> Option<Found> {
     compose.or_else(procfile).or_else(others)
 }
 
-/// Translates what is found in a directory, or these files of it.
+/// Converts `files` in `dir`, or the detected Compose file or Procfile if `files` is empty.
 ///
-/// Errors: exit 121; nothing to take over, files that cannot be read.
+/// Fails with exit code 121 if there is nothing to import or a file cannot be read.
 pub fn import(dir: &Path, files: &[String]) -> Result<Written, Failure> {
     let project = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     let is_procfile = |name: &str| {
@@ -119,9 +119,9 @@ pub fn import(dir: &Path, files: &[String]) -> Result<Written, Failure> {
     written.map_err(fail)
 }
 
-/// A first file for the language of a directory.
+/// Generates a starter configuration for the language of the project in `dir`.
 ///
-/// Errors: exit 121; no language is known there.
+/// Fails with exit code 121 if no language is recognized.
 pub fn begin(dir: &Path) -> Result<Written, Failure> {
     let project = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
     language::translate(&project).map_err(|why| match found(dir) {
@@ -132,9 +132,8 @@ pub fn begin(dir: &Path) -> Result<Written, Failure> {
     })
 }
 
-/// Writes the file, unless there is one.
-///
-/// Errors: exit 121.
+/// Writes `text` to `vagga.yaml` in `dir`. Fails with exit code 121 if the file already exists or cannot be
+/// written.
 pub fn write(dir: &Path, text: &str) -> Result<(), Failure> {
     const NAME: &str = "vagga.yaml";
     let root = Root::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
@@ -153,7 +152,7 @@ fn fail(message: String) -> Failure {
     Failure::new(message).with_exit(exit::LAUNCHER)
 }
 
-/// A text of the project.
+/// Reads a UTF-8 file inside the project. Returns `None` if it does not exist.
 fn read(project: &Root, path: &str) -> Result<Option<String>, String> {
     use io::Read;
     let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! A Procfile as a group: a child for each line, in the container of the project's language.
+//! Translates a Procfile into a service group with one service per line. The services run in the container
+//! for the project's language.
 
 use crate::sys::path::Root;
 use crate::vagga::import::interpolate::VariableMap;
@@ -6,17 +7,17 @@ use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::{dotenv, language, read, Note, Written};
 use crate::vagga::run::decide::environ_file;
 
-/// `PORT` of the first process, and how far the others are from one another: as foreman gives them.
+/// The `PORT` of the first process and the increment for each further process. Foreman uses the same values.
 const PORT: (u32, u32) = (5000, 100);
-/// Names of variables with their values.
+/// Pairs of a name and a value, such as environment variables or Procfile processes.
 type Pairs = Vec<(String, String)>;
 
-/// Runs once at a release, not with the others.
+/// The process type that runs once per release instead of alongside the other processes.
 const RELEASE: &str = "release";
 
-/// Writes a `vagga.yaml` for a Procfile.
+/// Generates a `vagga.yaml` from a Procfile.
 ///
-/// Errors: one line with the place.
+/// An error is a single line that starts with the location of the problem.
 pub fn translate(project: &Root, file: &str) -> Result<Written, String> {
     let text = read(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let processes = parse(&text).map_err(|(line, why)| format!("{file}:{line}: {why}"))?;
@@ -87,7 +88,8 @@ pub fn translate(project: &Root, file: &str) -> Result<Written, String> {
     })
 }
 
-/// `.env` as a key of the container, if vagga reads it as foreman does; otherwise its values.
+/// Returns an `environ-file` entry for `.env` if vagga would parse the file as Foreman does. Otherwise
+/// returns the file's values.
 fn variables(project: &Root, notes: &mut Vec<Note>) -> Result<(Option<Entry>, Pairs), String> {
     const FILE: &str = ".env";
     let Some(text) = read(project, FILE)? else {
@@ -107,7 +109,7 @@ fn variables(project: &Root, notes: &mut Vec<Note>) -> Result<(Option<Entry>, Pa
     Ok((None, pairs.collect()))
 }
 
-/// Lines `NAME: COMMAND`; comments and empty lines are passed over.
+/// Parses lines of the form `NAME: COMMAND`, skipping comments and empty lines.
 fn parse(text: &str) -> Result<Pairs, (usize, String)> {
     let mut all = Pairs::new();
     for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {

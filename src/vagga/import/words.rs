@@ -1,6 +1,6 @@
-//! Command lines in one text, as Compose splits them: quotes and backslashes as in a shell, nothing else.
+//! Splits a command line as Compose does. Quotes and backslashes work as in a shell, but nothing is expanded.
 
-/// The words. Errors: a quote without end.
+/// Splits `text` into words. Fails if a quote is not closed.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -1,40 +1,39 @@
-//! Writing a `vagga.yaml` for people: blocks, short things on one line, comments above what they are about.
+//! Writes a human-readable `vagga.yaml`, with block style for long values, flow style for short ones, and
+//! comments above their keys.
 
 use std::fmt::Write;
 
-/// Longest line of a value that is written on one.
+/// Maximum width of a value, including indentation, that is written on one line.
 const WIDE: usize = 96;
 
-/// A value.
+/// A YAML value to be written to a generated `vagga.yaml`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Yaml {
-    /// Any text.
+    /// A string scalar.
     Text(String),
-    /// A list.
+    /// A sequence.
     List(Vec<Yaml>),
-    /// A mapping, in this order.
+    /// A mapping, whose entries are written in order.
     Map(Vec<Entry>),
-    /// A value with a tag.
+    /// A value with a `!Tag`.
     Tagged(&'static str, Box<Yaml>),
-    /// What has this anchor.
+    /// An alias (`*NAME`) that refers to an anchor.
     Alias(&'static str),
 }
 
-/// A key with its value.
+/// One key and value of a YAML mapping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Lines above it.
+    /// Comment lines written above the key.
     pub comments: Vec<String>,
-    /// Its name.
     pub key: String,
-    /// `&NAME` behind it.
+    /// The anchor (`&NAME`) written after the key.
     pub anchor: Option<String>,
-    /// Its value.
     pub value: Yaml,
 }
 
 impl Entry {
-    /// A key without comments.
+    /// Creates an entry without comments or an anchor.
     pub fn new(key: impl Into<String>, value: Yaml) -> Entry {
         Entry {
             comments: Vec::new(),
@@ -46,17 +45,17 @@ impl Entry {
 }
 
 impl Yaml {
-    /// Text.
+    /// Creates a string scalar.
     pub fn text(text: impl Into<String>) -> Yaml {
         Yaml::Text(text.into())
     }
 
-    /// A list of texts.
+    /// Creates a sequence of strings.
     pub fn texts(list: impl IntoIterator<Item = impl Into<String>>) -> Yaml {
         Yaml::List(list.into_iter().map(Yaml::text).collect())
     }
 
-    /// A mapping to texts.
+    /// Creates a mapping with string values.
     pub fn pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Yaml {
         Yaml::Map(
             pairs
@@ -66,7 +65,7 @@ impl Yaml {
         )
     }
 
-    /// A value with a tag.
+    /// Creates a value with the tag `!tag`.
     pub fn tagged(tag: &'static str, value: Yaml) -> Yaml {
         Yaml::Tagged(tag, Box::new(value))
     }
@@ -80,7 +79,7 @@ impl Yaml {
     }
 }
 
-/// The mapping of a whole file.
+/// Renders `entries` as the top-level mapping of a YAML document.
 pub fn document(entries: &[Entry]) -> String {
     let mut out = String::new();
     map(&mut out, entries, 0);
@@ -94,7 +93,7 @@ fn map(out: &mut String, entries: &[Entry], depth: usize) {
             let _ = writeln!(out, "{indent}{}", format!("# {line}").trim_end());
         }
         let key = match entry.value {
-            // Quoted it would be a key like others.
+            // A quoted merge key (`<<`) would be read as an ordinary key.
             Yaml::Alias(_) => entry.key.clone(),
             _ => scalar(&entry.key, true),
         };
@@ -106,7 +105,8 @@ fn map(out: &mut String, entries: &[Entry], depth: usize) {
     }
 }
 
-/// What follows a colon or a dash, with the end of the line. Lists stand where their key does.
+/// Writes the value that follows a colon or a dash, including the final newline. List items are indented to
+/// the level of their key.
 fn value(out: &mut String, yaml: &Yaml, list_depth: usize, depth: usize) {
     if let Some(line) = line(yaml, false).filter(|line| line.chars().count() + 2 * depth <= WIDE) {
         let blank = if line.is_empty() { "" } else { " " };
@@ -146,7 +146,8 @@ fn value(out: &mut String, yaml: &Yaml, list_depth: usize, depth: usize) {
     }
 }
 
-/// A value on one line; `None` if it is better written as a block. `inside`: of brackets.
+/// Formats a value on one line, or returns `None` if block style suits it better. `in_flow` is true inside
+/// brackets or braces.
 fn line(yaml: &Yaml, inside: bool) -> Option<String> {
     Some(match yaml {
         Yaml::Alias(name) => format!("*{name}"),
@@ -184,7 +185,8 @@ fn line(yaml: &Yaml, inside: bool) -> Option<String> {
     })
 }
 
-/// A text of several lines, as scripts are: how it begins as a block, and its lines.
+/// Returns the block scalar indicator and the body for a multi-line string such as a script, or `None` if
+/// `text` cannot be written as a block.
 fn block(text: &str) -> Option<(&'static str, &str)> {
     let (sign, lines) = match text.strip_suffix('\n') {
         Some(lines) => ("|", lines),
@@ -197,7 +199,7 @@ fn block(text: &str) -> Option<(&'static str, &str)> {
     fits.then_some((sign, lines))
 }
 
-/// Plain where that is unmistakable.
+/// Formats a string as a plain scalar if that is unambiguous, and in quotes otherwise.
 fn scalar(text: &str, inside: bool) -> String {
     let first = |c: char| c.is_ascii_alphanumeric() || "/_.".contains(c);
     let fits = |c: char| first(c) || "-+@".contains(c) || (!inside && "=: ".contains(c));

@@ -1,8 +1,8 @@
-//! From layers back to a plain directory: one layer after the other is laid over the target, the lowest
-//! first.
+//! Flattens layers into a plain directory by applying them to the target one at a time, lowest first.
 //!
-//! Marks of overlayfs (see the kernel's `filesystems/overlayfs`): a character device 0:0 removes what lies
-//! below it, a directory with the attribute `user.overlay.opaque` hides the whole directory below.
+//! Layers use the overlayfs conventions (see the kernel's `filesystems/overlayfs`). A 0:0 character device is
+//! a whiteout, which removes the lower entry. A directory with the attribute `user.overlay.opaque` hides the
+//! whole lower directory.
 
 use std::ffi::OsStr;
 use std::io;
@@ -13,8 +13,8 @@ use crate::sys::path::Root;
 
 const OPAQUE: &str = "user.overlay.opaque";
 
-/// How files get from a layer to an image on this file system: with shared blocks where it has them, else as
-/// further names of the layer's files.
+/// Chooses how to copy files from a layer to an image: by reflink if the file system supports it, otherwise
+/// by hard link.
 pub fn method(dir: &Root) -> Method {
     match can_share(dir) {
         true => Method::Copy,
@@ -22,7 +22,7 @@ pub fn method(dir: &Root) -> Method {
     }
 }
 
-/// Lays the open directory `diff` of a layer over `target`; into an empty target when it is the `lowest`.
+/// Applies a layer's `diff` directory to `target`. If the layer is the `lowest`, `target` must be empty.
 pub fn apply(diff: &Root, target: &Root, lowest: bool, method: Method) -> io::Result<()> {
     let options = CopyOptions {
         method,
@@ -42,12 +42,13 @@ pub fn apply(diff: &Root, target: &Root, lowest: bool, method: Method) -> io::Re
     copy_selected(diff, "/", target, "/", &options, &mut select).map(drop)
 }
 
-/// True of the mark of a removed file.
+/// Returns `true` for an overlayfs whiteout, which marks a removed file.
 fn is_whiteout(stat: &Stat) -> bool {
     stat.kind() == Kind::CharDevice && stat.rdev == 0
 }
 
-/// Removes what the entry replaces as a whole: anything but a directory that is merged with one.
+/// Removes the entry at `path` in `target` if the layer replaces it entirely and copying cannot overwrite it.
+/// Directories that are merged stay.
 fn make_room(diff: &Root, target: &Root, path: &Path, stat: &Stat) -> io::Result<()> {
     let old = match target.lstat(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -55,7 +56,7 @@ fn make_room(diff: &Root, target: &Root, path: &Path, stat: &Stat) -> io::Result
     };
     let stays = match (stat.kind(), old) {
         (Kind::Dir, Kind::Dir) => !is_opaque(diff, path)?,
-        // A file in the place of a file is replaced by the copy.
+        // Copying replaces a file with another file, so only conflicts with a directory need a removal.
         (Kind::Dir, _) | (_, Kind::Dir) => false,
         _ => true,
     };

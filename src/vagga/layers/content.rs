@@ -1,5 +1,5 @@
-//! The fingerprint of a layer's files: names, kinds, sizes, times, modes, owners. Contents are not read:
-//! an ordinary change of a file changes its time, and only that has to be noticed here.
+//! Fingerprints the files of a layer by name, type, size, modification time, mode and owner. Contents are not
+//! read, because only ordinary edits need to be detected, and they change the modification time.
 
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -11,19 +11,19 @@ use serde_derive::{Deserialize, Serialize};
 use crate::sys::fs::{survey, Kind, Stat};
 use crate::sys::path::Root;
 
-/// What is in a layer.
+/// The fingerprint and total size of a layer's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
-    /// Files, directories, links, marks of removed files.
+    /// Number of files, directories, links and whiteouts.
     pub entries: u64,
-    /// Sizes of the regular files, bytes.
+    /// Total size of the regular files, in bytes.
     pub bytes: u64,
-    /// 32 hex digits.
+    /// Digest of the file metadata, as 32 hex digits.
     pub digest: String,
 }
 
 impl Content {
-    /// Looks at every entry of the open directory, and at the directory itself.
+    /// Computes the fingerprint of the directory `root` and of every entry below it.
     pub fn of(root: &Root) -> io::Result<Content> {
         let mut hasher = Blake2b512::new();
         let (mut entries, mut bytes) = (0, 0);
@@ -53,7 +53,7 @@ fn add(hasher: &mut Blake2b512, path: &[u8], stat: &Stat) {
     for n in [stat.mode, stat.uid, stat.gid] {
         hasher.update(n.to_le_bytes());
     }
-    // What changes the times of a directory changes the names in it.
+    // A directory's mtime is not hashed, because it only changes when the names in the directory change.
     if stat.kind() != Kind::Dir {
         hasher.update(stat.size.to_le_bytes());
         hasher.update(stat.mtime.sec.to_le_bytes());

@@ -1,4 +1,4 @@
-//! What is kept, how large it is, when it was of use, and which images are made of it.
+//! Lists the cached layers with their size, last use and dependent images, and selects layers for pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,33 +16,33 @@ use crate::sys::path::Root;
 
 use crate::vagga::storage::Storage;
 
-/// One kept layer.
+/// Summary of one cached layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Kept {
-    /// Its name.
+    /// The layer's cache key.
     pub key: String,
-    /// The container that it was made for; empty when no container can use the layer.
+    /// The container that the layer was built for. Empty if no container can use the layer.
     pub container: String,
-    /// The step that made it.
+    /// The build step that produced the layer.
     pub step: String,
-    /// Bytes of its own files.
+    /// Size of the layer's own files, in bytes.
     pub bytes: u64,
-    /// Its own files, directories, links and marks.
+    /// Number of files, directories, links and whiteouts in the layer itself.
     pub entries: u64,
-    /// Seconds since a build used it last.
+    /// Seconds since a build last used the layer.
     pub idle: u64,
-    /// Directory names of the images made of it.
+    /// Directory names of the images that contain the layer.
     pub images: Vec<String>,
 }
 
 impl Kept {
-    /// Time since a build used it last.
+    /// Returns the time since a build last used the layer.
     pub fn idle(&self) -> Duration {
         Duration::from_secs(self.idle)
     }
 }
 
-/// All layers of a storage in order of their last use, the last one first. Images in `without` do not count.
+/// Lists all layers in `storage`, most recently used first. References from `excluded_images` are ignored.
 pub fn inventory(storage: &Storage, without: &BTreeSet<String>) -> io::Result<Vec<Kept>> {
     let root = match Root::open(storage.layers()) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -71,7 +71,7 @@ fn kept(root: &Root, key: &Key, images: &BTreeMap<String, Vec<String>>) -> Kept 
     }
 }
 
-/// A layer whose marker cannot be read has not been used for ever.
+/// Returns the time since the layer was last used, or `Duration::MAX` if its marker cannot be read.
 fn idle(root: &Root, key: &Key) -> Duration {
     let Ok(stat) = root.lstat(Path::new(key.as_str()).join(MARKER)) else {
         return Duration::MAX;
@@ -80,7 +80,7 @@ fn idle(root: &Root, key: &Key) -> Duration {
     SystemTime::now().duration_since(used).unwrap_or_default()
 }
 
-/// Names of images by the layers they are made of.
+/// Maps each layer key to the names of the images that contain the layer.
 fn images(roots: &Path, without: &BTreeSet<String>) -> io::Result<BTreeMap<String, Vec<String>>> {
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let entries = match fs::read_dir(roots) {
@@ -102,18 +102,20 @@ fn images(roots: &Path, without: &BTreeSet<String>) -> io::Result<BTreeMap<Strin
     Ok(found)
 }
 
-/// Which layers go.
+/// Criteria for selecting the layers to remove from the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// Also those that images are made of (which stay as they are).
+    /// Whether to also remove layers that are part of an image. The images themselves stay intact.
     pub needed: bool,
-    /// Only those not used for so long.
+    /// If set, only layers unused for at least this long are removed.
     pub at_least: Option<Duration>,
-    /// Only the least recently used ones, until the others are not larger than so many bytes.
+    /// If set, only the least recently used layers are removed, until the remaining layers fit into this many
+    /// bytes.
     pub max_size: Option<u64>,
 }
 
-/// Applies a rule to layers in the order of their last use; the keys of those to remove.
+/// Returns the keys of the layers that `policy` selects for removal. `layers` must be sorted with the most
+/// recently used first.
 pub fn chosen(all: &[Kept], rule: Rule) -> Vec<&str> {
     let mut total = 0u64;
     all.iter()

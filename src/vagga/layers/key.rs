@@ -1,8 +1,9 @@
-//! Names of layers: a digest of everything that a step's result depends on, the steps before it included.
+//! Computes layer cache keys. A key is a digest of everything that a step's result depends on, including the
+//! preceding steps.
 //!
-//! The version hash says what the configuration and the project's files are; what it leaves out for the sake
-//! of compatibility, and what differs between machines, is added here: ids, architecture, mirrors, every
-//! option of a step, which build of another container's image was used.
+//! The version hash covers the configuration and the project's files. A key also covers the inputs that the
+//! version hash omits for compatibility or that differ between hosts: user and group IDs, the architecture,
+//! mirrors, every option of a step, and the specific build of any other container's image.
 
 use std::fmt;
 
@@ -13,25 +14,26 @@ use crate::vagga::config::{Container, Settings, Step};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::version::Digest;
 
-/// Stays as it is, whatever version this program has, or every layer would be built again. A step that now makes
-/// something else has a revision: [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision).
+/// Prefix hashed into layer keys. It must not change between releases, or every layer would be rebuilt. If a
+/// step's output changes, raise its [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision)
+/// instead.
 const FORMAT: &str = "vagga layer 1, 0.9.0";
 
-/// Hex digits of a key.
+/// Number of hex digits in a layer key.
 const LENGTH: usize = 32;
 
-/// Name of a layer: 32 hex digits.
+/// The cache key of a layer, which is also its directory name: 32 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(String);
 
 impl Key {
-    /// A name found in a directory; `None` when it is none of a layer.
+    /// Parses a directory name. Returns `None` if the name is not a layer key.
     pub fn parse(name: &str) -> Option<Key> {
         let digits = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
         (name.len() == LENGTH && name.bytes().all(digits)).then(|| Key(name.to_string()))
     }
 
-    /// The digits.
+    /// Returns the key's hex digits.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -43,29 +45,29 @@ impl fmt::Display for Key {
     }
 }
 
-/// What is the same for all steps of a build.
+/// The inputs to layer keys that are the same for all steps of a build.
 #[derive(Debug, Clone, Copy)]
 pub struct Context<'a> {
-    /// Owners of files on the disk.
+    /// The ID mappings, which determine the owners of files on disk.
     pub ids: &'a IdMaps,
-    /// Mirrors and keys end up in files of base systems.
+    /// The user's settings. Mirrors and signing keys are written into the files of base systems.
     pub settings: &'a Settings,
-    /// Names of images that steps refer to, with what tells their builds apart.
+    /// The names of the images that steps refer to, each with a string that identifies its specific build.
     pub images: &'a [(String, String)],
 }
 
-/// The keys of one container's layers.
+/// The cache keys of all layers of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// The first one is that of the empty root, the others are those after each step.
+    /// The key of the empty root, followed by the key after each step.
     pub steps: Vec<Key>,
-    /// The finished image.
+    /// The key of the finished image.
     pub finished: Key,
 }
 
 impl Chain {
-    /// Keys of the container `name` whose version digest stood as in `boundaries` before its first and after
-    /// each step; when the digest is known for the first steps only, then the keys are too.
+    /// Computes the keys of the container `name`. `boundaries` holds the version digest before the first step
+    /// and after each step. If it covers only the first steps, so does the chain.
     pub fn new(context: Context, name: &str, container: &Container, boundaries: &[Digest]) -> Chain {
         let first = boundaries.first().cloned().unwrap_or_default();
         let mut steps = vec![root(context, &first)];
@@ -78,7 +80,8 @@ impl Chain {
         Chain { steps, finished }
     }
 
-    /// One more step, whose `after` was not known before. The others of `container` follow it.
+    /// Appends the key of one more step of `container`, once `after`, the version digest after that step, is
+    /// known.
     pub fn extend(
         &mut self,
         context: Context,
@@ -98,7 +101,7 @@ impl Chain {
     }
 }
 
-/// Fields with their lengths, so that no two sequences look alike.
+/// Hashes length-prefixed fields, so that different sequences of fields never produce the same input.
 #[derive(Default)]
 struct Hasher(Blake2b512);
 
@@ -148,8 +151,8 @@ fn root(context: Context, before: &Digest) -> Key {
 }
 
 fn next(context: Context, below: &Key, step: &Step, revision: u32, after: &Digest) -> Key {
-    // A configuration that came from YAML can be written as JSON; a name that is not UTF-8 only loses its own
-    // digits.
+    // A configuration parsed from YAML can be serialized as JSON. If a step contains a non-UTF-8 name, only
+    // its options are left out of the key.
     let options = serde_json::to_vec(step).unwrap_or_default();
     let mut hasher = Hasher::default()
         .field(&below.0)
@@ -170,7 +173,8 @@ fn next(context: Context, below: &Key, step: &Step, revision: u32, after: &Diges
     hasher.finish()
 }
 
-/// What is done at the end depends on the container itself; its name becomes the identity of the machine.
+/// Returns the key of the finished image. Finalization depends on the container's own options and on its
+/// name, from which the machine ID is derived.
 fn finished(last: &Key, name: &str, container: &Container) -> Key {
     let options = (
         name,
@@ -185,7 +189,8 @@ fn finished(last: &Key, name: &str, container: &Container) -> Key {
         .finish()
 }
 
-/// The key of what a base system in the state `system` installs upon `layers` to have `features`.
+/// Returns the key of the layer in which a base system, in the state `system`, installs the tools for
+/// `features` on top of `layers`.
 pub fn tools(layers: &[super::Id], system: &[u8], features: &str) -> Key {
     let hasher = Hasher::default().field(FORMAT).field("tools");
     let all = layers.iter().fold(hasher, |h, id| {
@@ -194,7 +199,7 @@ pub fn tools(layers: &[super::Id], system: &[u8], features: &str) -> Key {
     all.field(system).field(features).finish()
 }
 
-/// The key of several layers made into one.
+/// Returns the key of the single layer that results from merging `layers`.
 pub fn merged(layers: &[super::Id]) -> Key {
     let all = layers.iter().fold(Hasher::default().field("merged"), |h, id| {
         h.field(id.key.as_bytes()).field(id.made.as_bytes())
@@ -254,12 +259,12 @@ mod tests {
         assert_eq!(one.steps[..2], two.steps[..2]);
         assert!(one.steps[2..].iter().all(|key| !two.steps.contains(key)));
         assert_ne!(one.finished, two.finished);
-        // The same steps are the same layers in another container.
+        // Another container that starts with the same steps shares their layers.
         let longer = chain(&[sh("a"), sh("b"), sh("c"), sh("d")], &ids, &settings, &[]);
         assert_eq!(one.steps[..], longer.steps[..4]);
     }
 
-    /// As the released 0.9.0 has computed them: its layers are used for ever.
+    /// The expected keys come from release 0.9.0, whose layers must remain usable.
     #[test]
     #[cfg(target_arch = "x86_64")]
     fn layers_of_earlier_versions_keep_their_names() {

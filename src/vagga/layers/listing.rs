@@ -1,4 +1,4 @@
-//! `vagga _layers`: what is kept, why, how large.
+//! Formats the output of `vagga _layers`: the cached layers, their sizes and the images that use them.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use crate::cli::columns::aligned_table;
 use crate::cli::columns::Align::{Left, Right};
 use crate::cli::units::{duration, size};
 
-/// Digits of a key that people see.
+/// Number of key digits shown to the user.
 const SHORT: usize = 12;
 
-/// Two lines for every layer, the last used one first, and a sum.
+/// Formats a table with two lines per layer, most recently used first, followed by a total.
 pub fn listing(all: &[Kept]) -> String {
     let mut rows = vec![["LAYER", "SIZE", "STEP"].map(String::from)];
     for kept in all {
@@ -33,7 +33,7 @@ pub fn listing(all: &[Kept]) -> String {
     text
 }
 
-/// Why a layer is kept.
+/// Describes which images use a layer.
 fn why(images: &[String]) -> String {
     const NAMED: usize = 3;
     let named = images.get(..NAMED).unwrap_or(images).join(", ");

@@ -1,4 +1,5 @@
-//! `layer.json`: what a layer is, what it lies upon, how the build stood after its step.
+//! The `layer.json` marker, which records a layer's identity, its parent layers and the build state after its
+//! step.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -7,42 +8,44 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::content::Content;
 
-/// One layer of a stack: not any of its name, but the very one that the others were made upon.
+/// Identifies one specific build of a layer. The key alone is not enough, because upper layers depend on the
+/// exact files that they were built on.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Id {
-    /// Its name.
+    /// The layer's cache key.
     pub key: String,
-    /// [`Marker::made`] of the one that is meant.
+    /// The `build_id` from the layer's marker.
     pub made: String,
 }
 
-/// The marker of a layer.
+/// The contents of a layer's `layer.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Marker {
-    /// The layer's own name: a directory that was renamed or copied is not believed.
+    /// The layer's own key. A layer whose directory was renamed or copied does not match it and is rejected.
     pub key: String,
-    /// 16 hex digits by chance: tells the results of two runs of one step apart.
+    /// 16 random hex digits that distinguish the results of two runs of the same step.
     pub made: String,
-    /// The container that it was made for.
+    /// The container that the layer was built for.
     pub container: String,
-    /// The step, shortened.
+    /// An abbreviated description of the build step.
     pub step: String,
-    /// Layers that it lies upon, the lowest first.
+    /// The layers that this layer was built on, lowest first.
     pub below: Vec<Id>,
-    /// Its files; `None` when the step changed nothing in the root.
+    /// The fingerprint of the layer's files. `None` if the step did not change the root file system.
     pub content: Option<Content>,
-    /// What later steps need to know, see `build::snapshot`; `None` = a build cannot begin here.
+    /// The build state that later steps need (see `build::snapshot`). `None` if a build cannot resume from
+    /// this layer.
     pub state: Option<serde_json::Value>,
 }
 
 impl Marker {
-    /// A value for [`Marker::made`].
+    /// Generates a random value for the `build_id` field.
     pub fn new_made() -> String {
-        // The keys of the standard library's hash maps are random.
+        // `RandomState` is seeded randomly, so it can serve as a source of random numbers.
         format!("{:016x}", RandomState::new().build_hasher().finish())
     }
 
-    /// The whole stack of this layer, the lowest first.
+    /// Returns the layers below this one, lowest first, followed by this layer if it has files.
     pub fn stack(&self) -> Vec<Id> {
         let own = self.content.as_ref().map(|_| Id {
             key: self.key.clone(),

@@ -1,17 +1,17 @@
-//! Layers: what each step of a build changed, kept below `<base>/.layers` so that a build begins behind the
-//! last step that is the same as before.
+//! The build cache. The changes of each build step are stored as a layer under `<base>/.layers`, so that a
+//! build can resume after the last unchanged step.
 //!
 //! ```text
-//! .layers/.lock            shared by builds, exclusive while something is removed
-//! .layers/.tmp.N/          a build that is going on (lock file inside), or was killed
-//! .layers/KEY/layer.json   the marker: what this is and what it lies upon; its mtime is the last use
-//! .layers/KEY/diff/        what the step changed, as overlayfs keeps it; missing when it changed nothing
+//! .layers/.lock            held shared by builds, and exclusively while layers are removed
+//! .layers/.tmp.N/          a build that is running (lock file inside) or was killed
+//! .layers/KEY/layer.json   the marker: the layer's identity and its parents; its mtime is the last use
+//! .layers/KEY/diff/        the step's changes in overlayfs format; missing if the step changed nothing
 //! ```
 //!
-//! A layer comes into being by one rename, marker included, and is never changed afterwards. Its files may
-//! have further names in images, so nothing is believed: before a layer is used its entries are compared with
-//! the fingerprint in its marker, and one that differs (edited through an image, cut off by a power failure,
-//! owned by another user) is as good as missing.
+//! A layer and its marker are created by a single rename and never modified afterwards. Images may hold hard
+//! links to a layer's files, so a layer is verified against the fingerprint in its marker before it is used.
+//! A layer that differs (edited through an image, truncated by a power failure, or owned by another user) is
+//! treated as missing.
 
 mod apply;
 mod content;

@@ -1,4 +1,5 @@
-//! The list of the layers that an image was made of, `layers.json` beside its root.
+//! Reads and writes `layers.json`, the list of an image's layers, which is stored next to the image's root
+//! directory.
 
 use std::fs;
 use std::io;
@@ -9,26 +10,26 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::Id;
 
-/// Name of the list of layers of an image.
+/// Name of the file that lists an image's layers.
 const LAYERS: &str = "layers.json";
 
-/// Layers that an image was made of.
+/// The layers that an image was built from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layers {
-    /// Those with its files, the lowest first.
+    /// The layers that contain the image's files, lowest first.
     pub stack: Vec<Id>,
-    /// Keys of all its steps, those that changed nothing included.
+    /// The keys of all build steps, including steps that changed no files.
     pub records: Vec<String>,
 }
 
 impl Layers {
-    /// Names of everything that the image is made of.
+    /// Returns the keys of all layers that the image refers to.
     pub fn keys(self) -> impl Iterator<Item = String> {
         self.stack.into_iter().map(|id| id.key).chain(self.records)
     }
 }
 
-/// Writes the list of layers.
+/// Writes `layers.json` into the image directory `dir`.
 pub fn write(dir: &Path, stack: &[Id], records: &[String]) -> io::Result<()> {
     let layers = Layers {
         stack: stack.to_vec(),
@@ -38,18 +39,18 @@ pub fn write(dir: &Path, stack: &[Id], records: &[String]) -> io::Result<()> {
     fs::write(dir.join(LAYERS), text)
 }
 
-/// The list of layers, if the image has one.
+/// Reads `layers.json` from the image directory `dir`. Returns `None` if the file is missing or invalid.
 pub fn read(dir: &Path) -> Option<Layers> {
     serde_json::from_slice(&fs::read(dir.join(LAYERS)).ok()?).ok()
 }
 
-/// The layers with the files of an image.
+/// Returns the layers that contain an image's files, or `None` if there are none.
 pub fn stack(dir: &Path) -> Option<Vec<Id>> {
     read(dir).map(|layers| layers.stack).filter(|all| !all.is_empty())
 }
 
-/// Tells one build of an image from another one of the same version: by its layers, else by the time of the
-/// build.
+/// Returns a string that distinguishes builds of the same image version. It is based on the layer list, or on
+/// the build time if there is no list.
 pub fn build(dir: &Path) -> String {
     if let Ok(text) = fs::read_to_string(dir.join(LAYERS)) {
         return text;

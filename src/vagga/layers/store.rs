@@ -1,4 +1,4 @@
-//! The directory of layers: what may be believed of it, how a layer gets in.
+//! The on-disk layer cache. Verifies layers before they are used and commits new layers atomically.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,38 +12,39 @@ use super::marker::{Id, Marker};
 use crate::sys::fs::{lock, Kind, Lock, Stat, Time};
 use crate::sys::path::Root;
 
-/// Name of the marker in a layer.
+/// Name of the marker file in a layer's directory.
 pub const MARKER: &str = "layer.json";
-/// Name of the directory with a layer's files.
+/// Name of the subdirectory that holds a layer's files.
 pub const DIFF: &str = "diff";
-/// Largest marker, bytes.
+/// Maximum size of a marker file.
 const MAX_MARKER: u64 = 8 << 20;
-/// Beginning of names of what is not a layer (any more).
+/// Name prefix of build directories and of replaced layers that await removal.
 const TEMPORARY: &str = ".tmp.";
 
-/// The layers of a storage; no process removes any as long as this lives.
+/// An open layer cache. It holds a shared lock, so no process removes a layer while this value exists.
 #[derive(Debug)]
 pub struct Store {
     dir: PathBuf,
     root: Root,
-    /// Layers that were found not to be what they should be, so that they are not compared again.
+    /// Layers that failed verification. They are remembered so that they are not checked again.
     broken: RefCell<BTreeSet<Id>>,
     _lock: Lock,
 }
 
-/// A directory for one build, beside the layers.
+/// The temporary directory of one build, inside the layer cache.
 #[derive(Debug)]
 pub struct Draft {
     name: PathBuf,
-    /// The directory itself.
+    /// Handle to the temporary directory.
     pub root: Root,
 }
 
 impl Store {
-    /// Opens the directory, which must exist, and removes what killed builds left in it, unless another build
-    /// runs.
+    /// Opens the layer cache in `dir`, which must exist. If no other build is running, removes the leftovers
+    /// of killed builds.
     ///
-    /// Errors: `PermissionDenied` when it belongs to another user: whatever is in it could be anything.
+    /// Fails with `PermissionDenied` if another user owns the directory, because its contents cannot be
+    /// trusted.
     pub fn open(dir: &Path) -> io::Result<Store> {
         let root = Root::open(dir)?;
         if !is_ours(&root.stat("/")?) {
@@ -65,12 +66,13 @@ impl Store {
         })
     }
 
-    /// The marker of a layer that is ours and whole as far as the marker itself can tell.
+    /// Loads a layer's marker if the current user owns the layer and the marker is valid. The layer's files
+    /// are not verified.
     pub fn load(&self, key: &str) -> Option<Marker> {
         load(&self.root, key)
     }
 
-    /// The open files of a layer, if they are those it was made of.
+    /// Opens a layer's `diff` directory if its files still match the fingerprint in its marker.
     pub fn intact(&self, id: &Id) -> Option<Root> {
         if self.broken.borrow().contains(id) {
             return None;
@@ -105,12 +107,12 @@ impl Store {
         }
     }
 
-    /// The files of a layer that this build has just made.
+    /// Opens the `diff` directory of a layer that this build has just created, without verifying it.
     pub fn open_own(&self, key: &str) -> io::Result<Root> {
         self.root.sub(Path::new(key).join(DIFF))
     }
 
-    /// Notes that the layer is of use now.
+    /// Updates the layer's last-use time.
     pub fn touch(&self, key: &str) {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = Time {
@@ -126,19 +128,19 @@ impl Store {
         }
     }
 
-    /// Makes an empty directory of our own.
+    /// Creates an empty temporary directory for this build.
     pub fn draft(&self) -> io::Result<Draft> {
         let name = self.free_name(|name| self.root.mkdir(name, 0o700))?;
         let root = self.root.sub(&name)?;
         Ok(Draft { name, root })
     }
 
-    /// Makes the directory `part` of a draft a layer: with the marker written, it is renamed in one step.
-    /// Nothing waits for the disk: a marker or files that a power failure cuts off are not what the
-    /// fingerprint says.
+    /// Turns the subdirectory `part` of `draft` into a layer by writing its marker and renaming it
+    /// atomically. Nothing is synced to disk, because a layer truncated by a power failure fails
+    /// verification.
     ///
-    /// A layer of the same name that was there first stays, and its marker is returned, unless `anew` or it
-    /// is not what its marker says: then it makes room. What lies below the new one is not looked at again.
+    /// If a layer with the same key exists, it is kept and its marker is returned. It is replaced if
+    /// `replace` is set or if it fails verification. The layers below the new layer are not verified again.
     pub fn commit(&self, draft: &Draft, part: &str, marker: &Marker, anew: bool) -> io::Result<Marker> {
         let text = serde_json::to_vec(marker).map_err(io::Error::other)?;
         let from = draft.name.join(part);
@@ -155,13 +157,14 @@ impl Store {
         if let Some(first) = first {
             return Ok(first);
         }
-        // Some build may see through its files just now, so it is removed when no build runs.
+        // Another build may have the old layer mounted, so it is only renamed here. It is removed when no
+        // build is running.
         self.free_name(|name| self.root.rename_new(to, name))?;
         self.root.rename(&from, to)?;
         Ok(marker.clone())
     }
 
-    /// Removes a draft.
+    /// Removes a build's temporary directory.
     pub fn discard(&self, draft: &Draft) -> io::Result<()> {
         self.root.remove_all(&draft.name)
     }
@@ -178,7 +181,7 @@ impl Store {
     }
 }
 
-/// Names of all layers in a directory, in order.
+/// Returns the keys of all layers in `root`, sorted.
 pub fn keys(root: &Root) -> io::Result<Vec<Key>> {
     let mut all: Vec<Key> = root
         .read_dir("/")?
@@ -190,7 +193,7 @@ pub fn keys(root: &Root) -> io::Result<Vec<Key>> {
     Ok(all)
 }
 
-/// See [`Store::load`].
+/// Loads the marker of the layer `key` in `root`, if the current user owns the layer and the marker is valid.
 pub fn load(root: &Root, key: &str) -> Option<Marker> {
     let dir = root.lstat(key).ok()?;
     if dir.kind() != Kind::Dir || !is_ours(&dir) {
@@ -207,7 +210,7 @@ pub fn load(root: &Root, key: &str) -> Option<Marker> {
     (marker.key == key).then_some(marker)
 }
 
-/// Made by this user, and no other user may write there.
+/// Returns `true` if the current user owns the file and no other user can write to it.
 fn is_ours(stat: &Stat) -> bool {
     stat.uid == nix::unistd::geteuid().as_raw() && stat.mode & 0o022 == 0
 }
@@ -216,7 +219,8 @@ fn is_taken(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EEXIST | libc::ENOTEMPTY))
 }
 
-/// Removes leftovers; what cannot be removed with the ids of this build stays for `_clean`.
+/// Removes leftover temporary directories. Directories that this build's ID mapping cannot remove are left
+/// for `vagga _clean`.
 fn sweep(root: &Root) {
     for entry in root.read_dir("/").unwrap_or_default() {
         if entry.name.to_string_lossy().starts_with(TEMPORARY) {

@@ -1,9 +1,9 @@
-//! Ports of children on this machine: a process of ours listens at 127.0.0.1 and passes the bytes on to the
-//! network of the children. No right is needed for that, but for ports below 1024.
+//! Publishes service ports on the host. A helper process listens on 127.0.0.1 and relays the bytes to the
+//! services' network. This needs no privileges, except for ports below 1024.
 //!
-//! A socket belongs to the network in which it was made: those that listen are made before the process enters
-//! the network of the bridge, those that lead to the children after it. The process sleeps until something
-//! happens, and dies with vagga.
+//! A socket belongs to the network namespace in which it was created. The listeners are therefore created
+//! before the process enters the bridge's namespace, and the connections to services afterwards. The process
+//! sleeps while idle and is killed when vagga exits.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -17,9 +17,9 @@ use crate::sys::{connect, descriptors, listen, namespace, stream};
 use super::place::Place;
 use super::topology::Topology;
 
-/// Connections at the same time; further ones wait in the kernel.
+/// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
 const MOST: usize = 500;
-/// Bytes on their way in one direction.
+/// Size of the relay buffer for each direction of a connection.
 const BUFFER: usize = 64 * 1024;
 const OPTIONS: listen::Options = listen::Options {
     reuse_addr: true,
@@ -29,17 +29,17 @@ const OPTIONS: listen::Options = listen::Options {
     backlog: 128,
 };
 
-/// Sockets that listen, and where each leads.
+/// Listening sockets on the host, each with the service address that it forwards to.
 #[derive(Debug, Default)]
 pub struct Ports(Vec<(TcpListener, SocketAddr)>);
 
-/// The process that passes on; it ends when this is dropped.
+/// Handle to the port forwarding process. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Forwarder(Child);
 
 impl Ports {
-    /// Listens for all children of a group. A port that cannot be had is told of: the others are of use
-    /// without it.
+    /// Listens on the published ports of all services in a group. A port that cannot be bound is logged and
+    /// skipped, because the other ports are still useful.
     pub fn open(topology: &Topology) -> Ports {
         let mut all = Vec::new();
         for node in &topology.nodes {
@@ -54,7 +54,7 @@ impl Ports {
         Ports(all)
     }
 
-    /// Starts to pass on; `None` when there is nothing to listen for.
+    /// Starts the forwarding process. Returns `None` if no ports are published.
     pub fn forward(self, bridge: &Place) -> io::Result<Option<Forwarder>> {
         if self.0.is_empty() {
             return Ok(None);
@@ -96,7 +96,8 @@ fn refused(child: &str, at: SocketAddr, own: u16, e: &io::Error) -> String {
     format!("cannot publish port {own} of service {child:?} on {at}: {advice}")
 }
 
-/// Leaves everything that the launcher has open, and goes to the bridge.
+/// Enters the bridge's namespaces and closes the file descriptors inherited from the launcher, except the
+/// listeners.
 fn enter(bridge: &Place, ports: &Ports) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     process::set_process_group(0, 0)?;
@@ -104,22 +105,22 @@ fn enter(bridge: &Place, ports: &Ports) -> io::Result<()> {
         namespace::setns(user.as_fd(), Namespaces::USER)?;
     }
     namespace::setns(bridge.net.as_fd(), Namespaces::NET)?;
-    // Entering a user namespace has cleared it.
+    // Entering a user namespace clears the parent death signal.
     process::set_parent_death_signal(libc::SIGKILL)?;
     let keep: Vec<BorrowedFd<'_>> = ports.0.iter().map(|(listener, _)| listener.as_fd()).collect();
     descriptors::close_all_but(3, &keep)
 }
 
-/// One direction of a connection.
+/// The buffer and state for one direction of a relayed connection.
 #[derive(Debug)]
 struct Flow {
     bytes: Vec<u8>,
-    /// What is left of them.
+    /// Start of the range of `bytes` that has not been written yet.
     start: usize,
     end: usize,
-    /// The sender has ended.
+    /// Whether the sender has closed its side of the connection.
     ended: bool,
-    /// So has the receiver been told.
+    /// Whether the end of the stream was passed on to the receiver with `shutdown`.
     told: bool,
 }
 
@@ -142,7 +143,7 @@ impl Flow {
         self.is_empty() && !self.ended
     }
 
-    /// Moves what can be moved without waiting.
+    /// Copies as many bytes as possible without blocking.
     fn pump(&mut self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
         loop {
             if self.wants_to_read() {
@@ -169,7 +170,7 @@ impl Flow {
     }
 }
 
-/// A connection from outside and its other half to the child.
+/// A client connection from the host, paired with the connection to the service.
 #[derive(Debug)]
 struct Pair {
     near: TcpStream,
@@ -177,7 +178,8 @@ struct Pair {
     connected: bool,
     there: Flow,
     back: Flow,
-    /// What the poller knows; a descriptor without interest is not in it, or its end would be told for ever.
+    /// The interests registered with the poller. A socket without any interest is deregistered, or its
+    /// hang-up would be reported forever.
     known: [Interest; 2],
 }
 
@@ -196,7 +198,7 @@ impl Pair {
         })
     }
 
-    /// Gets on; `false` when both directions have ended.
+    /// Relays data in both directions. Returns `false` once both directions are closed.
     fn step(&mut self) -> io::Result<bool> {
         if !self.connected {
             self.connected = connect::is_connected(&self.far)?;
@@ -234,13 +236,14 @@ impl Pair {
     }
 }
 
-/// All connections. Tokens of listeners are their places, those of pairs come after them.
+/// The event loop that relays all connections. A listener's token is its index in `ports`. Connections use
+/// the tokens after that.
 struct Relay {
     poller: Poller,
     ports: Ports,
     pairs: BTreeMap<u64, Pair>,
     next: u64,
-    /// No further connection is taken for now.
+    /// Whether the connection limit is reached, so that no new connections are accepted.
     full: bool,
 }
 
@@ -269,7 +272,7 @@ impl Relay {
                     .and_then(|n| self.ports.0.get(n));
                 match listener.map(|(listener, to)| (stream::accept(listener), *to)) {
                     Some((Ok(near), to)) => self.begin(near, to),
-                    // Nobody there any more, or no descriptor for now.
+                    // The client has already disconnected, or no file descriptor is available at the moment.
                     Some((Err(_), _)) => {}
                     None => self.step(event.token),
                 }
@@ -278,7 +281,8 @@ impl Relay {
         }
     }
 
-    /// A child that does not listen ends the connection at once.
+    /// Starts relaying a new connection. If the service is not listening, the client is disconnected
+    /// immediately.
     fn begin(&mut self, near: TcpStream, to: SocketAddr) {
         let token = self.next;
         if let Ok(pair) = Pair::new(near, to) {
@@ -298,7 +302,8 @@ impl Relay {
         }
     }
 
-    /// Listens only while there is room for more.
+    /// Pauses the listeners when the connection limit is reached, and resumes them when there is capacity
+    /// again.
     fn make_room(&mut self) -> io::Result<()> {
         let full = self.pairs.len() >= MOST;
         if full != self.full {
@@ -317,7 +322,7 @@ mod tests {
     use super::*;
     use std::thread;
 
-    /// A relay in a thread, to a server of the test.
+    /// Starts a relay in a thread. Returns the server that it forwards to and the relay's address.
     fn relayed() -> (TcpListener, SocketAddr) {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let fd = listen::tcp("127.0.0.1:0".parse().unwrap(), &OPTIONS).unwrap();

@@ -1,11 +1,10 @@
-//! The gateway: a network namespace between the host and the networks of all runs, which lasts until it is
-//! destroyed.
+//! The gateway: a persistent network namespace between the host and the networks of all service groups.
 //!
-//! `vagga _create_netns` makes it, once; only this touches the host's network and needs root (`sudo`, unless
-//! vagga is root already). Without it children reach one another, but neither the outside nor are they
-//! reached from there.
+//! `vagga _create_netns` creates the gateway once. This is the only operation that changes the host's network
+//! and needs root (through `sudo`, unless vagga already runs as root). Without the gateway, services can
+//! reach each other, but there is no route between them and the outside.
 //!
-//! What is done to the host is a list of `Step`s, printed before it is done.
+//! The changes to the host are a list of `Step` values, which is printed before it is applied.
 
 use std::fs::{self, File};
 use std::io;
@@ -29,39 +28,39 @@ use crate::vagga::sandbox::namespaces_refused;
 use super::steps::{Step, CABLE, GUEST, GUEST_DEVICE, HOST, HOST_DEVICE, IP_FORWARD, TABLE};
 use super::{install, lookup, said};
 
-/// Magic number of the file system of namespaces (linux/magic.h).
+/// Magic number of the namespace file system (`linux/magic.h`).
 const NSFS: FsType = FsType(0x6e73_6673);
-/// Process id in the output of `--dry-run`.
+/// Placeholder process ID for the output of `--dry-run`.
 const NO_PID: i32 = 123_456;
 
-/// Where the gateway of a user is kept.
+/// A user's network gateway, identified by the directory that holds its namespace files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gateway {
     dir: PathBuf,
 }
 
-/// The namespaces of the gateway.
+/// Open file descriptors for the gateway's namespaces.
 #[derive(Debug)]
 pub struct Opened {
-    /// Its user namespace, with every id of the user.
+    /// The gateway's user namespace, which maps all of the user's IDs.
     pub user: OwnedFd,
-    /// Its network.
+    /// The gateway's network namespace.
     pub net: OwnedFd,
 }
 
 /// Options of `_create_netns` and `_destroy_netns`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Only print.
+    /// Print the steps without applying them.
     pub dry_run: bool,
-    /// Leave the host's packet filters alone.
+    /// Do not change the host's packet filter rules.
     pub no_iptables: bool,
-    /// Only the part that needs root, on behalf of a user: `PID:DIRECTORY`.
+    /// Run only the privileged steps on behalf of a user. The format is `PID:DIRECTORY`.
     pub host_part: Option<String>,
 }
 
 impl Gateway {
-    /// That of the caller: `$XDG_RUNTIME_DIR/vagga`, else `/tmp/vagga-EUID`.
+    /// Returns the current user's gateway, which is in `$XDG_RUNTIME_DIR/vagga` or else in `/tmp/vagga-EUID`.
     pub fn of_caller() -> Gateway {
         let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
         let dir = match runtime.filter(|d| d.is_absolute()) {
@@ -71,7 +70,8 @@ impl Gateway {
         Gateway { dir }
     }
 
-    /// `None` when it was not created, or its directory is not the caller's.
+    /// Opens the gateway's namespaces. Returns `None` if the gateway does not exist or the current user does
+    /// not own its directory.
     pub fn open(&self) -> Option<Opened> {
         check_owner(&self.dir).ok()?;
         Some(Opened {
@@ -84,7 +84,7 @@ impl Gateway {
         self.dir.join(format!("{kind}ns"))
     }
 
-    /// Creates the directory and both files.
+    /// Creates the gateway's directory and the two files on which its namespaces are mounted.
     fn prepare(&self) -> io::Result<()> {
         match fs::DirBuilder::new().mode(0o700).create(&self.dir) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
@@ -100,7 +100,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// What creating changes on the host, for the process that holds the namespaces.
+    /// Returns the host changes that create the gateway. `pid` is the process that holds the namespaces.
     fn creation(&self, pid: i32, no_iptables: bool) -> Vec<Step> {
         let mut steps = Vec::new();
         if fs::read_to_string(IP_FORWARD).is_ok_and(|text| text.trim() == "0") {
@@ -119,9 +119,9 @@ impl Gateway {
         steps
     }
 
-    /// What destroying changes on the host.
+    /// Returns the host changes that destroy the gateway.
     fn destruction(&self, no_iptables: bool) -> Vec<Step> {
-        // The cable first: it goes by itself with the last namespace.
+        // Remove the veth pair first, because it disappears by itself once the namespace is released.
         let mut steps = vec![Step::RemoveCable];
         steps.extend(["net", "user"].map(|kind| Step::Release(self.file(kind))));
         if !no_iptables {
@@ -131,8 +131,8 @@ impl Gateway {
     }
 }
 
-/// Others could lead us into their network: a directory that namespaces come from must be ours alone to
-/// write.
+/// Checks that only the current user can write to `dir`. Otherwise another user could plant namespace files
+/// there and make vagga join their network.
 pub fn check_owner(dir: &Path) -> io::Result<()> {
     let meta = fs::symlink_metadata(dir)?;
     let ours = meta.is_dir() && meta.uid() == nix::unistd::geteuid().as_raw() && meta.mode() & 0o022 == 0;
@@ -144,14 +144,14 @@ pub fn check_owner(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// An open namespace; `None` when the file is none (any more).
+/// Opens a namespace file. Returns `None` if the file is missing or no namespace is mounted on it.
 fn namespace_file(path: &Path) -> Option<OwnedFd> {
     let file = File::open(path).ok()?;
     let kind = fstatfs(&file).ok()?.filesystem_type();
     (kind == NSFS).then(|| file.into())
 }
 
-/// `vagga _create_netns`. Errors: exit 121.
+/// Implements `vagga _create_netns`. Failures exit with code 121.
 pub fn create(options: &Options) -> Result<u8, Failure> {
     if let Some(part) = &options.host_part {
         let (pid, gateway) = read_part(part)?;
@@ -183,7 +183,8 @@ pub fn create(options: &Options) -> Result<u8, Failure> {
     .map(|()| 0)
 }
 
-/// `vagga _destroy_netns`: what fails is said and is no failure. Errors: exit 121 when `sudo` fails.
+/// Implements `vagga _destroy_netns`. A step that fails is only logged. If `sudo` fails, vagga exits with
+/// code 121.
 pub fn destroy(options: &Options) -> Result<u8, Failure> {
     let gateway = match &options.host_part {
         Some(part) => read_part(part)?.1,
@@ -216,7 +217,7 @@ fn undo(steps: &[Step]) {
 fn apply(steps: &[Step]) -> Result<(), Failure> {
     for (number, step) in steps.iter().enumerate() {
         if let Err(e) = step.run() {
-            // Half a gateway is of no use.
+            // Roll back, because a partly created gateway is unusable.
             undo_some(steps.get(..number).unwrap_or_default());
             return Err(fail(format!("{step}: {e}")));
         }
@@ -224,7 +225,7 @@ fn apply(steps: &[Step]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Takes back what has been done.
+/// Reverts the `completed` steps in reverse order.
 fn undo_some(done: &[Step]) {
     for step in done.iter().rev() {
         let back = match step {
@@ -248,7 +249,8 @@ fn fail(message: String) -> Failure {
     Failure::new(format!("cannot set up the network namespace: {message}"))
 }
 
-/// Runs `direct` as root, or the same part of a vagga that sudo starts.
+/// Calls `direct` if vagga runs as root. Otherwise runs the same privileged steps in a second vagga process
+/// through `sudo`.
 fn as_root(
     builtin: &str,
     gateway: &Gateway,
@@ -289,8 +291,8 @@ fn read_part(text: &str) -> Result<(i32, Gateway), Failure> {
     part.ok_or_else(|| Failure::new("--host-part: expected PID:DIRECTORY").with_exit(exit::USAGE))
 }
 
-/// Makes the namespaces by a process that waits in them while `outside` works, and then sets up their
-/// network.
+/// Creates the gateway's namespaces in a helper process. The helper waits while `configure_host` runs, and
+/// then configures the network inside the namespaces.
 fn hold(outside: impl FnOnce(i32) -> Result<(), Failure>) -> Result<(), Failure> {
     let io_error = |e: io::Error| fail(e.to_string());
     let maps = ids::maximal()?;
@@ -324,7 +326,8 @@ fn hold(outside: impl FnOnce(i32) -> Result<(), Failure>) -> Result<(), Failure>
     result
 }
 
-/// In the gateway's namespaces, once the cable is there.
+/// Runs in the gateway's namespaces. Waits until the parent has created the veth pair, then configures the
+/// network.
 fn guest(from: &Passage) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     if from.receive()?.is_none() {
@@ -352,7 +355,7 @@ fn table(chains: Vec<Chain>) -> Table {
     }
 }
 
-/// In the gateway: what leaves it for the host has its address.
+/// Returns the rules inside the gateway, which masquerade all traffic that leaves for the host.
 fn guest_rules() -> Table {
     table(vec![Chain {
         hook: Hook::Postrouting,
@@ -360,8 +363,8 @@ fn guest_rules() -> Table {
     }])
 }
 
-/// On the host: what comes from the gateway leaves with the host's address; questions for names go to the
-/// resolver that only listens on a loopback address.
+/// Returns the rules on the host, which masquerade traffic from the gateway. If `resolver` is set, DNS
+/// queries are redirected to that loopback address.
 fn host_rules(resolver: Option<Ipv4Addr>) -> Table {
     let source = Match::Source(CABLE.0, CABLE.1);
     let mut chains = vec![Chain {
@@ -389,7 +392,7 @@ fn host_rules(resolver: Option<Ipv4Addr>) -> Table {
     table(chains)
 }
 
-/// Everything that is done, the part in the gateway included.
+/// Prints all setup steps, including the ones inside the gateway.
 fn show(steps: &[Step], pid: i32) {
     say(&format!(
         "# namespaces of process {pid}; on the host, as root:\n{}# in the new network namespace:\n\
@@ -405,7 +408,7 @@ fn lines(steps: &[Step]) -> String {
     steps.iter().map(|step| format!("{step}\n")).collect()
 }
 
-/// What is done is done: nothing depends on whether it is read.
+/// Prints `text` and ignores write errors, because the steps do not depend on whether the output is read.
 fn say(text: &str) {
     let _ = print(text);
 }

@@ -1,27 +1,27 @@
-//! `/etc/hosts` of containers: that of the host, in which its own name must be.
+//! Generates `/etc/hosts` for containers: the host's file, plus an entry for the hostname if that is missing.
 //!
-//! Many distributions (Fedora, Arch, NixOS) leave the name of the machine to a module of its C library,
-//! nss-myhostname(8), which images do not have. There sudo would complain, and Java, Erlang and databases that ask
-//! for their own address would not start.
+//! Many distributions (Fedora, Arch, NixOS) resolve the hostname with the C library module nss-myhostname(8),
+//! which images do not have. Without an entry, sudo prints warnings, and Java, Erlang and databases that look
+//! up their own address fail to start.
 
 use std::collections::BTreeSet;
 use std::fs;
 
-/// Where Debian has the own name, too.
+/// The address for the hostname entry. Debian uses the same address.
 const OWN_ADDRESS: &str = "127.0.1.1";
 
-/// The text for containers where the file of the host does not do.
+/// Returns the host's `/etc/hosts` with the hostname added, or `None` if the file is to be used unchanged.
 pub fn with_own_name() -> Option<String> {
     let name = nix::unistd::gethostname().ok()?.into_string().ok()?;
     complete(&of_host()?, &name)
 }
 
-/// The same, in any case.
+/// Returns the contents of `/etc/hosts` for containers, with the hostname added if necessary.
 pub fn text() -> String {
     with_own_name().or_else(of_host).unwrap_or_default()
 }
 
-/// What builds have at `/etc/resolv.conf` and `/etc/hosts`.
+/// Returns the paths and contents of `/etc/resolv.conf` and `/etc/hosts` for use during builds.
 pub fn files() -> [(&'static str, Vec<u8>); 2] {
     let servers = fs::read("/etc/resolv.conf").unwrap_or_default();
     [("/etc/resolv.conf", servers), ("/etc/hosts", text().into_bytes())]
@@ -32,7 +32,8 @@ fn of_host() -> Option<String> {
     Some(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// `None`: the name is there already, or can't be.
+/// Appends an entry for `name` to a hosts file. Returns `None` if the name is already listed or is not a
+/// valid hostname.
 fn complete(text: &str, name: &str) -> Option<String> {
     if !is_hostname(name) || names(text).contains(name) {
         return None;
@@ -49,7 +50,7 @@ fn complete(text: &str, name: &str) -> Option<String> {
     ))
 }
 
-/// All names in such a file.
+/// Returns all hostnames listed in a hosts file.
 pub fn names(text: &str) -> BTreeSet<&str> {
     let lines = text
         .lines()
@@ -57,7 +58,7 @@ pub fn names(text: &str) -> BTreeSet<&str> {
     lines.flat_map(|line| line.split_whitespace().skip(1)).collect()
 }
 
-/// The text, ready for another line.
+/// Returns `text` with a trailing newline (unless it is empty), so that another line can be appended.
 pub fn whole_lines(text: &str) -> String {
     let end = if text.is_empty() || text.ends_with('\n') {
         ""
@@ -67,7 +68,7 @@ pub fn whole_lines(text: &str) -> String {
     format!("{text}{end}")
 }
 
-/// A name that can stand in `/etc/hosts`.
+/// Returns `true` if `name` is valid as a hostname in `/etc/hosts`.
 pub fn is_hostname(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))
 }

@@ -1,11 +1,10 @@
-//! The same rules by the older packet filter of the kernel (ip_tables), for kernels that are built without
-//! nf_tables.
+//! Installs packet filter rules with the legacy ip_tables, for kernels built without nf_tables.
 //!
-//! Its binary interface belongs to the program of the same kernel, so `iptables-restore` of this machine is
-//! run. The rules of a table are in chains of their own, named after it; nothing else of the filter is
-//! touched. Only address translation for IPv4 is done here: nothing old filters what crosses a bridge between
-//! two of its ports and can be replaced at once. Such rules do not end with vagga; the next run that takes
-//! the same cable replaces them.
+//! The binary interface of ip_tables is tied to the kernel, so this module runs the host's
+//! `iptables-restore`. Each table's rules go into dedicated chains named after the table, and other rules are
+//! left alone. Only IPv4 NAT is supported, because no legacy interface can both filter traffic between bridge
+//! ports and replace its rules atomically. The rules outlive vagga. The next run that uses the same veth pair
+//! replaces them.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -13,28 +12,31 @@ use std::process::{Command, Stdio};
 
 use crate::sys::netlink::nftables::{Hook, Match, Rule, Table, Verdict};
 
-/// The program by its names: the second one may speak nf_tables, and then fails like we did.
+/// Names of the restore program, in order of preference. The second may use nf_tables and then fails for the
+/// same reason as vagga did.
 const PROGRAMS: [&str; 2] = ["iptables-legacy-restore", "iptables-restore"];
-/// Where distributions keep it, when `PATH` of an ordinary user does not lead there.
+/// Directories to search for the restore program, because they may be missing from an ordinary user's `PATH`.
 const SYSTEM: [&str; 2] = ["/usr/sbin", "/sbin"];
-/// The lock of the program is a file only root may open, and it guards the host's network, not ours.
+/// Environment variable that disables the xtables lock. Only root can open the lock file, and it protects the
+/// host's network namespace, not vagga's.
 const LOCK: (&str, &str) = ("XTABLES_LOCKFILE", "/dev/null");
 const HOOKS: [Hook; 4] = [Hook::Input, Hook::Prerouting, Hook::Forward, Hook::Postrouting];
 
-/// Puts the rules of the table in the place of those of the same name. Errors: that of the last program
-/// tried.
+/// Installs the rules of `table`, replacing earlier rules of the same name. On failure, returns the error of
+/// the last program tried.
 pub fn install(table: &Table) -> io::Result<()> {
     let hooks = HOOKS
         .into_iter()
         .filter(|hook| table.chains.iter().any(|c| c.hook == *hook));
     for hook in hooks {
-        // A jump cannot be asked for; what is not there cannot be deleted.
+        // `iptables-restore` cannot test whether a jump exists, so delete it and ignore the error if it is
+        // missing.
         let _ = feed(&removal(&table.name, hook));
     }
     feed(&script(table))
 }
 
-/// Removes what [`install`] has made. Errors: there was nothing.
+/// Removes the rules that `install` created for the table `name`. Fails if there were none.
 pub fn remove(name: &str) -> io::Result<()> {
     let removed = HOOKS.map(|hook| feed(&removal(name, hook)));
     let mut errors = Vec::new();
@@ -47,7 +49,7 @@ pub fn remove(name: &str) -> io::Result<()> {
     errors.pop().map_or(Ok(()), Err)
 }
 
-/// All chains and rules, as iptables-restore(8) reads them.
+/// Formats all chains and rules of `table` as input for iptables-restore(8).
 pub fn script(table: &Table) -> String {
     let mut text = String::new();
     for kind in ["nat", "filter"] {
@@ -73,7 +75,8 @@ fn removal(name: &str, hook: Hook) -> String {
     format!("*{kind}\n-D {hook} -j {name}-{short}\n-F {name}-{short}\n-X {name}-{short}\nCOMMIT\n")
 }
 
-/// Table, built-in chain, and the end of the name of ours (28 bytes in all, of which a device takes 15).
+/// Returns the iptables table, the built-in chain and the suffix of vagga's chain for `hook`. A chain name
+/// has at most 28 bytes, of which a device name takes up to 15.
 fn kind_of(hook: Hook) -> (&'static str, &'static str, &'static str) {
     match hook {
         Hook::Input => ("filter", "INPUT", "in"),
@@ -101,8 +104,8 @@ fn words(rule: &Rule) -> String {
     conditions.chain([verdict]).collect()
 }
 
-/// Runs the first program that can do it; a script takes effect as a whole or not at all, for each of the
-/// tables in it.
+/// Passes `script` to the first restore program that accepts it. Each table in the script is applied
+/// atomically.
 fn feed(script: &str) -> io::Result<()> {
     let mut last = io::Error::new(
         io::ErrorKind::NotFound,

@@ -1,4 +1,4 @@
-//! Where names are looked up: the host's resolver, as children of a network of their own can reach it.
+//! DNS configuration for services in their own network namespace, which need a route to the host's resolver.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -8,25 +8,26 @@ use super::steps::HOST;
 use crate::sys::listeners::{self, Holder};
 use crate::sys::proc::Proc;
 
-/// Where systemd-resolved answers programs of this machine, and drops what comes from elsewhere.
+/// The stub listener of systemd-resolved. It serves local programs and drops queries from other sources.
 const STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
-/// Where it answers questions that a packet filter has led to it. Older ones do not listen here.
+/// The proxy listener of systemd-resolved, which accepts queries redirected by a packet filter. Older
+/// versions do not listen here.
 const PROXY: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 54);
-/// The servers that it asks itself, in the form of `/etc/resolv.conf`.
+/// File that lists the upstream servers of systemd-resolved, in `/etc/resolv.conf` format.
 const ASKED: &str = "/run/systemd/resolve/resolv.conf";
 
-/// How children find names.
+/// The way in which services resolve host names.
 #[derive(Debug, PartialEq, Eq)]
 enum Way {
-    /// As the host does.
+    /// Use the host's `/etc/resolv.conf` unchanged.
     Host,
-    /// The gateway leads their questions to a resolver of the host that only has a loopback address.
+    /// The gateway redirects queries to a resolver that only listens on this loopback address of the host.
     Through(Ipv4Addr),
-    /// By these servers.
+    /// Query these name servers directly.
     Servers(Vec<IpAddr>),
 }
 
-/// The host's resolver if the gateway has to lead questions to it.
+/// Returns the address of the host's resolver if the gateway has to redirect DNS queries to it.
 pub fn local_resolver() -> Option<Ipv4Addr> {
     match way_of(&read("/etc/resolv.conf")) {
         Way::Through(resolver) => Some(resolver),
@@ -34,7 +35,7 @@ pub fn local_resolver() -> Option<Ipv4Addr> {
     }
 }
 
-/// `/etc/resolv.conf` for children behind a gateway; `None`: the host's file serves them too.
+/// Returns `/etc/resolv.conf` for services behind a gateway, or `None` if the host's file works unchanged.
 pub fn resolv_conf() -> Option<Vec<u8>> {
     let text = read("/etc/resolv.conf");
     match way_of(&text) {
@@ -52,14 +53,14 @@ fn way_of(text: &str) -> Way {
     way(text, &has_proxy, &|| read(ASKED))
 }
 
-/// True when a program listens at [`PROXY`].
+/// Returns `true` if a process listens on port 53 of `RESOLVED_PROXY`.
 fn has_proxy() -> bool {
     let look = |mut proc| listeners::holder(&mut proc, &(PROXY, 53).into(), &[]);
     let holder = Proc::open(Path::new("/proc")).and_then(look);
     holder.is_ok_and(|holder| holder != Holder::Nobody)
 }
 
-/// Decides by the host's `resolv.conf`.
+/// Chooses the DNS strategy from `text`, the contents of the host's `resolv.conf`.
 fn way(text: &str, has_proxy: &dyn Fn() -> bool, asked: &dyn Fn() -> String) -> Way {
     let (local, reached): (Vec<IpAddr>, Vec<IpAddr>) = servers(text).partition(IpAddr::is_loopback);
     match (local[..].first(), reached.is_empty()) {
@@ -78,7 +79,7 @@ fn way(text: &str, has_proxy: &dyn Fn() -> bool, asked: &dyn Fn() -> String) -> 
     }
 }
 
-/// The addresses behind `nameserver`.
+/// Returns the addresses of the `nameserver` lines in a `resolv.conf`.
 fn servers(text: &str) -> impl Iterator<Item = IpAddr> + '_ {
     text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -86,7 +87,7 @@ fn servers(text: &str) -> impl Iterator<Item = IpAddr> + '_ {
     })
 }
 
-/// The same file with other servers: short names and options stay as on the host.
+/// Replaces the name servers in a `resolv.conf`. Search domains and options stay as on the host.
 fn with_servers(text: &str, servers: &[IpAddr]) -> Vec<u8> {
     let others = text
         .lines()

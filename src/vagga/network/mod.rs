@@ -1,8 +1,8 @@
-//! Networks of supervised children: a bridge with a cable to each child.
+//! Networks for service groups: a bridge with a veth pair to each service.
 //!
-//! What there is to be is decided first, as a value ([`topology`]); [`setup`] makes it out of namespaces and
-//! devices, in a user namespace of the caller, without any privilege on the host. Nothing stays: descriptors
-//! of the launcher keep it, and when vagga ends, however that happens, the kernel takes everything away.
+//! The network is first planned as a value (`topology`). Then `setup` creates the namespaces and devices
+//! inside the caller's user namespace, without any privileges on the host. Only the launcher's file
+//! descriptors keep the network alive, so the kernel removes it when vagga exits for any reason.
 
 pub mod forward;
 pub mod gateway;
@@ -20,15 +20,15 @@ use std::io;
 use crate::sys::netlink::nftables::{Family, Table};
 use crate::sys::netlink::Netlink;
 
-/// Puts rules into the current network: by nf_tables, by ip_tables where the kernel lacks that. Errors say
-/// what it lacks.
+/// Installs `table` in the current network namespace with nf_tables, falling back to ip_tables. An error
+/// names the missing kernel feature.
 fn install(table: &Table) -> io::Result<()> {
     Netlink::netfilter()
         .and_then(|mut filter| filter.replace_table(table, false))
         .or_else(|e| instead(e, table))
 }
 
-/// What a kernel without nf_tables does: address translation by ip_tables.
+/// Installs NAT rules with ip_tables if the error `e` shows that the kernel lacks nf_tables.
 fn instead(e: io::Error, table: &Table) -> io::Result<()> {
     if !unknown(&e) || table.family != Family::Ip {
         return Err(lacking(e, table.family));
@@ -42,12 +42,12 @@ fn instead(e: io::Error, table: &Table) -> io::Result<()> {
     })
 }
 
-/// This kernel has no nf_tables at all.
+/// Returns `true` if the kernel has no nf_tables support at all.
 fn by_ip_tables() -> bool {
     Netlink::netfilter().is_err_and(|e| unknown(&e))
 }
 
-/// The rules in the language of the filter that [`install`] asks.
+/// Formats `table` in the syntax of the packet filter that `install_rules` would use.
 fn said(table: &Table) -> String {
     match by_ip_tables() {
         true => legacy::script(table),
@@ -55,12 +55,12 @@ fn said(table: &Table) -> String {
     }
 }
 
-/// The kernel knows nothing of such rules.
+/// Returns `true` if the error means that the kernel does not support the requested packet filter rules.
 fn unknown(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::Unsupported | io::ErrorKind::NotFound)
 }
 
-/// The error, with what to do when the kernel knows nothing of such rules.
+/// Adds a hint to `e` if the kernel does not support the requested packet filter rules.
 fn lacking(e: io::Error, family: Family) -> io::Error {
     let missing = match family {
         Family::Ip => "nf_tables with NAT support",
@@ -75,9 +75,9 @@ fn lacking(e: io::Error, family: Family) -> io::Error {
     }
 }
 
-/// Where bridge commands find what is below.
+/// Directory in which bridge commands find the namespace files and the network table.
 pub const VISIBLE: &str = "/tmp/vagga";
-/// The network and host name namespaces of all children, as files: `bridge`, `net.IP`, `uts.IP`.
+/// Directory with the network and UTS namespace files of all services: `bridge`, `net.IP` and `uts.IP`.
 pub const NAMESPACES: &str = "/tmp/vagga/namespaces";
-/// The children, see [`topology::Topology::table`].
+/// File that lists the services of the network, as formatted by `Topology::table`.
 pub const TABLE: &str = "/tmp/vagga/network";

@@ -1,8 +1,8 @@
-//! `vagga _network`: partitions of the network of the children, from a bridge command.
+//! Implements `vagga _network`, which a bridge command uses to partition the network of a service group.
 //!
-//! Every call replaces all rules at once, on the bridge, over which every packet between children goes:
-//! nothing depends on what was before, children need not cooperate, and packets on a cut connection vanish
-//! without a message, as on a broken cable. ARP, IPv6 and broadcasts are cut too.
+//! Each call atomically replaces all rules on the bridge, which carries every packet between services. The
+//! result does not depend on earlier calls, and the services need not cooperate. Packets on a cut link are
+//! dropped silently, including ARP, IPv6 and broadcasts.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -20,12 +20,12 @@ use crate::vagga::program::{Program, Variables};
 
 use super::{install, NAMESPACES, TABLE};
 
-/// Name of the tables with the cuts.
+/// Name of the packet filter tables that hold the partition rules.
 const CUTS: &str = "vagga_partition";
-/// Between clusters of nodes.
+/// Command-line argument that separates groups of services.
 const SEPARATOR: &str = "--";
 
-/// A node as the bridge knows it.
+/// A service attached to the bridge, as listed in the network table file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Node {
     ip: Ipv4Addr,
@@ -33,26 +33,28 @@ struct Node {
     name: String,
 }
 
-/// Who may talk to whom.
+/// The connectivity between services in a simulated network partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Partition {
-    /// Pairs of indices, both ways.
+    /// Index pairs of services that can reach each other. Each pair is present in both orders.
     joined: BTreeSet<(usize, usize)>,
-    /// Nodes that only see the bridge.
+    /// Indices of the services that can reach only the bridge.
     isolated: BTreeSet<usize>,
 }
 
-/// Why a command line cannot be obeyed.
+/// An error of the `vagga _network` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Fault {
-    /// Exit 2.
+    /// The command line is invalid. Exits with code 2.
     Usage,
-    /// Exit 1.
+    /// The command failed with this message. Exits with code 1.
     Wrong(String),
 }
 
-/// `vagga _network KIND …`. Exit codes: 1 for failures, 2 for a command line without sense (with `usage`),
-/// 126 outside of a container; of `run` that of the program.
+/// Runs `vagga _network KIND …`.
+///
+/// Exits with code 1 on failure, 2 for an invalid command line (printing `usage`), and 126 outside a
+/// container. The `run` subcommand exits with the code of its program.
 pub fn command(args: &[String], usage: &str) -> Result<u8, Failure> {
     let nodes = nodes()?;
     let fault = |fault| match fault {
@@ -74,7 +76,7 @@ fn fail(message: String) -> Failure {
     Failure::new(format!("_network: {message}")).with_exit(exit::NETWORK)
 }
 
-/// The nodes of this run.
+/// Reads the services of the current group from the network table file.
 fn nodes() -> Result<Vec<Node>, Failure> {
     match fs::read_to_string(TABLE) {
         Ok(text) => Ok(text.lines().filter_map(read_node).collect()),
@@ -90,7 +92,7 @@ fn nodes() -> Result<Vec<Node>, Failure> {
     }
 }
 
-/// `IP DEVICE NAME`, where the name is all that remains.
+/// Parses a line of the form `IP DEVICE NAME`. The name is the rest of the line and may contain spaces.
 fn read_node(line: &str) -> Option<Node> {
     let mut words = line.splitn(3, ' ');
     Some(Node {
@@ -108,7 +110,7 @@ fn index(nodes: &[Node], name: &str) -> Result<usize, Fault> {
         .ok_or_else(|| Fault::Wrong(format!("unknown service {name:?}; expected one of {known:?}")))
 }
 
-/// From the command line to who may talk to whom.
+/// Parses the command line into the requested partition.
 fn decide(kind: &str, args: &[String], nodes: &[Node]) -> Result<Partition, Fault> {
     let clusters: Vec<Vec<usize>> = args
         .split(|word| word == SEPARATOR)
@@ -136,7 +138,8 @@ fn decide(kind: &str, args: &[String], nodes: &[Node]) -> Result<Partition, Faul
     }
 }
 
-/// Nodes of a cluster see each other; those of none are isolated.
+/// Builds a partition in which the services of each group can reach each other. Services in no group are
+/// isolated.
 fn joined(nodes: &[Node], clusters: &[Vec<usize>]) -> Partition {
     let pairs = |cluster: &Vec<usize>| -> Vec<(usize, usize)> {
         let with_all = |a: &usize| cluster.iter().map(|b| (*a, *b)).collect::<Vec<_>>();
@@ -165,7 +168,8 @@ fn exactly_once(clusters: &[Vec<usize>], nodes: &[Node]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The rules: between ports of the bridge, and for isolated nodes also towards the outside.
+/// Builds the rule tables: one filters between bridge ports, and the other cuts isolated services off from
+/// the outside.
 fn tables(partition: &Partition, nodes: &[Node]) -> [Table; 2] {
     let rule = |matches, verdict| Rule { matches, verdict };
     let mut between = Vec::new();
@@ -175,7 +179,7 @@ fn tables(partition: &Partition, nodes: &[Node]) -> [Table; 2] {
         let to = |b: usize| nodes.get(b).map(|n| Match::To(n.device.clone()));
         let others = || (0..nodes.len()).filter(move |b| *b != a);
         let is_joined = |b: &usize| partition.joined.contains(&(a, *b));
-        // Whatever needs fewer rules: to name those that are reached, or those that are not.
+        // Use an allow list or a deny list, whichever needs fewer rules.
         if others().filter(is_joined).count() * 2 < others().count() {
             let reached = others().filter(is_joined).filter_map(to);
             between.extend(reached.map(|to| rule(vec![from(), to], Verdict::Accept)));
@@ -203,8 +207,8 @@ fn apply(tables: &[Table]) -> io::Result<()> {
     tables.iter().try_for_each(install)
 }
 
-/// `run NODE CMD ARG…`: becomes the program, in the node's network and with its host name, and in our file
-/// system.
+/// Implements `run NODE CMD ARG…`. Executes the program in the service's network and UTS namespaces, but with
+/// the caller's file system.
 fn run(nodes: &[Node], args: &[String]) -> Result<u8, Fault> {
     let Some((name, words)) = args.split_first().filter(|(_, words)| !words.is_empty()) else {
         return Err(Fault::Usage);

@@ -1,18 +1,19 @@
-//! Where a container is started instead of in the host's network.
+//! The namespaces that a container joins instead of using the host's network.
 
 use std::os::fd::OwnedFd;
 
 use crate::sys::namespace::IdMap;
 
-/// What a container is started in.
+/// Existing user, network and UTS namespaces in which a container is started.
 #[derive(Debug)]
 pub struct Place {
-    /// The user namespace that is entered first; `None`: it is ours already.
+    /// The user namespace to enter first. `None` if the process is already in it.
     pub user: Option<OwnedFd>,
     /// The network namespace.
     pub net: OwnedFd,
-    /// The host name.
+    /// The UTS namespace, which holds the hostname.
     pub uts: Option<OwnedFd>,
-    /// Maps of `user`, when containers get user namespaces of their own in it; `None`: they use it as it is.
+    /// The UID and GID maps of `user`, if containers get nested user namespaces. `None` if containers use
+    /// `user` directly.
     pub outer: Option<(IdMap, IdMap)>,
 }

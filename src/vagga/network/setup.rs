@@ -1,14 +1,15 @@
-//! Making the network of one run: user, network and host name namespaces, the bridge, the cables.
+//! Creates the network of a service group: user, network and UTS namespaces, the bridge and the veth pairs.
 //!
 //! ```text
-//! outer user namespace: every id the caller may map; roots of bridge commands are mounted here
-//! └ bridge user namespace + bridge network: bridge commands; all of the below obeys its root
-//!   ├ user, network, host name of the first child (ids of its container)
-//!   └ … of the second
+//! outer user namespace: all IDs the caller may map; root file systems of bridge commands are mounted here
+//! └ bridge user and network namespaces: bridge commands; their root user controls all namespaces below
+//!   ├ user, network and UTS namespaces of the first service (with the IDs of its container)
+//!   └ … of the second service
 //! ```
 //!
-//! A process per level makes them, sends their descriptors to the launcher, and ends. Root of a child has all
-//! capabilities over its own network, none over the others; root of a bridge command has them over all.
+//! One helper process per level creates the namespaces, sends their file descriptors to the launcher and
+//! exits. A service's root user has all capabilities over its own network and none over the others. The root
+//! user of a bridge command has them over all networks.
 
 use std::fs;
 use std::io;
@@ -30,42 +31,45 @@ use super::steps::GUEST;
 use super::topology::{Topology, Uplink, BRIDGE, BRIDGE_DEVICE, CHILD_DEVICE, PREFIX};
 use super::{install, instead};
 
-/// Longest wait for a cable to carry packets.
+/// Maximum time to wait until a network device can carry packets.
 const CABLE: Duration = Duration::from_secs(2);
-/// First byte of messages between the processes: an error, or that something is done.
+/// First byte of an error message between the setup processes. Success is reported with `DONE`.
 const FAILED: u8 = b'!';
 const DONE: &[u8] = b"done";
 
-/// The namespaces of one networked child.
+/// The namespaces of one service that has its own network.
 #[derive(Debug)]
 pub struct NodeSpaces {
-    /// Ids of its container.
+    /// The user namespace, with the ID mapping of the service's container.
     pub user: OwnedFd,
-    /// Its network.
+    /// The network namespace.
     pub net: OwnedFd,
-    /// Its host name.
+    /// The UTS namespace, which holds the hostname.
     pub uts: OwnedFd,
 }
 
-/// The network of one run; it ends when this is dropped and the containers are gone.
+/// The network of a running service group. It is destroyed once this value is dropped and the containers have
+/// exited.
 #[derive(Debug)]
 pub struct Spaces {
     outer: OwnedFd,
     /// The user namespace of bridge commands.
     pub bridge_user: OwnedFd,
-    /// The network of the bridge.
+    /// The network namespace of the bridge.
     pub bridge: OwnedFd,
-    /// In the order of the topology.
+    /// The namespaces of the services, in topology order.
     pub nodes: Vec<NodeSpaces>,
-    /// Rules of the gateway for this run end with this socket, however vagga ends.
+    /// The netlink socket that owns this group's rules in the gateway. The kernel removes the rules when it
+    /// is closed, however vagga exits.
     _rules: Option<OwnedFd>,
 }
 
 impl Spaces {
-    /// Makes everything. `maps` are the ids of the children's containers, in the order of the topology. With
-    /// a gateway the outer user namespace is its own, and a cable leads there.
+    /// Creates all namespaces and devices. `maps` holds the ID mappings of the services' containers, in
+    /// topology order. With a gateway, its user namespace is the outer one, and a veth pair connects it to
+    /// the bridge.
     ///
-    /// Errors: exit 121, with what the kernel refused.
+    /// Failures exit with code 121 and name the operation that the kernel refused.
     pub fn create(
         topology: &Topology,
         maps: &[&IdMaps],
@@ -95,7 +99,7 @@ impl Spaces {
         collected
     }
 
-    /// Where the child of this index is started.
+    /// Returns the namespaces in which the service at `index` is started.
     pub fn place_of(&self, index: usize) -> io::Result<Option<Place>> {
         let Some(node) = self.nodes.get(index) else {
             return Ok(None);
@@ -108,7 +112,8 @@ impl Spaces {
         }))
     }
 
-    /// Where bridge commands are started; the command itself goes on into [`Spaces::bridge_user`].
+    /// Returns the namespaces in which bridge commands are started. The command itself then enters
+    /// `bridge_user`.
     pub fn place_of_bridge(&self) -> io::Result<Place> {
         Ok(Place {
             user: Some(self.outer.try_clone()?),
@@ -119,7 +124,8 @@ impl Spaces {
     }
 }
 
-/// The launcher's side: what the makers send, in their order.
+/// Receives the namespace file descriptors in the launcher, in the order in which the helper processes send
+/// them.
 fn collect(from: &Passage, nodes: usize) -> Result<Spaces, Failure> {
     let next = || -> Result<std::vec::IntoIter<OwnedFd>, Failure> {
         match from.receive().map_err(error)? {
@@ -168,7 +174,7 @@ fn error(e: io::Error) -> Failure {
     ))
 }
 
-/// The end of a maker; tells what went wrong.
+/// Exits a helper process. If `result` is an error, its message is first sent to `to`.
 fn end(to: &Passage, result: io::Result<()>) -> ! {
     if let Err(e) = &result {
         let mut text = vec![FAILED];
@@ -178,7 +184,8 @@ fn end(to: &Passage, result: io::Result<()>) -> ! {
     process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
 }
 
-/// In the outer user namespace: makes that of the bridge, connects it with the gateway and lets it go on.
+/// Runs in the outer user namespace. Creates the bridge's namespaces, connects them to the gateway and lets
+/// the bridge's helper process continue.
 fn make_outer(
     to: &Passage,
     gateway: Option<&Opened>,
@@ -216,7 +223,7 @@ fn make_outer(
     process::wait(Some(maker.pid), WaitOptions::default()).map(drop)
 }
 
-/// Enters the gateway; the result are the ids that exist there.
+/// Enters the gateway's namespaces and returns the ID mappings that apply there.
 fn enter(gateway: &Opened, maps: IdMaps) -> io::Result<IdMaps> {
     namespace::setns(gateway.user.as_fd(), Namespaces::USER)?;
     namespace::setns(gateway.net.as_fd(), Namespaces::NET)?;
@@ -228,8 +235,11 @@ fn enter(gateway: &Opened, maps: IdMaps) -> io::Result<IdMaps> {
     })
 }
 
-/// In the gateway: a cable to the bridge, and the ports that lead to this run. The rules end with their
-/// socket, on kernels before 5.12, and where ip_tables does it, when the next run takes the same cable.
+/// Runs in the gateway. Creates a veth pair to the bridge and the rules that forward this group's published
+/// ports.
+///
+/// The rules are removed when the returned socket is closed. On kernels before 5.12 and with ip_tables, they
+/// remain until the next group uses the same uplink.
 fn connect_gateway(bridge: BorrowedFd<'_>, topology: &Topology) -> io::Result<(Uplink, Option<Netlink>)> {
     let mut here = Netlink::route()?;
     let uplink = free_uplink(&mut here, bridge)?;
@@ -247,7 +257,7 @@ fn connect_gateway(bridge: BorrowedFd<'_>, topology: &Topology) -> io::Result<(U
     Ok((uplink, filter))
 }
 
-/// Rules that end with the socket, where the kernel can do that.
+/// Installs rules that are removed when the returned socket is closed, if the kernel supports that.
 fn owned(table: &Table) -> io::Result<Option<Netlink>> {
     let mut filter = Netlink::netfilter()?;
     match filter.replace_table(table, true) {
@@ -259,7 +269,7 @@ fn owned(table: &Table) -> io::Result<Option<Netlink>> {
     Ok(Some(filter))
 }
 
-/// The first cable that no other run has: making it is what takes it.
+/// Claims the first uplink that no other group uses. Creating the veth pair is what reserves the uplink.
 fn free_uplink(here: &mut Netlink, bridge: BorrowedFd<'_>) -> io::Result<Uplink> {
     for uplink in (0..Uplink::MOST).map(Uplink) {
         let (peer, netns) = (&uplink.peer(), Some(bridge));
@@ -274,7 +284,8 @@ fn free_uplink(here: &mut Netlink, bridge: BorrowedFd<'_>) -> io::Result<Uplink>
     )))
 }
 
-/// On the bridge: the way out, and what comes in.
+/// Runs in the bridge's namespace. Sets up the default route to the gateway and the forwarding of published
+/// ports.
 fn connect_uplink(here: &mut Netlink, uplink: Uplink, topology: &Topology) -> io::Result<()> {
     let device = uplink.peer();
     here.add_address(&device, Address::v4(uplink.bridge_side(), Uplink::PREFIX))?;
@@ -287,7 +298,7 @@ fn connect_uplink(here: &mut Netlink, uplink: Uplink, topology: &Topology) -> io
         matches: vec![Match::From(device.clone()), Match::TcpPort(out)],
         verdict: Verdict::Redirect(ip, own),
     });
-    // Other runs use the same addresses.
+    // Masquerade outgoing traffic, because other service groups use the same addresses.
     let leaving = Rule {
         matches: vec![Match::Source(BRIDGE, PREFIX), Match::To(device.clone())],
         verdict: Verdict::Masquerade,
@@ -311,7 +322,7 @@ fn table(name: String, chains: Vec<(Hook, Vec<Rule>)>) -> Table {
     }
 }
 
-/// In the bridge's namespaces: the bridge, then child after child.
+/// Runs in the bridge's namespaces. Creates the bridge, then creates and attaches each service's namespaces.
 fn make_bridge(
     from: &Passage,
     to: &Passage,
@@ -327,7 +338,8 @@ fn make_bridge(
     bridge.set_up("lo", true)?;
     bridge.add_link(BRIDGE_DEVICE, LinkKind::Bridge)?;
     bridge.add_address(BRIDGE_DEVICE, Address::v4(BRIDGE, PREFIX))?;
-    // Children that ask for the outside then hear at once that there is none.
+    // With forwarding enabled, services get an immediate "unreachable" error if there is no route to the
+    // outside.
     bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4Option::Forwarding, true)?;
     bridge.set_up(BRIDGE_DEVICE, true)?;
     if let Some(uplink) = uplink {
@@ -347,10 +359,10 @@ fn make_bridge(
     to.send(DONE, &[])
 }
 
-/// The namespaces of a child, and a netlink socket in its network.
+/// The newly created namespaces of a service, and a netlink socket in its network namespace.
 struct NewNode(NodeSpaces, Netlink);
 
-/// Makes the namespaces of one child by a process in them, which sends them and ends.
+/// Creates the namespaces of one service in a helper process, which sends their file descriptors and exits.
 fn make_node(index: usize, topology: &Topology, child: &IdMaps, outer: &IdMaps) -> io::Result<NewNode> {
     let hostname = topology.nodes.get(index).map(|n| n.hostname.as_str());
     let (ours, theirs) = Passage::pair()?;
@@ -381,25 +393,26 @@ fn make_node(index: usize, topology: &Topology, child: &IdMaps, outer: &IdMaps) 
     }
 }
 
-/// Ports below the number in this file need privileges in a network.
+/// The sysctl that sets the lowest port that an unprivileged process can bind in a network namespace.
 const FIRST_FREE_PORT: &str = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
 
-/// In the namespaces of a child.
+/// Runs in a service's new namespaces. Configures them and sends their file descriptors to the parent.
 fn send_node(to: &Passage, hostname: &str) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     wait_done(to)?;
     nix::unistd::sethostname(hostname)?;
     let mut socket = Netlink::route()?;
     socket.set_up("lo", true)?;
-    // All ports are the child's, whatever its user: images of servers count on it. Kernels before 4.11 have no such
-    // file.
+    // Allow any user in the service to bind any port, because server images rely on that. Kernels before 4.11
+    // lack this sysctl.
     let _ = fs::write(FIRST_FREE_PORT, "0");
     let spaces = [own("user")?, own("net")?, own("uts")?];
     let [user, net, uts] = &spaces;
     to.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd(), socket.as_fd()])
 }
 
-/// The cable between the bridge and a child, with its address.
+/// Creates the veth pair between the bridge and a service, and assigns the service's address and default
+/// route.
 fn connect(
     bridge: &mut Netlink,
     index: usize,
@@ -420,7 +433,8 @@ fn connect(
     inside.add_route(&Route::default_via(BRIDGE.into()))
 }
 
-/// Waits until the maker's own ids are mapped; hears about the cable to the gateway.
+/// Waits until the parent has written this process's ID maps. Returns the uplink to the gateway if the parent
+/// sent one.
 fn wait_done(from: &Passage) -> io::Result<Option<Uplink>> {
     match from.receive()? {
         Some((text, _)) => Ok(String::from_utf8_lossy(&text).parse().ok().map(Uplink)),
@@ -428,7 +442,7 @@ fn wait_done(from: &Passage) -> io::Result<Option<Uplink>> {
     }
 }
 
-/// A namespace of this process.
+/// Opens the namespace `name` of the current process.
 fn own(name: &str) -> io::Result<OwnedFd> {
     fs::File::open(format!("/proc/self/ns/{name}")).map(OwnedFd::from)
 }

@@ -1,4 +1,4 @@
-//! What the gateway changes on the host, step by step.
+//! The individual changes that creating or destroying the gateway makes to the host.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -14,22 +14,22 @@ use crate::sys::netlink::{Address, Ipv4Option, LinkKind, Netlink};
 
 use super::{by_ip_tables, install, legacy, said};
 
-/// The host's end of the cable to the gateway.
+/// Name of the host's end of the veth pair to the gateway.
 pub const HOST_DEVICE: &str = "vagga";
-/// The gateway's end.
+/// Name of the gateway's end of the veth pair to the host.
 pub const GUEST_DEVICE: &str = "vagga_guest";
-/// Address of the host's end.
+/// Address of the host's end of the veth pair to the gateway.
 pub const HOST: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 1);
-/// Address of the gateway, under which the host reaches forwarded ports.
+/// Address of the gateway. The host reaches forwarded ports at this address.
 pub const GUEST: Ipv4Addr = Ipv4Addr::new(172, 23, 255, 2);
-/// Network of the cable.
+/// Network address and prefix length of the link between the host and the gateway.
 pub const CABLE: (Ipv4Addr, u8) = (Ipv4Addr::new(172, 23, 255, 0), 30);
-/// Name of our tables.
+/// Name of vagga's packet filter tables.
 pub const TABLE: &str = "vagga";
-/// The host's switch for routing between devices.
+/// The sysctl that enables IPv4 forwarding on the host.
 pub const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 
-/// One change of the host.
+/// One change to the host that creates or destroys part of the gateway.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     Forward,
@@ -44,7 +44,7 @@ pub enum Step {
     RemoveRules,
 }
 
-/// As the command of a shell that does the same.
+/// Formats the step as the equivalent shell command.
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -102,7 +102,7 @@ impl Step {
     }
 }
 
-/// Binds a namespace of the process to a file, which must not be a link.
+/// Bind-mounts a namespace of the process `pid` onto `path`, which must not be a symlink.
 fn keep(pid: i32, kind: &str, path: &Path) -> io::Result<()> {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::OpenOptionsExt;

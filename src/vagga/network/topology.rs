@@ -1,4 +1,5 @@
-//! The network of one run as a value: addresses, names, files. Pure.
+//! Describes the network of a service group: addresses, names and generated files. This module performs no
+//! I/O.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -7,43 +8,44 @@ use crate::vagga::config::command::Network;
 use crate::vagga::failure::Failure;
 use crate::vagga::network::hosts::{self, is_hostname, whole_lines};
 
-/// The bridge's address: the router of the children.
+/// Address of the bridge, which is the default gateway of the services.
 pub const BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 23, 0, 254);
-/// Bits of the children's network.
+/// Prefix length of the services' subnet.
 pub const PREFIX: u8 = 24;
-/// The bridge device.
+/// Name of the bridge device.
 pub const BRIDGE_DEVICE: &str = "children";
-/// The device of every child, in its own namespace.
+/// Name of each service's network device, inside the service's namespace.
 pub const CHILD_DEVICE: &str = "eth0";
-/// Longest host name the kernel takes, bytes.
+/// Maximum length of a hostname that the kernel accepts.
 const LONGEST_HOSTNAME: usize = 64;
 
-/// The cable between the gateway and the bridge of one run: the N-th of 2048 networks of 172.23.192.0/19.
+/// The veth pair between the gateway and the bridge of one service group. The number selects one of the 2048
+/// subnets of 172.23.192.0/19.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Uplink(pub u16);
 
 impl Uplink {
-    /// How many runs there can be at the same time.
+    /// Maximum number of uplinks, and therefore of service groups that can use the gateway at the same time.
     pub const MOST: u16 = 2048;
-    /// Bits of its network.
+    /// Prefix length of an uplink's subnet.
     pub const PREFIX: u8 = 30;
 
-    /// The gateway's end.
+    /// Returns the device name of the gateway's end.
     pub fn device(self) -> String {
         format!("ch{}", self.0)
     }
 
-    /// The bridge's end.
+    /// Returns the device name of the bridge's end.
     pub fn peer(self) -> String {
         format!("ch{}c", self.0)
     }
 
-    /// Address of the gateway's end.
+    /// Returns the address of the gateway's end.
     pub fn gateway_side(self) -> Ipv4Addr {
         self.address(1)
     }
 
-    /// Address of the bridge's end.
+    /// Returns the address of the bridge's end.
     pub fn bridge_side(self) -> Ipv4Addr {
         self.address(2)
     }
@@ -54,29 +56,27 @@ impl Uplink {
     }
 }
 
-/// A child with a network namespace of its own.
+/// A service that has its own network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// The child's name.
     pub name: String,
-    /// Its address.
     pub ip: Ipv4Addr,
-    /// Its host name.
     pub hostname: String,
-    /// Port outside, port of the child.
+    /// Published ports, as pairs of host port and service port.
     pub ports: Vec<(u16, u16)>,
 }
 
-/// All networked children of one run, by name.
+/// All services of a group that have their own network namespace, ordered by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Topology {
-    /// The children.
     pub nodes: Vec<Node>,
 }
 
 impl Topology {
-    /// From the children that are run. Errors (exit 121): an address outside of 172.23.0.1–172.23.0.253, an
-    /// address or an outside port of two children, an impossible host name.
+    /// Builds the topology from the `network` settings of the services that will run.
+    ///
+    /// Fails (exit code 121) if an address is outside 172.23.0.1–172.23.0.253, if two services share an
+    /// address or a host port, or if a hostname is invalid.
     pub fn new<'a>(children: impl Iterator<Item = (&'a str, &'a Network)>) -> Result<Topology, Failure> {
         let mut nodes: Vec<Node> = Vec::new();
         for (name, network) in children {
@@ -105,12 +105,13 @@ impl Topology {
         Ok(Topology { nodes })
     }
 
-    /// The bridge's end of the cable to the node of this index. Names of children are no names of devices.
+    /// Returns the name of the bridge's end of the veth pair to the service at `index`. Service names are not
+    /// necessarily valid device names.
     pub fn port(index: usize) -> String {
         format!("child{index}")
     }
 
-    /// `/etc/hosts` of all children: the host's own, and the children by name.
+    /// Returns `/etc/hosts` for the services: `host_file`, followed by entries for each service.
     pub fn hosts(&self, own: &str) -> String {
         let mut text = whole_lines(own);
         for node in &self.nodes {
@@ -124,7 +125,7 @@ impl Topology {
         text
     }
 
-    /// What `_network` reads: `IP DEVICE NAME` a line.
+    /// Returns the table that `vagga _network` reads, with one `IP DEVICE NAME` line per service.
     pub fn table(&self) -> String {
         let line =
             |(index, node): (usize, &Node)| format!("{} {} {}\n", node.ip, Topology::port(index), node.name);
@@ -132,8 +133,9 @@ impl Topology {
     }
 }
 
-/// `/etc/hosts` of children that share one network: the host's own, and the children at its loopback address.
-/// Names that the host knows already stay what they are; `None` when nothing is to be added.
+/// Returns `/etc/hosts` for services that share one network: `host_file`, plus the service names at the
+/// loopback address. Names that the host already lists are not overridden. Returns `None` if there is nothing
+/// to add.
 pub fn shared_hosts<'a>(own: &str, children: impl Iterator<Item = &'a str>) -> Option<String> {
     let known = hosts::names(own);
     let names: Vec<&str> = children

@@ -1,23 +1,24 @@
-//! What a registry asks for before it answers: `WWW-Authenticate` (RFC 9110 §11.6.1, RFC 6750 §3).
+//! Parses a registry's `WWW-Authenticate` header (RFC 9110 §11.6.1, RFC 6750 §3).
 
-/// What the server wants.
+/// The authentication scheme that a registry requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Challenge {
-    /// Name and password.
+    /// HTTP Basic authentication with a user name and password.
     Basic,
-    /// A token that `realm` hands out.
+    /// A bearer token, issued by the server at `realm`.
     Bearer {
-        /// Address that gives tokens.
+        /// URL of the token server.
         realm: String,
-        /// Name of the registry there.
+        /// The name by which the token server identifies the registry.
         service: Option<String>,
-        /// What the token is for.
+        /// The access that the token must grant.
         scope: Option<String>,
     },
 }
 
 impl Challenge {
-    /// The one to answer when a server offers several: a token is narrower than a password.
+    /// Chooses among the challenges that a server offers. `Bearer` is preferred, because a token grants less
+    /// access than a password.
     pub fn choose(headers: &[&str]) -> Option<Challenge> {
         let known = || headers.iter().filter_map(|header| Challenge::parse(header));
         known()
@@ -25,7 +26,7 @@ impl Challenge {
             .or_else(|| known().next())
     }
 
-    /// Reads the header; `None` when it asks for something else.
+    /// Parses one header. Returns `None` for an unsupported scheme.
     fn parse(header: &str) -> Option<Challenge> {
         let (scheme, rest) = header.trim().split_once(' ').unwrap_or((header.trim(), ""));
         if scheme.eq_ignore_ascii_case("basic") {
@@ -47,7 +48,7 @@ impl Challenge {
     }
 }
 
-/// `name=value` and `name="quoted value"`, separated by commas.
+/// Parses a comma-separated list of `name=value` and `name="quoted value"` parameters.
 fn parameters(text: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut rest = text;
@@ -67,7 +68,7 @@ fn parameters(text: &str) -> Vec<(String, String)> {
     found
 }
 
-/// The text up to the closing quote, and what follows it.
+/// Returns the unescaped text up to the closing quote, and the remaining input.
 fn unquote(text: &str) -> (String, &str) {
     let mut value = String::new();
     let mut escaped = false;

@@ -1,6 +1,8 @@
-//! Credentials for a registry: the files that `docker login`, `podman login` and `skopeo login` write
-//! (containers-auth.json(5)), and the programs that they name. They are read only when a registry asks, and
-//! what they hold is sent only to it and to the token server it names.
+//! Finds registry credentials in the files written by `docker login`, `podman login` and `skopeo login`
+//! (containers-auth.json(5)), and through the credential helpers that these files name.
+//!
+//! The files are read only when a registry requests authentication. Credentials are sent only to that
+//! registry and to its token server.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -13,29 +15,29 @@ use super::helper;
 use super::name::{Name, FILED};
 use crate::vagga::failure::Failure;
 
-/// Largest file read, in bytes.
+/// Maximum size of a credentials file.
 const MAX_FILE: u64 = 1 << 20;
 
 #[derive(Debug, Default, Deserialize)]
 struct File {
     auths: Option<BTreeMap<String, Entry>>,
-    /// Programs that know the credentials of one registry.
+    /// Credential helpers for specific registries, keyed by registry.
     #[serde(rename = "credHelpers")]
     helpers: Option<BTreeMap<String, String>>,
-    /// The program that knows those of all others.
+    /// The credential helper for all registries that have no specific helper.
     #[serde(rename = "credsStore")]
     store: Option<String>,
 }
 
-/// What is known for one registry.
+/// The credentials for one registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct Entry {
-    /// `NAME:PASSWORD` in base64: the value of `Authorization: Basic`.
+    /// `NAME:PASSWORD` in base64, as used in `Authorization: Basic`.
     pub auth: Option<String>,
-    /// A token to send as it is.
+    /// A bearer token that is sent to the registry unchanged.
     #[serde(rename = "registrytoken")]
     pub token: Option<String>,
-    /// What a token server gives tokens for, in place of a password.
+    /// An identity token, which is presented to the token server instead of a password.
     #[serde(rename = "identitytoken")]
     pub identity: Option<String>,
     username: Option<String>,
@@ -43,7 +45,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// What a name and a password amount to.
+    /// Creates credentials from a user name and a password.
     pub fn of_password(name: &str, password: &str) -> Entry {
         Entry {
             auth: Some(format!("{name}:{password}").as_bytes().to_base64(STANDARD)),
@@ -51,7 +53,7 @@ impl Entry {
         }
     }
 
-    /// A token that is exchanged for others.
+    /// Creates credentials from an identity token, which is exchanged for access tokens.
     pub fn of_identity(token: String) -> Entry {
         Entry {
             identity: Some(token),
@@ -59,11 +61,11 @@ impl Entry {
         }
     }
 
-    /// The entry as it is used; `None` for one that says nothing, as Docker writes them when a program knows
-    /// more.
+    /// Returns the normalized credentials, or `None` if the entry is empty. Docker writes empty entries when
+    /// a credential helper holds the secret.
     fn completed(&self) -> Option<Entry> {
         let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-        // Programs that make base64 in lines may have left their ends in it.
+        // Remove whitespace, because some base64 encoders wrap their output in lines.
         let auth = filled(&self.auth).map(|auth| auth.split_whitespace().collect());
         let plain = filled(&self.username).zip(filled(&self.password));
         let entry = Entry {
@@ -76,9 +78,9 @@ impl Entry {
     }
 }
 
-/// Looks the repository of an image up in the files of `places`; the first that knows it counts.
+/// Looks up the credentials for an image's repository. The first of `auth_files` that has a match wins.
 ///
-/// Errors: a file that is not right, by name.
+/// Fails with the file's name if a file is invalid.
 pub fn find(places: &[PathBuf], name: &Name) -> Result<Option<Entry>, Failure> {
     for path in places {
         let Some(file) = read(path)? else { continue };
@@ -93,7 +95,8 @@ pub fn find(places: &[PathBuf], name: &Name) -> Result<Option<Entry>, Failure> {
     Ok(None)
 }
 
-/// The registry of names without a host, if Docker has logged in there: it files it like no other.
+/// Returns the default registry for image names without a host, if Docker has logged in to it. Docker stores
+/// this registry under a distinctive key that ends in `/v1/`.
 pub fn usual(places: &[PathBuf]) -> Option<String> {
     let of_key = |key: &String| {
         let host = host_of(key.strip_suffix("/v1/")?);
@@ -103,11 +106,11 @@ pub fn usual(places: &[PathBuf]) -> Option<String> {
     places.iter().find_map(of_file)
 }
 
-/// Where podman keeps the files of users without `XDG_RUNTIME_DIR`.
+/// Directory in which Podman keeps the credentials of users without `XDG_RUNTIME_DIR`.
 const SESSIONS: &str = "/run/containers";
 
-/// Where the files are, by the variables of the environment: `REGISTRY_AUTH_FILE` alone, else the usual
-/// places. `uid`: the user on the host.
+/// Returns the credentials files to search: only `REGISTRY_AUTH_FILE` if it is set, otherwise the standard
+/// locations. `uid` is the user's ID on the host.
 pub fn places(variable: &dyn Fn(&str) -> Option<PathBuf>, uid: u32) -> Vec<PathBuf> {
     if let Some(path) = variable("REGISTRY_AUTH_FILE") {
         return vec![path];
@@ -147,9 +150,10 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
             ))
         }),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
-        // One `sudo podman` closes the directory to all others, whether or not they have a file there.
+        // A single `sudo podman` makes this directory inaccessible to all other users, whether or not they
+        // have a file in it.
         Err(e) if e.kind() == ErrorKind::PermissionDenied && path.starts_with(SESSIONS) => Ok(None),
-        // `sudo docker login` leaves such files. Most images can be read without them.
+        // `sudo docker login` leaves unreadable files behind. Most images can be pulled without credentials.
         Err(e) if e.kind() == ErrorKind::PermissionDenied => {
             log::warn!(
                 "ignoring the credentials file {}: {e}; make it readable if the image requires a login",
@@ -161,7 +165,8 @@ fn read(path: &Path) -> Result<Option<File>, Failure> {
     }
 }
 
-/// The most specific key that fits: the repository, its parents, the host; Docker also writes addresses.
+/// Returns the credentials with the most specific matching key: the repository, then its parents, then the
+/// host. Keys can also be URLs, as Docker writes them.
 fn lookup(file: &File, name: &Name) -> Option<Entry> {
     let auths = file.auths.as_ref()?;
     let hosts = name.hosts();
@@ -186,7 +191,8 @@ fn is_among(hosts: &[String], key: &str) -> bool {
     hosts.iter().any(|host| host == host_of(key))
 }
 
-/// The program that knows the registry, and by which name: as the file has it, or the host.
+/// Returns the credential helper for the registry and the server name to query, which is the key in the file
+/// or else the host.
 fn program_for<'f>(file: &'f File, name: &Name) -> Option<(&'f str, String)> {
     let hosts = name.hosts();
     let mut helpers = file.helpers.iter().flatten();

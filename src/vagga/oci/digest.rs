@@ -1,4 +1,4 @@
-//! Digests as OCI writes them: `sha256:` and 64 lower-case hexadecimal digits.
+//! Content digests in OCI format: `sha256:` followed by 64 lower-case hexadecimal digits.
 
 use std::fmt;
 use std::io;
@@ -17,7 +17,7 @@ const DIGITS: usize = 64;
 pub struct Digest(String);
 
 impl Digest {
-    /// Reads `sha256:HEX`. Errors: another algorithm, or digits that are not right.
+    /// Parses `sha256:HEX`. Fails for another algorithm or invalid digits.
     pub fn parse(text: &str) -> Result<Digest, Failure> {
         let digits = text.strip_prefix(ALGORITHM).ok_or_else(|| {
             Failure::new(format!("unsupported digest {text:?}; only sha256:… is supported"))
@@ -31,27 +31,28 @@ impl Digest {
         }
     }
 
-    /// Digest of `bytes`.
+    /// Computes the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Digest {
         Digest(hex(&Sha256::digest(bytes)))
     }
 
-    /// Digest of a file.
+    /// Computes the digest of a file's contents.
     pub fn of_file(path: &Path) -> io::Result<Digest> {
         sha256_of(path).map(Digest)
     }
 
-    /// A digest that has been computed.
+    /// Finalizes `hash` into a digest.
     pub fn from_hash(hash: Sha256) -> Digest {
         Digest(hex(&hash.finalize()))
     }
 
-    /// The 64 digits alone.
+    /// Returns the 64 hex digits without the `sha256:` prefix.
     pub fn hex(&self) -> &str {
         &self.0
     }
 
-    /// Compares what was expected with what is there; `what` for the message.
+    /// Checks that `actual` equals this expected digest. `subject` names the checked data in the error
+    /// message.
     pub fn check(&self, actual: &Digest, what: &str) -> Result<(), Failure> {
         match self == actual {
             true => Ok(()),

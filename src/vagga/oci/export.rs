@@ -1,6 +1,8 @@
-//! `_export_oci`: an image as an OCI layout, a layer of it for each layer that the build kept.
+//! Implements `_export_oci`, which writes an image as an OCI layout with one OCI layer per cached build
+//! layer.
 //!
-//! The same image gives the same bytes: entries are sorted, times clamped, nothing of this machine is named.
+//! The output is reproducible: entries are sorted, timestamps are clamped, and nothing specific to the host
+//! is included.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -24,35 +26,34 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIGURATION: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
-/// How layers are compressed.
+/// The compression format of exported layers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
-    /// What every tool reads.
+    /// Supported by all tools.
     Gzip,
-    /// Smaller and faster; for tools since 2020 or so.
+    /// Smaller and faster than gzip. Supported by tools since about 2020.
     Zstd,
 }
 
-/// What to write.
+/// The parameters for exporting an image as an OCI layout.
 pub struct Export<'a> {
-    /// The image.
+    /// The image to export.
     pub image: &'a Image,
-    /// Directory of kept layers.
+    /// The layer cache directory.
     pub layers: &'a Path,
-    /// Tag in the layout.
+    /// The image's tag in the layout.
     pub tag: &'a str,
-    /// Variables of its programs.
+    /// Environment variables for the image's configuration.
     pub environ: BTreeMap<String, String>,
-    /// Times after it, in seconds, are set back to it.
+    /// Unix time in seconds. Later file timestamps are clamped to it.
     pub epoch: i64,
-    /// See [`Packing`].
     pub packing: Packing,
 }
 
 impl Export<'_> {
-    /// Writes the layout into the new directory `target`, or, if its name ends in `.tar`, an archive of it.
+    /// Writes the layout to the new directory `target`, or to a tar archive if `target` ends in `.tar`.
     ///
-    /// Errors: exit 121; then nothing is left.
+    /// On failure (exit code 121), no partial output remains.
     pub fn write(&self, target: &Path) -> Result<(), Failure> {
         if fs::symlink_metadata(target).is_ok() {
             return Err(fail(format!("{} already exists", target.display()))
@@ -68,7 +69,8 @@ impl Export<'_> {
         removed.map_err(|e| fail(format!("{}: {e}", dir.display())))
     }
 
-    /// Owners are read as the container sees them.
+    /// Writes the layout from within the image's user namespace, so that file owners are recorded as the
+    /// container sees them.
     fn in_container(&self, dir: &Path) -> Result<(), Failure> {
         let view = View::of_image(&self.image.dir)?;
         if !view.own {
@@ -138,8 +140,8 @@ impl Export<'_> {
         )
     }
 
-    /// The files of the layers that the image was made of, if they are all as they were; else the whole
-    /// image.
+    /// Returns the directories of the image's layers if all of them pass verification. Otherwise returns the
+    /// image's root as a single layer.
     fn roots(&self) -> io::Result<Vec<Root>> {
         let kept = of_image::read(&self.image.dir).and_then(|layers| {
             let store = Store::open(self.layers).ok()?;
@@ -175,12 +177,12 @@ impl Export<'_> {
     }
 }
 
-/// Puts the finished layout where it was asked for.
+/// Moves the finished layout in `dir` to `target`, or archives it if `target` ends in `.tar`.
 fn finish(dir: &Path, target: &Path) -> io::Result<()> {
     if target.extension().is_none_or(|e| e != "tar") {
         return fs::rename(dir, target);
     }
-    // Beside the layout, so that the archive appears as a whole.
+    // Write next to the layout and then rename, so that the archive appears atomically.
     let file = dir.with_extension("archive");
     let write = || {
         let mut out = io::BufWriter::new(File::create(&file)?);
@@ -191,7 +193,7 @@ fn finish(dir: &Path, target: &Path) -> io::Result<()> {
     write().inspect_err(|_| drop(fs::remove_file(&file)))
 }
 
-/// The directory of blobs.
+/// The `blobs/sha256` directory of an OCI layout that is being written.
 struct Blobs {
     dir: PathBuf,
 }
@@ -203,13 +205,13 @@ impl Blobs {
         Ok(Blobs { dir })
     }
 
-    /// A blob whose digest is not known yet.
+    /// Starts writing a blob under a temporary name, because its digest is not known yet.
     fn begin(&self) -> io::Result<Digesting<io::BufWriter<File>>> {
         let file = File::create(self.dir.join(".new"))?;
         Ok(Digesting::new(io::BufWriter::with_capacity(1 << 17, file)))
     }
 
-    /// It is complete: it gets its name.
+    /// Finishes a blob by renaming it to its digest, and returns its descriptor.
     fn end(&self, blob: Digesting<io::BufWriter<File>>, media_type: &str) -> io::Result<Descriptor> {
         let (mut file, digest, size) = blob.end();
         file.flush()?;
@@ -230,7 +232,7 @@ impl Blobs {
     }
 }
 
-/// Counts and hashes what is written through it.
+/// A writer that computes the size and SHA-256 digest of the data passed through it.
 struct Digesting<W> {
     inner: W,
     hash: Sha256,

@@ -1,5 +1,5 @@
-//! Programs that keep passwords in place of a file: `docker-credential-NAME get` reads the address of a
-//! registry and writes JSON (docker-credential-helpers, "Development").
+//! Runs Docker credential helpers, which store passwords in place of a file. `docker-credential-NAME get`
+//! reads a registry address and writes JSON (docker-credential-helpers, "Development").
 
 use std::io::{self, Write};
 use std::process::{Command, Output, Stdio};
@@ -8,7 +8,7 @@ use serde_derive::Deserialize;
 
 use super::credentials::Entry;
 
-/// The name that stands for "the secret is an identity token".
+/// The user name that marks the secret as an identity token.
 const TOKEN: &str = "<token>";
 
 #[derive(Deserialize)]
@@ -18,7 +18,7 @@ struct Answer {
     secret: String,
 }
 
-/// What the program of that name knows about `server`. One that fails is no reason to fail: most images are
+/// Queries the credential helper `name` for `server`. A failure is only logged, because most images are
 /// public.
 pub fn ask(name: &str, server: &str) -> Option<Entry> {
     let program = format!("docker-credential-{name}");
@@ -46,7 +46,7 @@ fn run(program: &str, server: &str) -> io::Result<Output> {
         .stdout(Stdio::piped())
         .spawn()?;
     if let Some(mut input) = child.stdin.take() {
-        // One that does not want to read it says why by itself.
+        // Ignore write errors, because a helper that closes its input reports the reason itself.
         let _ = input.write_all(server.as_bytes());
     }
     child.wait_with_output()

@@ -1,4 +1,5 @@
-//! Manifests, indexes and configurations as data (OCI image specification, and the older forms of Docker's).
+//! Data types for manifests, indexes and configurations, as defined by the OCI image specification and
+//! Docker's older formats.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,56 +9,55 @@ use serde_derive::{Deserialize, Serialize};
 use super::{Digest, MAX_LAYERS};
 use crate::vagga::failure::Failure;
 
-/// Media types of a manifest of one image and of an index of several, to ask a registry for.
+/// The `Accept` header for manifest requests: the media types of image manifests and image indexes.
 pub const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
 /// Annotation that holds the tag of an image in a layout.
 pub const REF_NAME: &str = "org.opencontainers.image.ref.name";
 
-/// Annotation with the whole name of an image, which `docker save` adds.
+/// Annotation that `docker save` adds with the image's full name.
 pub const FULL_NAME: &str = "io.containerd.image.name";
 
-/// A reference to a blob.
+/// A reference to a blob by digest, size and media type.
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
-    /// What it is.
     #[serde(default)]
     pub media_type: String,
-    /// `sha256:HEX`.
+    /// The blob's digest, as `sha256:HEX`.
     pub digest: String,
-    /// Length in bytes.
+    /// The blob's size in bytes.
     pub size: u64,
-    /// Names and the like.
+    /// Arbitrary metadata, such as the image's name or tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// In an index: what the image runs on.
+    /// The platform that the image runs on. Only set in an index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
 }
 
 impl Descriptor {
-    /// The digest, checked for its form: it becomes part of a path.
+    /// Parses the digest. It must be validated because it becomes part of a file path.
     pub fn digest(&self) -> Result<Digest, Failure> {
         Digest::parse(&self.digest)
     }
 }
 
-/// System and processor.
+/// The operating system and CPU architecture of an image.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Platform {
-    /// `linux`
+    /// The operating system, such as `linux`.
     pub os: String,
-    /// As Go names it: `amd64`, `arm64`…
+    /// The CPU architecture in Go's naming, such as `amd64` or `arm64`.
     pub architecture: String,
-    /// `v7`, `v8`
+    /// The CPU variant, such as `v7` or `v8`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,
 }
 
 impl Platform {
-    /// The machine we are compiled for.
+    /// Returns the platform that this program was compiled for.
     pub fn host() -> Platform {
         Platform {
             os: "linux".into(),
@@ -66,7 +66,7 @@ impl Platform {
         }
     }
 
-    /// Reads `linux/arm64[/v8]`.
+    /// Parses a platform such as `linux/arm64` or `linux/arm64/v8`.
     pub fn parse(text: &str) -> Result<Platform, Failure> {
         let mut parts = text.split('/').map(str::to_owned);
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -83,7 +83,7 @@ impl Platform {
         }
     }
 
-    /// Whether an image for `other` is wanted.
+    /// Returns `true` if an image built for `other` matches this requested platform.
     fn accepts(&self, other: &Platform) -> bool {
         self.os == other.os
             && self.architecture == other.architecture
@@ -91,7 +91,7 @@ impl Platform {
     }
 }
 
-/// Go's name (GOARCH) of a processor that Rust or `uname -m` calls otherwise.
+/// Converts an architecture name from Rust or `uname -m` to Go's name (`GOARCH`).
 fn architecture(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
@@ -111,25 +111,25 @@ impl std::fmt::Display for Platform {
     }
 }
 
-/// Several images, by platform or by tag.
+/// A list of image manifests, distinguished by platform or by tag.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Index {
-    /// Always 2.
+    /// The schema version, which is always 2.
     #[serde(default)]
     pub schema_version: u32,
-    /// The images.
+    /// The manifests of the listed images.
     pub manifests: Vec<Descriptor>,
 }
 
 impl Index {
-    /// The image for `platform`.
+    /// Returns the manifest for `platform`.
     pub fn choose(&self, platform: &Platform) -> Result<&Descriptor, Failure> {
         choose(&self.manifests.iter().collect::<Vec<_>>(), platform)
     }
 }
 
-/// The image for `platform`. One that names no platform will do when there is no other.
+/// Returns the manifest for `platform`, or else a manifest that specifies no platform.
 pub fn choose<'m>(manifests: &[&'m Descriptor], platform: &Platform) -> Result<&'m Descriptor, Failure> {
     let exact = manifests
         .iter()
@@ -148,32 +148,31 @@ pub fn choose<'m>(manifests: &[&'m Descriptor], platform: &Platform) -> Result<&
     })
 }
 
-/// One image.
+/// The manifest of a single image.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
-    /// Always 2.
+    /// The schema version, which is always 2.
     #[serde(default)]
     pub schema_version: u32,
-    /// `application/vnd.oci.image.manifest.v1+json`
+    /// The media type, normally `application/vnd.oci.image.manifest.v1+json`.
     #[serde(default)]
     pub media_type: String,
-    /// Its configuration.
+    /// The image's configuration blob.
     pub config: Descriptor,
-    /// Its layers, the lowest first.
+    /// The image's layers, lowest first.
     pub layers: Vec<Descriptor>,
 }
 
-/// What a document is: a manifest, or an index that leads to one.
+/// A JSON document from a registry or layout: an image manifest, or an index that refers to manifests.
 pub enum Document {
-    /// Several images.
     Index(Index),
-    /// One.
     Manifest(Manifest),
 }
 
 impl Document {
-    /// Reads a document of a registry or layout. Errors: JSON that is neither, and the forms before 2016.
+    /// Parses a manifest or an index. Fails for any other JSON, including the schema version 1 manifests from
+    /// before 2016.
     pub fn parse(bytes: &[u8]) -> Result<Document, Failure> {
         #[derive(Deserialize)]
         struct Either {
@@ -207,43 +206,43 @@ impl Document {
     }
 }
 
-/// What the image says about the programs in it.
+/// An image's configuration blob: its platform, runtime settings and layer digests.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 pub struct Configuration {
-    /// Processor.
+    /// The CPU architecture, such as `amd64`.
     #[serde(default)]
     pub architecture: String,
-    /// System.
+    /// The operating system, such as `linux`.
     #[serde(default)]
     pub os: String,
-    /// How to run it.
+    /// Default settings for running a container from the image.
     #[serde(default)]
     pub config: Execution,
-    /// Digests of the layers when they are not compressed.
+    /// The digests of the uncompressed layers.
     #[serde(default)]
     pub rootfs: RootFs,
 }
 
-/// How to run an image.
+/// An image's default settings for running a container.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Execution {
-    /// Variables, `NAME=VALUE`.
+    /// Environment variables, as `NAME=VALUE`.
     #[serde(deserialize_with = "or_empty")]
     pub env: Vec<String>,
-    /// Program and first arguments.
+    /// The program and its leading arguments.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub entrypoint: Vec<String>,
-    /// Further arguments.
+    /// Default arguments, appended to `entrypoint`.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
-    /// Directory to start in.
+    /// The initial working directory.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
-    /// User to run as.
+    /// The user to run as.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// Instructions for Dockerfiles that begin with the image.
+    /// `ONBUILD` instructions for Dockerfiles that use this image as their base.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
     /// Mount points declared with `VOLUME`. The values are empty objects.
@@ -251,25 +250,25 @@ pub struct Execution {
     pub volumes: Option<BTreeMap<String, serde_json::Value>>,
 }
 
-/// A list that Docker writes as `null` when it is empty.
+/// Deserializes a list that Docker writes as `null` when it is empty.
 fn or_empty<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Error> {
     use serde::Deserialize as _;
     Ok(Option::<Vec<String>>::deserialize(d)?.unwrap_or_default())
 }
 
-/// The layers by the digests of their tar streams.
+/// The layers of an image, identified by the digests of their uncompressed tar streams.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 pub struct RootFs {
-    /// Always `layers`.
+    /// The root file system type, which is always `layers`.
     #[serde(rename = "type", default)]
     pub kind: String,
-    /// The lowest first.
+    /// Digests of the uncompressed layers, lowest first.
     #[serde(default)]
     pub diff_ids: Vec<String>,
 }
 
 impl Configuration {
-    /// Reads a configuration.
+    /// Parses an image configuration from JSON.
     pub fn parse(bytes: &[u8]) -> Result<Configuration, Failure> {
         serde_json::from_slice(bytes).map_err(|e| {
             Failure::new(format!(
@@ -279,36 +278,35 @@ impl Configuration {
         })
     }
 
-    /// The variables, as pairs; entries without `=` are left out.
+    /// Returns the image's environment variables as a map. Entries without `=` are skipped.
     pub fn environ(&self) -> BTreeMap<String, String> {
         let pairs = self.config.env.iter().filter_map(|e| e.split_once('='));
         pairs.map(|(k, v)| (k.to_string(), v.to_string())).collect()
     }
 }
 
-/// One layer as a file of this machine.
+/// An image layer that is stored in a local file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layer {
-    /// The tar stream, compressed or not.
+    /// Path of the tar archive, which may be compressed.
     pub path: PathBuf,
-    /// Digest of the file as it is; `None` in archives of `docker save`, which name files instead.
+    /// Digest of the file as stored. `None` for `docker save` archives, which refer to layers by file name.
     pub digest: Option<Digest>,
-    /// Digest of the tar stream.
+    /// Digest of the uncompressed tar stream.
     pub diff_id: Digest,
 }
 
-/// An image whose layers are all here.
+/// An OCI image whose layers are all available locally.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Image {
-    /// What it says about itself.
     pub configuration: Configuration,
-    /// The lowest first.
+    /// The image's layers, lowest first.
     pub layers: Vec<Layer>,
 }
 
 impl Image {
-    /// Puts an image together. `layers`: files and their digests. Errors: another number of layers than the
-    /// configuration has.
+    /// Assembles an image from its configuration and from `layers`, the layer files with their digests. Fails
+    /// if the configuration lists a different number of layers.
     pub fn new(
         configuration: Configuration,
         layers: Vec<(PathBuf, Option<Digest>)>,

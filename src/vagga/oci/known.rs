@@ -1,6 +1,6 @@
-//! What this machine knows of registries already: registries.conf(5) of podman, skopeo and buildah, and what
-//! Docker's client and daemon have in their files. So names without a host mean here what they mean there, and
-//! mirrors are asked first.
+//! Reads the host's registry configuration: the registries.conf(5) of Podman, Skopeo and Buildah, and the
+//! files of the Docker client and daemon. As a result, image names without a host resolve as they do in those
+//! tools, and mirrors are tried first.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,45 +16,47 @@ use super::toml::{self, Table};
 use crate::sys::fs::read_small;
 use crate::vagga::failure::Failure;
 
-/// Files of the whole machine.
+/// The system-wide registries.conf(5).
 const SYSTEM: &str = "/etc/containers/registries.conf";
 const DAEMON: &str = "/etc/docker/daemon.json";
 
-/// All of it.
+/// The host's combined configuration of search registries, aliases and mirrors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Hosts where names without one are looked for.
+    /// Registries that are searched for image names without a host.
     search: Vec<String>,
-    /// Whole names for short ones.
+    /// Full image names, keyed by short name.
     aliases: BTreeMap<String, String>,
-    /// By what names begin with; of two with one beginning the later counts.
+    /// Rules keyed by image name prefix. A later rule for the same prefix replaces the earlier one.
     rules: BTreeMap<String, Rule>,
-    /// Mirrors for names without a host.
+    /// The Docker daemon's mirrors, which apply to image names without a host.
     mirrors: Vec<String>,
 }
 
-/// Where images are whose names begin alike.
+/// A `[[registry]]` entry of `registries.conf`, which redirects or blocks all images with a given name
+/// prefix.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Rule {
-    /// Takes the place of the beginning.
+    /// The replacement for the matched prefix.
     location: Option<String>,
-    /// The same, asked first.
+    /// Replacements for the matched prefix that are tried before `location`.
     mirrors: Vec<String>,
     blocked: bool,
 }
 
 impl Known {
-    /// Reads the files of this machine.
+    /// Loads the configuration from the host's files.
     pub fn of_host() -> Known {
         Known::read(&variable, &logins())
     }
 
-    /// Reads the files that there are, by the variables of the environment.
+    /// Reads the configuration files that exist. `variable` looks up the environment variables that locate
+    /// them.
     fn read(variable: &dyn Fn(&str) -> Option<PathBuf>, logins: &[PathBuf]) -> Known {
         let below = |path: &str| variable("HOME").map(|home| home.join(path));
         let own = below(".config/containers/registries.conf");
         let system = PathBuf::from(SYSTEM);
-        // The file of a user takes the place of all those of the machine.
+        // A user's `registries.conf` replaces the system-wide file and its drop-in directory.
         let (main, parts) = match own.clone().filter(|own| own.exists()) {
             Some(own) => (own.clone(), vec![own]),
             None => (system.clone(), std::iter::once(system).chain(own).collect()),
@@ -63,7 +65,7 @@ impl Known {
         for file in parts {
             files.extend(files_in(&file.with_extension("conf.d")));
         }
-        // What podman has asked its user.
+        // The aliases that Podman recorded after prompting the user.
         files.extend(below(".cache/containers/short-name-aliases.conf"));
         let daemons = [Some(DAEMON.into()), below(".config/docker/daemon.json")];
         let mut known = Known::default();
@@ -72,7 +74,8 @@ impl Known {
         known
     }
 
-    /// What cannot be read is a warning: most images can be had without it.
+    /// Reads `registries.conf` files and Docker daemon files. An unreadable file is only a warning, because
+    /// most images can be pulled without it.
     fn read_files(&mut self, files: &[PathBuf], daemons: &[PathBuf]) {
         for file in files {
             let Some(text) = text(file) else { continue };
@@ -90,8 +93,8 @@ impl Known {
             .extend(texts.flat_map(|text| mirrors_of_daemon(&text)));
     }
 
-    /// Where nothing says it, names without a host are looked for where a login shows that Docker does, or where
-    /// podman's list has official images.
+    /// If no search registry is configured, infers one from Docker's login, or else from an alias for an
+    /// official image.
     fn guess(&mut self, logins: &[PathBuf]) {
         if self.search.is_empty() {
             let official = || self.aliases.values().find_map(|name| official(name));
@@ -138,9 +141,10 @@ impl Known {
         }
     }
 
-    /// Where an image may be, in the order in which to ask. `setting`: the registry of names without a host.
+    /// Returns the locations at which to look for the image `text`, in order. `setting` is the user's
+    /// configured registry for names without a host.
     ///
-    /// Errors: names that are not right, or that mean nothing here.
+    /// Fails if the name is invalid or cannot be resolved to a registry.
     pub fn places(&self, text: &str, setting: Option<&str>) -> Result<Vec<Name>, Failure> {
         if names_host(text) || setting.is_some() {
             return self.mirrored(Name::parse(text, setting)?);
@@ -160,15 +164,15 @@ impl Known {
         }
         match places.is_empty() {
             false => Ok(places),
-            // It tells what to do.
+            // Parsing without a registry produces the error with a hint for the user.
             true => Name::parse(text, None).map(|name| vec![name]),
         }
     }
 
-    /// Its mirrors, and itself.
+    /// Returns the mirrors for `name`, followed by its primary location.
     fn mirrored(&self, name: Name) -> Result<Vec<Name>, Failure> {
         let whole = format!("{}/{}", name.registry, name.repository);
-        // How much of the name a beginning stands for.
+        // Returns the length of the part of the name that `prefix` matches.
         let fits = |prefix: &str| match prefix.strip_prefix('*') {
             Some(domain) => name.registry.ends_with(domain).then_some(name.registry.len()),
             None => {
@@ -196,7 +200,8 @@ impl Known {
     }
 }
 
-/// An image below `HOST[/PATH]`. Mirrors have official images in their folder, which users leave out.
+/// Returns the image's names under `location`, a `HOST[/PATH]`. Mirrors keep official images in `library/`,
+/// which users omit, so both forms are tried.
 fn at(name: &Name, location: &str, rest: &str) -> Vec<Name> {
     let folders = match rest.is_empty() || rest.contains('/') {
         true => &[""][..],
@@ -214,13 +219,13 @@ fn at(name: &Name, location: &str, rest: &str) -> Vec<Name> {
     folders.iter().filter_map(place).collect()
 }
 
-/// The host of an official image.
+/// Returns the host part of `name` if it refers to an official image (in `library/`).
 fn official(name: &str) -> Option<String> {
     let (host, rest) = name.split_once('/')?;
     rest.starts_with(OWN).then(|| host.to_string())
 }
 
-/// What is in a file; nothing if there is none.
+/// Reads a configuration file. Returns `None` if the file is missing or unreadable.
 fn text(path: &Path) -> Option<String> {
     match read_small(path) {
         Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
@@ -236,7 +241,7 @@ fn text(path: &Path) -> Option<String> {
     }
 }
 
-/// The files of a directory that are read after the main one, by name.
+/// Returns the `.conf` files in a drop-in directory, sorted by name.
 fn files_in(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
@@ -266,7 +271,7 @@ mod tests {
     use super::*;
     use crate::sys::fs::Scratch;
 
-    /// What files below a home directory say. Those of the whole machine are left out.
+    /// Loads a configuration from `files` in a temporary directory, ignoring the system-wide files.
     fn known(files: &[(&str, &str)]) -> Known {
         let dir = Scratch::new(&std::env::temp_dir(), "registries").unwrap();
         for (name, text) in files {

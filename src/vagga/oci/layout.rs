@@ -1,4 +1,5 @@
-//! Images in files: a directory in OCI layout (OCI image specification), or what `docker save` writes.
+//! Reads images from files: a directory in OCI layout (OCI image specification), or the output of `docker
+//! save`.
 
 use std::io::Read;
 use std::os::fd::AsRawFd;
@@ -12,12 +13,12 @@ use super::{Descriptor, Digest, MAX_DOCUMENT};
 use crate::sys::path::Root;
 use crate::vagga::failure::Failure;
 
-/// A directory with an image in it. Links in it do not lead out of it.
+/// A directory that contains an image. Symlinks in it cannot escape the directory.
 pub struct Layout {
     root: Root,
 }
 
-/// An entry of `manifest.json`, which `docker save` writes.
+/// An entry of the `manifest.json` that `docker save` writes.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Saved {
@@ -28,15 +29,17 @@ struct Saved {
 }
 
 impl Layout {
-    /// Opens the directory.
+    /// Opens the layout directory at `path`.
     pub fn open(path: &Path) -> Result<Layout, Failure> {
         let root = Root::open(path).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
         Ok(Layout { root })
     }
 
-    /// The image with that tag, or the only one. Digests of everything are checked here.
+    /// Loads the image with `tag`, or the only image if no tag is given, and verifies the digests of its
+    /// blobs.
     ///
-    /// Errors: no image there, several and no tag, none for the platform, a wrong digest.
+    /// Fails if there is no image, if there are several and no tag is given, if none matches `platform`, or
+    /// if a digest is wrong.
     pub fn image(&self, tag: Option<&str>, platform: &Platform) -> Result<Image, Failure> {
         if self.root.exists("index.json") {
             return self.image_of_index(tag, platform);
@@ -74,7 +77,8 @@ impl Layout {
         ))
     }
 
-    /// Names stand in annotations; entries without one, or with the same, are chosen by platform.
+    /// Selects an entry of `index` by the name in its annotations. Entries that are unnamed or share a name
+    /// are selected by platform.
     fn by_tag<'i>(
         &self,
         index: &'i Index,
@@ -125,7 +129,7 @@ impl Layout {
         Image::new(configuration, layers.collect::<Result<_, Failure>>()?)
     }
 
-    /// A small blob, its digest checked.
+    /// Reads a small blob and verifies its digest.
     fn blob(&self, d: &Descriptor) -> Result<Vec<u8>, Failure> {
         let digest = d.digest()?;
         let bytes = self.read(&blob_path(&digest))?;
@@ -133,7 +137,7 @@ impl Layout {
         Ok(bytes)
     }
 
-    /// A layer, its digest checked.
+    /// Verifies a layer's digest and returns the layer's path and digest.
     fn layer(&self, d: &Descriptor) -> Result<(PathBuf, Option<Digest>), Failure> {
         let digest = d.digest()?;
         let path = self.host_path(&blob_path(&digest))?;
@@ -159,8 +163,8 @@ impl Layout {
         }
     }
 
-    /// The path of a regular file of the layout as the host knows it: links are resolved inside, then the
-    /// kernel is asked where that is.
+    /// Returns the host path of a regular file in the layout. Symlinks are resolved within the layout, and
+    /// the resulting path is read from `/proc/self/fd`.
     fn host_path(&self, path: &Path) -> Result<PathBuf, Failure> {
         let fail = |e: std::io::Error| Failure::new(format!("{}: {e}", path.display()));
         let file = self.root.open_read(path).map_err(fail)?;
@@ -168,7 +172,7 @@ impl Layout {
     }
 }
 
-/// What an entry is called: the whole name, if its writer is Docker, and the tag.
+/// Returns the names of an index entry: the full name if Docker wrote the entry, then the tag.
 fn names(entry: &Descriptor) -> impl Iterator<Item = &str> {
     let annotations = [FULL_NAME, REF_NAME].into_iter();
     annotations.filter_map(|key| entry.annotations.get(key).map(String::as_str))

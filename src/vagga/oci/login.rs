@@ -1,5 +1,5 @@
-//! Logging in to a registry: its challenge is answered with a token or a password, with the credentials of
-//! the host's files or anonymously (Distribution, "Token Authentication").
+//! Authenticates to a registry. Its challenge is answered with a token or a password, either with credentials
+//! from the host's files or anonymously (Distribution, "Token Authentication").
 
 use std::path::PathBuf;
 
@@ -13,20 +13,20 @@ use crate::sys::fs::read_small;
 use crate::sys::namespace::IdMap;
 use crate::vagga::fetch::{self, Client, FetchError};
 
-/// What token servers are told that we are.
+/// The `client_id` that vagga sends to token servers.
 const CLIENT_ID: &str = "vagga";
 
-/// The way into one repository.
+/// Answers the authentication challenges for one repository of a registry.
 #[derive(Debug)]
 pub struct Login {
-    /// Asks token servers.
+    /// The HTTP client for requests to token servers.
     client: Client,
     name: Name,
-    /// Files that may hold credentials.
+    /// Files that may contain credentials.
     places: Vec<PathBuf>,
 }
 
-/// What a token server is asked.
+/// The parameters of a request to a registry's token server.
 struct Request<'a> {
     realm: &'a str,
     service: Option<&'a str>,
@@ -34,7 +34,8 @@ struct Request<'a> {
 }
 
 impl Login {
-    /// Nothing is read or sent before the registry asks.
+    /// Creates a login for `name`. No credentials are read or sent until the registry requests
+    /// authentication.
     pub fn new(client: Client, name: Name) -> Login {
         Login {
             client,
@@ -43,7 +44,7 @@ impl Login {
         }
     }
 
-    /// Asks the token server. `None`: it does not want to give us one.
+    /// Requests a token from the token server. Returns `None` if the server refuses to issue one.
     fn token(&self, request: &Request, known: &Entry) -> Result<Option<String>, FetchError> {
         #[derive(Deserialize)]
         struct Answer {
@@ -95,7 +96,8 @@ impl Login {
         }
     }
 
-    /// Credentials go over encrypted connections only, unless all of it is on this machine.
+    /// Checks that credentials are sent over HTTPS, unless both the registry and the token server are on the
+    /// loopback interface.
     fn check_realm(&self, realm: &str) -> Result<(), FetchError> {
         let plain = realm.strip_prefix("http://").map(|rest| rest.split('/').next());
         let local = plain.flatten().is_some_and(is_loopback) && is_loopback(&self.name.registry);
@@ -148,19 +150,19 @@ impl Request<'_> {
     }
 }
 
-/// A path that the environment names.
+/// Returns the path in the environment variable `name`, unless the variable is unset or empty.
 pub fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name)
         .filter(|v| !v.is_empty())
         .map(PathBuf::from)
 }
 
-/// Files that may hold credentials.
+/// Returns the files that may contain the current user's registry credentials.
 pub fn logins() -> Vec<PathBuf> {
     credentials::places(&variable, host_uid())
 }
 
-/// The user on the host: a build runs as user 0 of a namespace.
+/// Returns the user's ID on the host. A build runs as UID 0 of a user namespace, so the ID is mapped back.
 fn host_uid() -> u32 {
     let own = nix::unistd::getuid().as_raw();
     let map = read_small("/proc/self/uid_map").unwrap_or_default();
@@ -168,7 +170,7 @@ fn host_uid() -> u32 {
     map.to_outside(own).unwrap_or(own)
 }
 
-/// A value as part of a query (RFC 3986 §3.4).
+/// Percent-encodes a value for a URL query (RFC 3986 §3.4).
 fn percent(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {

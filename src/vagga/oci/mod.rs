@@ -1,10 +1,10 @@
-//! OCI images: what `!FromImage` starts from and what `_export_oci` writes.
+//! OCI images: the input of `!FromImage` and the output of `_export_oci`.
 //!
-//! An image is a manifest that names a configuration and layers by digest (OCI image specification 1.1). It
-//! comes from a registry (OCI distribution specification 1.1), from a directory in OCI layout, or from an
-//! archive of such a directory or of `docker save`. Nothing is believed before its digest is checked: not the
-//! manifest, not the layers as they are sent, not what they unpack to. Layers are unpacked by the confined
-//! writer of archives.
+//! An image is a manifest that refers to a configuration and to layers by digest (OCI image specification
+//! 1.1). It comes from a registry (OCI distribution specification 1.1), from a directory in OCI layout, or
+//! from an archive that contains such a directory or was written by `docker save`. The manifest, the
+//! compressed layers and the uncompressed layers are all verified against their digests. Layers are unpacked
+//! by the archive writer, which is confined to the target directory.
 
 mod challenge;
 mod credentials;
@@ -28,7 +28,7 @@ pub use name::{is_file, names_host, Name};
 pub use registry::Registry;
 pub use rootfs::unpack;
 
-/// Largest index, manifest or configuration accepted, in bytes (registries accept 4 MiB).
+/// Maximum size of an index, manifest or configuration. Registries accept 4 MiB.
 pub const MAX_DOCUMENT: u64 = 4 << 20;
-/// Most layers of an image.
+/// Maximum number of layers in an image.
 pub const MAX_LAYERS: usize = 1000;

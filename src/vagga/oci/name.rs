@@ -1,51 +1,51 @@
-//! Names of images: `HOST[:PORT]/PATH[:TAG][@sha256:…]`, or a file.
+//! Parses image references, which are either `HOST[:PORT]/PATH[:TAG][@sha256:…]` or a file.
 
 use super::Digest;
 use crate::vagga::failure::Failure;
 
-/// Tag of a name that has none.
+/// The tag that is used if a reference has none.
 const LATEST: &str = "latest";
-/// Longest name of a repository (distribution specification).
+/// Maximum length of a repository name (OCI distribution specification).
 const MAX_NAME: usize = 255;
 
-/// Some registries are known by the name of a web server, `HOST`: they are at this host below it,
-/// `docker login` files the password under the other one, and their images whose names have one part are in
-/// this folder. Docker and podman know that by heart for the registry that they come with; here it is found
-/// out.
+/// Prefix of the API host of registries such as Docker Hub, whose public name is only a web server. Docker
+/// and Podman hard-code these conventions for their default registry, whereas vagga detects them.
 const BEHIND: &str = "registry-1.";
+/// Prefix of the host under which `docker login` stores the credentials for a registry such as Docker Hub.
 pub const FILED: &str = "index.";
+/// Repository prefix of official images, whose names have a single component.
 pub const OWN: &str = "library/";
 
-/// Whether an image is a file or directory of the project or of an external volume, or an address to fetch an
-/// archive from. Otherwise it is the name of one in a registry.
+/// Returns `true` if `text` is a path in the project or in an external volume, or the URL of an archive.
+/// Otherwise `text` names an image in a registry.
 pub fn is_file(text: &str) -> bool {
     ["http://", "https://", ".", "/"]
         .iter()
         .any(|begin| text.starts_with(begin))
 }
 
-/// Whether a name says in which registry the image is.
+/// Returns `true` if an image name includes its registry.
 pub fn names_host(text: &str) -> bool {
     text.split_once('/').is_some_and(|(host, _)| is_host(host))
 }
 
-/// An image of a registry.
+/// A reference to an image in a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
-    /// Host with port as names have it, see [`Name::base`].
+    /// The registry's host and optional port, without a scheme. See `base_url`.
     pub registry: String,
-    /// Path of the repository.
+    /// The repository path, such as `library/debian`.
     pub repository: String,
-    /// Its tag, unless a digest is given.
+    /// The image's tag. Ignored if `digest` is set.
     pub tag: String,
-    /// Digest of its manifest or index.
+    /// The digest of the image's manifest or index.
     pub digest: Option<Digest>,
 }
 
 impl Name {
-    /// Reads a name. `registry` is where names without a host are looked up.
+    /// Parses an image reference. `registry` is the default for names without a host.
     ///
-    /// Errors: names that are not right, or that name no host while `registry` is `None`.
+    /// Fails if the name is invalid, or if it has no host and `registry` is `None`.
     pub fn parse(text: &str, registry: Option<&str>) -> Result<Name, Failure> {
         let bad = |why: &str| Failure::new(format!("image name {text:?}: {why}"));
         let (rest, digest) = match text.split_once('@') {
@@ -86,14 +86,14 @@ impl Name {
         })
     }
 
-    /// What a registry is asked for: the digest, else the tag.
+    /// Returns the reference to request from the registry: the digest if there is one, otherwise the tag.
     pub fn reference(&self) -> String {
         self.digest
             .as_ref()
             .map_or_else(|| self.tag.clone(), Digest::to_string)
     }
 
-    /// Scheme and host. Only registries of this machine are asked without encryption.
+    /// Returns the registry's scheme and host. Only registries on the loopback interface use plain HTTP.
     pub fn base(&self) -> String {
         match is_loopback(&self.registry) {
             true => format!("http://{}", self.registry),
@@ -101,7 +101,8 @@ impl Name {
         }
     }
 
-    /// The same image at the registry behind a host that is none itself; `None` where there cannot be one.
+    /// Returns the same image on the `registry-1.` API host, for a host that is only a web server. Returns
+    /// `None` if the host cannot have such an API host.
     pub fn behind(&self) -> Option<Name> {
         let can_be = !self.registry.contains(':') && !is_loopback(&self.registry);
         let own = if self.repository.contains('/') { "" } else { OWN };
@@ -113,7 +114,7 @@ impl Name {
         })
     }
 
-    /// Hosts under which files of credentials may have the registry.
+    /// Returns the host names under which a credentials file may list this registry.
     pub fn hosts(&self) -> Vec<String> {
         match self.registry.strip_prefix(BEHIND) {
             Some(host) => vec![host.into(), format!("{FILED}{host}"), self.registry.clone()],
@@ -128,9 +129,11 @@ impl std::fmt::Display for Name {
     }
 }
 
-/// Whether `wanted`, as a user writes it, means the image that an archive calls `there`. Docker leaves out
-/// host and `library/` where they are Docker Hub's, others do not; users also write only the end, or only the
-/// tag.
+/// Returns `true` if `requested`, as written by a user, refers to the image that an archive stores as
+/// `stored`.
+///
+/// Docker omits the host and `library/` for Docker Hub images, but other tools do not. Users may also write
+/// only the end of the name, or only the tag.
 pub fn means(wanted: &str, there: &str) -> bool {
     let (wanted, there) = (short(wanted), short(there));
     let ends = |name: &str| {
@@ -140,14 +143,15 @@ pub fn means(wanted: &str, there: &str) -> bool {
     ends(wanted) || ends(&format!("{wanted}:{LATEST}"))
 }
 
-/// A name as `docker save` writes it.
+/// Shortens the name of an official image as `docker save` does, by removing the host and `library/`.
 fn short(name: &str) -> &str {
     let rest = name.split_once('/').filter(|(host, _)| is_host(host));
     let own = rest.and_then(|(_, rest)| rest.strip_prefix(OWN));
     own.or_else(|| name.strip_prefix(OWN)).unwrap_or(name)
 }
 
-/// Like Docker: the first part is a host when it has a dot or a port, or is `localhost`.
+/// Returns `true` if the first component of a name is a host. As in Docker, a host has a dot or a port, or is
+/// `localhost`.
 fn is_host(text: &str) -> bool {
     let sound = text
         .bytes()
@@ -155,7 +159,7 @@ fn is_host(text: &str) -> bool {
     sound && (text.contains(['.', ':']) || text == "localhost")
 }
 
-/// `localhost`, `127.0.0.0/8`, `::1`, with or without a port.
+/// Returns `true` for `localhost`, `127.0.0.0/8` and `::1`, with or without a port.
 pub fn is_loopback(host: &str) -> bool {
     let name = match host.strip_prefix('[') {
         Some(v6) => v6.split(']').next().unwrap_or_default(),

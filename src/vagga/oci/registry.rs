@@ -1,4 +1,4 @@
-//! A registry (OCI distribution specification 1.1), for reading.
+//! A read-only client for an image registry (OCI distribution specification 1.1).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,18 +11,19 @@ use crate::sys::fs::Scratch;
 use crate::vagga::failure::Failure;
 use crate::vagga::fetch::{self, Client, Fallback, Proxies, Wanted};
 
-/// Directories with a directory of certificates for each registry.
+/// System directories that contain one subdirectory of TLS certificates per registry.
 const CERTIFICATES: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
 
-/// One repository of a registry.
+/// A client for one repository of an image registry.
 pub struct Registry<'a> {
-    /// Answers the registry when it asks who we are, also while layers are fetched.
+    /// The HTTP client. It answers authentication challenges, including during layer downloads.
     client: Client,
     name: &'a Name,
 }
 
 impl<'a> Registry<'a> {
-    /// Nothing is sent yet. `proxies`: those of the environment count.
+    /// Creates a client without sending a request. If `proxies` is set, the proxy environment variables are
+    /// honoured.
     pub fn new(proxies: bool, name: &'a Name) -> Registry<'a> {
         let client = client(proxies, name);
         let login = Login::new(client.clone(), name.clone());
@@ -32,7 +33,7 @@ impl<'a> Registry<'a> {
         }
     }
 
-    /// Something answers at this address, and it is not a registry.
+    /// Returns `true` if the host responds to HTTP requests but is not a registry.
     pub fn is_none(&self) -> bool {
         let answer = self
             .client
@@ -43,13 +44,14 @@ impl<'a> Registry<'a> {
         })
     }
 
-    /// Finds the manifest for `platform`, checking digests on the way. Returns it and its configuration.
+    /// Fetches the manifest for `platform` and its configuration, verifying their digests.
     ///
-    /// Errors: one line that names the image: not there, not for this platform, not allowed, wrong digest.
+    /// The error is one line that names the image. It occurs if the image is missing or unavailable for the
+    /// platform, if access is denied, or if a digest is wrong.
     pub fn resolve(&self, platform: &Platform) -> Result<(Manifest, Configuration), Failure> {
         let digest = self.name.digest.clone();
         let mut bytes = self.manifest(&self.name.reference(), digest.as_ref())?;
-        // An index may lead to another index, but hardly further.
+        // An index may refer to another index, but deeper nesting is very unlikely.
         for _ in 0..3 {
             match Document::parse(&bytes).map_err(|e| self.about(e))? {
                 Document::Manifest(manifest) => {
@@ -68,7 +70,7 @@ impl<'a> Registry<'a> {
         )))
     }
 
-    /// Fetches the layers that the cache lacks; what is there is verified too.
+    /// Downloads the layers that are missing from `cache`. Layers that are already cached are verified too.
     pub fn layers(
         &self,
         manifest: &Manifest,
@@ -115,7 +117,7 @@ impl<'a> Registry<'a> {
         Configuration::parse(&bytes).map_err(|e| self.about(e))
     }
 
-    /// A document with the right digest, if one is given.
+    /// Fetches a document and verifies it against `digest`, if one is given.
     fn document(&self, url: &str, accept: &str, digest: Option<&Digest>) -> Result<Vec<u8>, Failure> {
         let answer = self.client.document(url, accept, MAX_DOCUMENT);
         let answer = answer.map_err(|e| self.about(Failure::new(e.0)))?;
@@ -172,8 +174,8 @@ impl<'a> Registry<'a> {
     }
 }
 
-/// Connections as Docker and podman make them: to this machine without a proxy, and with what
-/// containers-certs.d(5) has for the registry.
+/// Builds an HTTP client that behaves like Docker and Podman. It bypasses the proxy for loopback registries
+/// and uses the registry's certificates from containers-certs.d(5).
 fn client(proxies: bool, name: &Name) -> Client {
     let local = is_loopback(&name.registry).then(|| name.registry.clone());
     let proxies = match proxies {
@@ -189,12 +191,13 @@ fn client(proxies: bool, name: &Name) -> Client {
     Client::trusting(&proxies, &directories)
 }
 
-/// Where a blob is in the cache.
+/// Returns the path of a blob in the cache.
 fn blob_path(cache: &Path, digest: &Digest) -> PathBuf {
     cache.join("oci/sha256").join(digest.hex())
 }
 
-/// Other programs that write to the cache must not decide what an image holds.
+/// Removes a cached blob that does not match `digest`, so that other programs writing to the cache cannot
+/// change an image's contents.
 fn drop_if_damaged(path: &Path, digest: &Digest) {
     if path.exists() && Digest::of_file(path).ok().as_ref() != Some(digest) {
         log::warn!(

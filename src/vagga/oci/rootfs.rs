@@ -1,4 +1,4 @@
-//! Layers over one another become a root file system.
+//! Unpacks the layers of an OCI image on top of each other to form a root file system.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,21 +13,23 @@ use crate::vagga::archive::{
 };
 use crate::vagga::failure::Failure;
 
-/// What came of it.
+/// Statistics about an unpacked image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Unpacked {
-    /// Entries written.
+    /// Number of entries written.
     pub entries: u64,
-    /// Device nodes left out.
+    /// Number of device nodes that were skipped.
     pub devices: u64,
 }
 
-/// Unpacks all layers into `root`, `limit` bytes of content at most. `owners`: see [`Owners`].
+/// Unpacks all layers into `root`, writing at most `limit` bytes of content. `owners` controls the ownership
+/// of the files.
 ///
-/// Whiteouts hide only what lower layers have (OCI image specification, "Layer"): those of a layer are
-/// applied before its entries are written, in whatever order the archive has them.
+/// Whiteouts hide only the entries of lower layers (OCI image specification, "Layer"). A layer's whiteouts
+/// are therefore applied before its entries are written, whatever their order in the archive.
 ///
-/// Errors: broken archives, names that lead out, a layer that is not what the configuration says.
+/// Fails if an archive is corrupt, if a path escapes `root`, or if a layer does not match its digest in the
+/// configuration.
 pub fn unpack(image: &Image, root: &Root, owners: Owners, limit: u64) -> Result<Unpacked, Failure> {
     let mut done = Unpacked::default();
     let mut left = limit;
@@ -81,7 +83,7 @@ fn about(n: usize, error: &ArchiveError) -> Failure {
     Failure::new(format!("layer {}: {error}", n + 1))
 }
 
-/// Hashes what is read through it.
+/// A reader that computes the SHA-256 digest of the data read through it.
 struct Hashing<R> {
     inner: R,
     hash: Sha256,

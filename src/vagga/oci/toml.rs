@@ -1,27 +1,28 @@
-//! As much TOML as registries.conf(5) needs: tables, lists of tables, texts, truth values and lists of texts.
+//! A parser for the subset of TOML that registries.conf(5) needs: tables, arrays of tables, strings, booleans
+//! and arrays of strings.
 
-/// A value.
+/// A value in a TOML file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// Text.
+    /// A string.
     Text(String),
-    /// A list of texts.
+    /// An array of strings.
     List(Vec<String>),
-    /// `true`, or a number: whatever else is written on one line.
+    /// Any other single-line value, such as a boolean or a number, kept unparsed.
     Other(String),
 }
 
-/// A table, or one of a list of tables; the first one is that without a name.
+/// A TOML table, or one element of an array of tables. The root table has an empty name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Table {
-    /// Its name without brackets.
+    /// The table's name, without brackets.
     pub name: String,
-    /// Keys with their values.
+    /// The table's keys and values, in file order.
     pub entries: Vec<(String, Value)>,
 }
 
 impl Table {
-    /// A text.
+    /// Returns the value of `key` if it is a string.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.entries.iter().find_map(|(name, value)| match value {
             Value::Text(text) if name == key => Some(text.as_str()),
@@ -29,7 +30,7 @@ impl Table {
         })
     }
 
-    /// A list of texts.
+    /// Returns the value of `key` if it is an array of strings.
     pub fn list(&self, key: &str) -> Option<&[String]> {
         self.entries.iter().find_map(|(name, value)| match value {
             Value::List(list) if name == key => Some(list.as_slice()),
@@ -37,7 +38,7 @@ impl Table {
         })
     }
 
-    /// Whether it is `true`.
+    /// Returns `true` if `key` has the value `true`.
     pub fn is_set(&self, key: &str) -> bool {
         let is_true = |value: &Value| matches!(value, Value::Other(text) if text == "true");
         self.entries
@@ -46,7 +47,8 @@ impl Table {
     }
 }
 
-/// Reads a file. Errors: the line that is not understood, from 1.
+/// Parses a TOML file into its tables, starting with the root table. The error is the 1-based number of the
+/// invalid line.
 pub fn read(text: &str) -> Result<Vec<Table>, usize> {
     let mut reader = Reader { rest: text };
     let mut tables = vec![Table::default()];
@@ -65,7 +67,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Passes over blanks and comments; false at the end.
+    /// Skips whitespace and comments. Returns `false` at the end of the input.
     fn skip(&mut self) -> bool {
         loop {
             self.rest = self.rest.trim_start();
@@ -82,7 +84,7 @@ impl<'a> Reader<'a> {
         rest.is_some()
     }
 
-    /// The text before a sign on this line; the sign is passed over.
+    /// Returns the text before the next `end` on the current line, and consumes both.
     fn before(&mut self, end: char) -> Option<&'a str> {
         let (text, rest) = self
             .rest
@@ -143,7 +145,7 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// `"…"` with backslashes, or `'…'` without.
+    /// Parses a basic string (`"…"`, with backslash escapes) or a literal string (`'…'`).
     fn text(&mut self) -> Option<String> {
         if self.takes("'") {
             return self.before('\'').map(str::to_string);

@@ -1,8 +1,10 @@
-//! Objects that a repository borrows from others of the same machine (`git clone --reference` and `--shared`, as build
-//! servers do): a list in it names their directories, which are mounted read-only, with a list that names them there.
+//! Mounts the Git alternates of a project: object directories borrowed from other repositories on the host
+//! (`git clone --reference` or `--shared`, common on build servers). They are mounted read-only, with an
+//! `info/alternates` file that lists the mount points.
 //!
-//! Programs of containers may write to the project. So the list counts only if it is older than `.vagga`, that is than
-//! the first container: else a program could see any repository of the user next time.
+//! Containers can write to the project, so its alternates file is trusted only if it is older than `.vagga`,
+//! and thus older than the first container. Otherwise a program in a container could gain access to any of
+//! the user's repositories on the next run.
 
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -18,28 +20,29 @@ use crate::container::dev::MADE;
 use crate::container::{Op, Source};
 use crate::sys::path::Root;
 
-/// The list in a directory of objects.
+/// Path of the alternates file within an object directory.
 const LIST: &str = "info/alternates";
-/// Most directories of objects; git follows five lists in a row.
+/// Maximum number of alternate object directories. Git itself follows alternates five levels deep.
 const MOST: usize = 16;
-/// What every directory of objects has.
+/// Entries that every Git object directory contains.
 const PARTS: [&str; 2] = ["info", "pack"];
 
-/// A directory of objects outside of the project.
+/// A Git object directory outside the project.
 #[derive(Debug)]
 struct Store {
-    /// As it was when it was examined.
+    /// A descriptor opened during validation, so that the mounted directory is the one that was validated.
     dir: OwnedFd,
-    /// It borrows from others, too.
+    /// Whether the directory has its own alternates file.
     has_list: bool,
 }
 
-/// All that a repository borrows from.
+/// All object directories from which a Git repository borrows objects.
 #[derive(Debug)]
 pub(super) struct Borrowed(Vec<Store>);
 
 impl Borrowed {
-    /// Those of the repository in `own` of the host; `None`: it is whole.
+    /// Finds the alternates of the repository at the host path `git_dir`. Returns `None` if it has none that
+    /// can be trusted.
     pub fn of(own: &Path, project: &Path) -> Option<Borrowed> {
         let objects = own.join("objects");
         let list = fs::symlink_metadata(objects.join(LIST))
@@ -73,7 +76,8 @@ impl Borrowed {
         (!stores.is_empty()).then_some(Borrowed(stores))
     }
 
-    /// Mounts them for the repository in `own` inside; `/dev` is there already.
+    /// Returns the operations that mount the alternates for the repository at the container path `git_dir`.
+    /// `/dev` must already be mounted.
     pub fn ops(&self, own: &Path) -> Vec<Op> {
         let near = Path::new(MADE).join("objects");
         let file = |name: &str, content: Vec<u8>| Op::File {
@@ -106,7 +110,8 @@ impl Borrowed {
 }
 
 impl Store {
-    /// `None`: that is no directory of objects of a repository.
+    /// Opens the object directory at `object_dir`. Returns `None` if it is not the object directory of a
+    /// repository.
     fn of(place: &Path) -> Option<Store> {
         let root = Root::open(place).ok()?;
         let is_whole = PARTS.iter().all(|name| root.stat(name).is_ok());
@@ -121,7 +126,7 @@ impl Store {
     }
 }
 
-/// What the list of a directory of objects names, see gitrepository-layout(5).
+/// Returns the directories listed in an object directory's alternates file. See gitrepository-layout(5).
 fn listed(objects: &Path) -> Vec<PathBuf> {
     let text = fs::File::open(objects.join(LIST))
         .and_then(read)

@@ -1,10 +1,10 @@
-//! The repository of a project that is not whole in its directory, as git has it in further work trees
-//! (`git worktree add`) and in submodules: `.git` is a file there, which names a directory of the host. Others are
-//! there, but borrow objects from elsewhere, see `borrowed`.
+//! Makes a project's Git repository available in containers when part of it lies outside the project. In
+//! linked worktrees (`git worktree add`) and submodules, `.git` is a file that points to a host directory. A
+//! repository can also borrow objects from elsewhere (see `alternates`).
 //!
-//! In a container that directory is mounted, and `.git` says where. Programs of containers may write to the
-//! project, so that its `.git` proves nothing: only a repository that knows this project as its own is
-//! mounted.
+//! The external directory is mounted in the container, and `.git` is replaced by a file that points to the
+//! mount. Containers can write to the project, so its `.git` file cannot be trusted. A repository is mounted
+//! only if it records this project as its worktree.
 
 mod borrowed;
 
@@ -23,37 +23,38 @@ use crate::container::{Op, Source};
 use crate::sys::path::Root;
 use borrowed::Borrowed;
 
-/// Where the project is, inside.
+/// The project's mount point inside a container.
 const WORK: &str = "/work";
-/// Longest file that tells a path, bytes; of a configuration so much is read.
+/// Maximum number of bytes read from a Git pointer file or configuration file.
 const LONGEST: u64 = 64 << 10;
-/// What every repository has.
+/// Entries that every Git repository contains.
 const PARTS: [&str; 3] = ["HEAD", "objects", "refs"];
 
-/// What git needs of the host to work in the project.
+/// The host directories outside the project that Git needs in order to work in a container.
 #[derive(Debug)]
 pub struct Repository {
     elsewhere: Option<Elsewhere>,
     borrowed: Option<Borrowed>,
 }
 
-/// A repository outside of the project.
+/// A Git directory that lies outside the project.
 #[derive(Debug)]
 struct Elsewhere {
-    /// Its path on the host.
+    /// The directory's path on the host.
     host: PathBuf,
-    /// As it was when it was examined.
+    /// A descriptor opened during validation, so that the mounted directory is the one that was validated.
     dir: OwnedFd,
-    /// Where it is, and where the project is, below the nearest directory that holds both: git knows some
-    /// ways from one to the other as relative paths.
+    /// The paths of the Git directory and (in `project`) of the project, relative to their nearest common
+    /// ancestor. Git stores some links between the two as relative paths.
     place: PathBuf,
     project: PathBuf,
-    /// What belongs to this work tree in it; empty for a submodule.
+    /// The subdirectory for this worktree within the Git directory. Empty for a submodule.
     part: PathBuf,
 }
 
 impl Repository {
-    /// `None`: the project has its whole repository in itself, has none, or one that does not know it.
+    /// Detects the external parts of the project's repository. Returns `None` if the repository is
+    /// self-contained, missing, or does not record this project as its worktree.
     pub fn of(project: &Path) -> Option<Repository> {
         let own = project.join(".git");
         let kind = fs::symlink_metadata(&own).ok()?.file_type();
@@ -70,8 +71,9 @@ impl Repository {
         })
     }
 
-    /// Mounts it, and tells git; `/dev` and `/work` are there already. Good as long as this value lives, and
-    /// in the mount namespace in which it was found.
+    /// Returns the operations that mount the repository and point Git at it. `/dev` and `/work` must already
+    /// be mounted. The operations are valid only while this value exists, and only in the mount namespace
+    /// where it was detected.
     pub fn ops(&self) -> Vec<Op> {
         let own = match &self.elsewhere {
             Some(elsewhere) => elsewhere.place_inside(),
@@ -115,11 +117,11 @@ impl Elsewhere {
         })
     }
 
-    /// Where it is inside.
+    /// Returns the mount point of the Git directory inside the container.
     fn place_inside(&self) -> PathBuf {
         let near = Path::new(MADE).join("git");
         match self.place.as_os_str().is_empty() {
-            // The project lies in it.
+            // The project is inside the Git directory.
             true => near.join("repository"),
             false => near.join(&self.place),
         }
@@ -159,7 +161,7 @@ impl Elsewhere {
     }
 }
 
-/// True when the repository says that the project is its work tree.
+/// Returns `true` if the repository records `project` as its worktree.
 fn knows(root: &Root, own: &Path, part: &Path, project: &Path) -> bool {
     let tree = |text: &[u8]| fs::canonicalize(own.join(path(text))).ok();
     let text = |name: &Path| root.open_read(name).and_then(read).ok();
@@ -177,7 +179,7 @@ fn knows(root: &Root, own: &Path, part: &Path, project: &Path) -> bool {
     }
 }
 
-/// `core.worktree` of a configuration.
+/// Returns the value of `core.worktree` in a Git configuration file.
 fn work_tree(config: &[u8]) -> Option<&[u8]> {
     let mut in_core = false;
     config
@@ -206,7 +208,7 @@ fn path(text: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(text.trim_ascii()))
 }
 
-/// The directories below `top` and above `path`, parents first.
+/// Returns the directories strictly between `top` and `path`, parents first.
 fn between<'a>(top: &'a Path, path: &'a Path) -> impl Iterator<Item = &'a Path> {
     let all: Vec<&Path> = path.ancestors().skip(1).take_while(|dir| *dir != top).collect();
     all.into_iter().rev()
@@ -233,7 +235,8 @@ mod tests {
     use super::*;
     use crate::sys::fs::tests::Temp;
 
-    /// A repository in `dir` of a temporary directory, and a project `tree` whose `.git` names `own` there.
+    /// Creates a repository in `dir` under a temporary directory, and a project `tree` whose `.git` file
+    /// points to `git_dir`.
     fn set_up(dir: &str, own: &str, record: (&str, &str)) -> (Temp, PathBuf) {
         let temp = Temp::new();
         let top = fs::canonicalize(&temp.0).unwrap();
@@ -302,7 +305,7 @@ mod tests {
             let (_temp, tree) = set_up("main/.git", own, ("gitdir", back));
             assert!(Elsewhere::of(&tree).is_none(), "{back}");
         }
-        // A foreign directory that only has the right names: here the project itself is a `worktrees/x`.
+        // A directory whose path ends in `worktrees/x` but that is not inside a repository.
         let (temp, tree) = set_up("main/.git", "home/worktrees/x", ("gitdir", "TOP/tree/.git"));
         assert!(Elsewhere::of(&tree).is_none());
         fs::write(tree.join(".git"), "gitdir: .\n").unwrap();

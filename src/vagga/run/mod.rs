@@ -1,10 +1,11 @@
-//! Running commands: environment, volumes, the first process of a container, signals, supervision.
+//! Runs user commands in containers.
 //!
-//! * [`decide`] says what a process will be, before anything is started: its environment, its volumes, its
-//!   ids. The result is one value, a [`ProcessSpec`](decide::spec::ProcessSpec).
-//! * [`make`] carries that out: what lies in the storage, the network, and in the new namespaces the root and
-//!   the command.
-//! * [`watch`] follows the processes until all have ended: signals, the terminal, groups, who is ready.
+//! * [`planning`] computes the environment, volumes and IDs of a process before anything is started. The
+//!   result is a `ProcessSpec`.
+//! * [`setup`] executes that plan. It prepares the storage and the network, then builds the root file system
+//!   and starts the command in new namespaces.
+//! * [`supervision`] monitors the processes until all have exited. It handles signals, the terminal, service
+//!   groups and readiness checks.
 
 pub mod decide;
 pub mod make;
@@ -31,21 +32,24 @@ use watch::background::{self, Begun, Behind};
 use watch::door::Door;
 use watch::{single, supervise};
 
-/// Arguments of one user command, already checked by the command line.
+/// The parsed and validated command-line arguments of a user command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Arguments {
-    /// Words appended to the command line (empty when the command has `options`).
+    /// Arguments appended to the command line. Empty if the command defines `options`.
     pub words: Vec<String>,
-    /// `VAGGAOPT_*` and `VAGGACLI_*` in order, when the command has `options`.
+    /// The `VAGGAOPT_*` and `VAGGACLI_*` environment variables, in order. Only set if the command defines
+    /// `options`.
     pub variables: Vec<(String, String)>,
-    /// `--only` of a supervise command.
+    /// The values of `--only` for a `!Supervise` command.
     pub only: Vec<String>,
-    /// `--exclude` of a supervise command.
+    /// The values of `--exclude` for a `!Supervise` command.
     pub exclude: Vec<String>,
 }
 
-/// Runs one top-level command (`!Command` or `!Supervise`) whose containers are up to date.
-/// Returns the status for the shell: the program's exit code, or 128 + signal. Prints the epilog.
+/// Runs a top-level command (`!Command` or `!Supervise`) and prints its epilog. The command's containers must
+/// be up to date.
+///
+/// Returns the program's exit code, or 128 plus the signal number.
 pub fn command(
     project: &Project,
     globals: &Globals,
@@ -56,8 +60,8 @@ pub fn command(
     attended(project, globals, name, args, behind, None)
 }
 
-/// Uses a group of [services](watch::background::is_services) that runs already, or starts it; its containers
-/// are up to date. The services are ready then.
+/// Starts a service group as a prerequisite, or joins it if it is already running, and waits until its
+/// services are ready. The group's containers must be up to date.
 pub fn services(
     project: &Project,
     globals: &Globals,
@@ -86,7 +90,7 @@ pub fn services(
     })
 }
 
-/// Runs a command; other commands that use its children come in through the `door`.
+/// Runs a command. Other commands that depend on its services connect through `control_socket`.
 fn attended(
     project: &Project,
     globals: &Globals,
@@ -144,7 +148,7 @@ fn attended(
     Ok(code)
 }
 
-/// What the command and its children expect, the highest.
+/// Returns the highest `expect-inotify-limit` of the command and its services.
 fn inotify_limit(command: &MainCommand) -> Option<u64> {
     let children = match command {
         MainCommand::Supervise(group) => Some(group.children.values()),
@@ -160,8 +164,8 @@ fn inotify_limit(command: &MainCommand) -> Option<u64> {
         .max()
 }
 
-/// `vagga _run [-W] CONTAINER COMMAND [ARG…]` in a container that is up to date; `inside` other namespaces if
-/// given.
+/// Implements `vagga _run [-W] CONTAINER COMMAND [ARG…]`. The container must be up to date. If
+/// `target_network` is given, the command joins those namespaces.
 pub fn in_container(
     (project, storage): (&Project, &Storage),
     globals: &Globals,
@@ -190,7 +194,7 @@ pub fn in_container(
     single::run(process, &info.common, &behind, || None)
 }
 
-/// A command without any keys but `container`, `run` and `write-mode`.
+/// Builds a command definition that sets only `container`, `run` and `write-mode`.
 fn anonymous(container: &str, writable: bool, argv: &[String]) -> CommandInfo {
     CommandInfo {
         common: Common::default(),

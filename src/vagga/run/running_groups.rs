@@ -1,4 +1,5 @@
-//! Groups and commands of a project that run in other terminals, for the commands that are about them.
+//! Finds the service groups and commands of a project that are running in other terminals, and sends control
+//! requests to them. Used by commands such as `vagga _ps` and `vagga _stop`.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -15,21 +16,20 @@ use crate::vagga::storage::Storage;
 /// Time that an exiting process is given to release its registry file.
 const LOCK_RELEASE_DELAY: Duration = Duration::from_millis(100);
 
-/// All groups of a project that run.
+/// All running service groups and single commands of a project.
 #[derive(Debug)]
 pub struct Groups(Vec<Found>);
 
-/// A group, or one of its children.
+/// The service group or service that a control command applies to.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
-    /// The group.
     pub group: &'a Found,
-    /// The child, if it is one.
+    /// Name of the service, or `None` if the whole group is the target.
     pub child: Option<&'a str>,
 }
 
 impl Groups {
-    /// Looks what runs. Other checkouts that have the same volumes do not count.
+    /// Lists the running groups of `project`. Groups of other checkouts that share its volumes are excluded.
     pub fn of(project: &Project) -> Result<Groups, Failure> {
         let registry = Registry::open(&Storage::open(project)?)?;
         let mut found = registry.running()?;
@@ -42,18 +42,19 @@ impl Groups {
         Ok(Groups(found))
     }
 
-    /// One by one.
     pub fn iter(&self) -> impl Iterator<Item = &Found> {
         self.0.iter()
     }
 
-    /// Whether there is a group among them.
+    /// Returns whether at least one service group is running. Single commands do not count.
     pub fn has_group(&self) -> bool {
         self.iter().any(|one| !one.running.single)
     }
 
-    /// What the user means: `COMMAND`, `CHILD` or `GROUP/CHILD`; without a name all groups. Errors: exit 121 for
-    /// what does not run, and for names that several have.
+    /// Resolves names of the form `COMMAND`, `SERVICE` or `GROUP/SERVICE`. Returns all groups if `names` is
+    /// empty.
+    ///
+    /// Fails with exit code 121 if a name is ambiguous or matches nothing that is running.
     pub fn targets<'a>(&'a self, names: &'a [String]) -> Result<Vec<Target<'a>>, Failure> {
         if self.0.is_empty() || (names.is_empty() && !self.has_group()) {
             return Err(Failure::new("no service groups are running in this project")
@@ -117,25 +118,27 @@ impl Groups {
 }
 
 impl Found {
-    /// Name of the command.
+    /// Returns the name of the command.
     pub fn name(&self) -> &str {
         &self.running.command
     }
 
-    /// Asks it something, and waits for the answer. `None`: it has ended.
+    /// Sends `request` and waits for the response. Returns `None` if the group has exited.
     pub fn ask(&self, request: &Request) -> Result<Option<Answer>, Failure> {
         let answer = self.begin(request).and_then(control::receive);
         self.check(answer)
     }
 
-    /// Asks it something.
+    /// Sends `request` and returns the connection from which to read the response.
     pub fn begin(&self, request: &Request) -> io::Result<UnixStream> {
         let stream = self.connect()?;
         control::send(&stream, request)?;
         Ok(stream)
     }
 
-    /// Errors: exit 121 for a refusal, and for a group that is not reached.
+    /// Interprets the result of a request. Returns `None` if the group has exited.
+    ///
+    /// Fails with exit code 121 if the group rejected the request or is unreachable.
     pub fn check(&self, answer: io::Result<Option<Answer>>) -> Result<Option<Answer>, Failure> {
         let (name, process) = (self.name(), self.running.process);
         match answer {
@@ -155,7 +158,8 @@ impl Found {
         }
     }
 
-    /// A killed process closes its socket shortly before it releases its lock, so the lock is checked twice.
+    /// Returns whether the group has exited. The lock is checked twice, because a killed process closes its
+    /// socket shortly before it releases its lock.
     fn has_exited(&self) -> bool {
         let is_unlocked = || matches!(self.is_running(), Ok(false));
         is_unlocked() || {
@@ -164,7 +168,7 @@ impl Found {
         }
     }
 
-    /// How its children are; none once it has ended.
+    /// Returns the status of each service, or an empty list if the group has exited.
     pub fn children(&self) -> Result<Vec<Child>, Failure> {
         let answer = self.ask(&Request::Children)?;
         Ok(answer.map(|answer| answer.children).unwrap_or_default())
@@ -172,7 +176,7 @@ impl Found {
 }
 
 impl Target<'_> {
-    /// How the child is, or the command alone; `None`: it has ended.
+    /// Returns the status of the targeted service or single command, or `None` if it has exited.
     pub fn state(&self) -> Result<Option<Child>, Failure> {
         let mut children = self.group.children()?.into_iter();
         Ok(children.find(|child| self.group.running.single || Some(child.name.as_str()) == self.child))

@@ -1,4 +1,5 @@
-//! Groups that several commands may need: looked for before one is started, and written down for others.
+//! Shares service groups between commands. Before a group starts, this module checks the registry for a
+//! running instance. New groups are registered so that other commands can find them.
 
 use std::io;
 use std::thread;
@@ -16,30 +17,29 @@ use crate::vagga::failure::Failure;
 use crate::vagga::options::Globals;
 use crate::vagga::storage::{Storage, VolumeOwner};
 
-/// How often a group that runs is asked again when it does not answer: it may have ended just now.
+/// Number of times to retry connecting to a registered group, which may have just exited.
 const TRIES: u32 = 25;
-/// Time between two tries.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What became of services that a command needs.
+/// The result of requesting a prerequisite group: a running instance was joined, or the caller may start one.
 pub enum Claim {
-    /// They run already.
+    /// The group was already running and has been joined.
     Used(Begun),
-    /// They may be started. As long as the registry is there nobody else starts anything.
+    /// The caller may start the group. No other group can start while the caller holds the registry.
     Free(Option<(Registry, Running)>),
 }
 
-/// The place of a group among those that run.
+/// The result of checking a requested group against the registry of running groups.
 enum Place {
-    /// Nobody can know of it.
+    /// The registry is unavailable, so other commands will not be able to find the group.
     Alone,
-    /// It may start.
+    /// No running group conflicts with the requested group.
     Free(Registry, Running),
-    /// This one does what is wanted.
+    /// This running group already provides the requested services.
     Runs(Found),
 }
 
-/// What others have to know of a group.
+/// Builds the registry record of a group, including the volumes that its images declare.
 pub fn group(
     project: &Project,
     storage: &Storage,
@@ -73,8 +73,10 @@ pub fn group(
     Ok(running)
 }
 
-/// Uses services that run already, and waits until they are ready. Errors: exit 121 when what runs is in the
-/// way and can't be used.
+/// Joins the requested group and waits until it is ready if it is already running. Otherwise claims the right
+/// to start it.
+///
+/// Fails with exit code 121 if a running group conflicts with it and cannot be reused.
 pub fn use_or_claim(project: &Project, wanted: Running) -> Result<Claim, Failure> {
     let mut tries = 0;
     loop {
@@ -95,7 +97,8 @@ pub fn use_or_claim(project: &Project, wanted: Running) -> Result<Claim, Failure
     }
 }
 
-/// Lets others know of a group that somebody has typed. Errors: exit 121 when one of its servers runs already.
+/// Registers a group that the user started directly. Fails with exit code 121 if one of its services is
+/// already running.
 pub fn announce(project: &Project, wanted: Running) -> Result<Option<Door>, Failure> {
     let Place::Free(registry, running) = place(project, wanted, false)? else {
         return Ok(None);
@@ -105,7 +108,8 @@ pub fn announce(project: &Project, wanted: Running) -> Result<Option<Door>, Fail
     Ok(entry.map(Door::of_typed))
 }
 
-/// Lets other terminals know of a command that is no group. It runs already, whatever becomes of this.
+/// Registers a single command so that other terminals can find it. Errors are ignored, because the command is
+/// already running.
 pub fn mention(storage: &Storage, project: &Project, name: &str) -> Option<Door> {
     let running = Running {
         command: name.into(),
@@ -126,7 +130,7 @@ fn place(project: &Project, wanted: Running, prerequisite: bool) -> Result<Place
     });
     let (registry, mut found) = match listed {
         Ok(listed) => listed,
-        // As on a file system that nobody can write to.
+        // This happens on a read-only file system, for example.
         Err(failure) => {
             match wanted.takes_something() {
                 true => log::warn!("{failure}"),

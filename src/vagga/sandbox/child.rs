@@ -1,4 +1,4 @@
-//! The builder's process: a forked child in new user, mount, PID and IPC namespaces.
+//! Runs the builder as a forked child process in new user, mount, PID and IPC namespaces.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -13,15 +13,17 @@ use crate::sys::tty;
 use crate::vagga::failure::Failure;
 use crate::vagga::ids::IdMaps;
 
-/// Exit code of a child that could not become what it should be.
+/// Exit code of a child process whose setup failed.
 const NOT_SET_UP: i32 = 124;
 
-/// Exit code of a child that crashed.
+/// Exit code of a child process that panicked.
 const CRASHED: i32 = 101;
 
-/// Runs `work` in a child that is user 0 of new user, mount, PID and IPC namespaces, with stdin from
-/// `/dev/null` and stdout merged into stderr; returns how the child ended. The child dies with its parent,
-/// and everything that it started dies with it.
+/// Runs `work` in a child process as UID 0 of new user, mount, PID and IPC namespaces, and returns the
+/// child's exit status.
+///
+/// The child's stdin is `/dev/null` and its stdout goes to stderr. The child is killed when its parent exits,
+/// along with every process that it started.
 pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
     let failed = |what: &str, e: io::Error| Failure::new(format!("{what}: {e}"));
     let (ready, go) = process::pipe().map_err(|e| {
@@ -85,21 +87,21 @@ pub fn run(ids: &IdMaps, work: impl FnOnce() -> u8) -> Result<Status, Failure> {
     }
 }
 
-/// Signals that end a build: from the terminal, or sent to vagga. Those that the caller ignores (`nohup`,
-/// background jobs of scripts) stay ignored.
+/// Signals that interrupt a build, whether they come from the terminal or are sent to vagga. Signals that the
+/// caller ignores (`nohup`, background jobs of scripts) stay ignored.
 const ENDING: [i32; 4] = [libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGHUP];
 
 fn ending() -> impl Iterator<Item = i32> {
     ENDING.into_iter().filter(|signal| !poll::is_ignored(*signal))
 }
 
-/// Time to end for those who were asked, unless the configuration says otherwise.
+/// Default time that processes get to exit after SIGTERM before they are killed.
 pub const GRACE: Duration = Duration::from_secs(2);
 
-/// Waits for the child. When a signal wants us to end, all processes in its namespace are asked to end; after
-/// a while, or at the next signal, the child is killed, and with it everything that it started.
+/// Waits for the child to exit. On a termination signal, sends SIGTERM to all processes in the child's PID
+/// namespace. After the grace period or a second signal, kills the child and with it all of its processes.
 ///
-/// The outer error is of the system; the inner one is the interruption, with 128 + signal as its exit code.
+/// The outer error is a system error. The inner error is the interruption, with exit code 128 + signal.
 fn watch(child: i32, signals: &Signals) -> io::Result<Result<Status, Failure>> {
     let mut interrupted = None;
     let mut deadline: Option<Instant> = None;
@@ -107,7 +109,7 @@ fn watch(child: i32, signals: &Signals) -> io::Result<Result<Status, Failure>> {
         let arrived = signals.drain()?;
         let signal = arrived.into_iter().find(|signal| ENDING.contains(signal));
         if signal.is_some() || deadline.is_some_and(|at| at <= Instant::now()) {
-            // The child itself only notes that it is over.
+            // The child itself does not exit on SIGTERM. The signal only stays pending for `is_interrupted`.
             let asked = interrupted.is_none()
                 && process::kill(child, libc::SIGTERM).is_ok()
                 && process::kill_others(child, libc::SIGTERM).is_ok();
@@ -125,7 +127,8 @@ fn watch(child: i32, signals: &Signals) -> io::Result<Result<Status, Failure>> {
             poll::wait(&[signals.fd()], deadline)?;
             continue;
         };
-        // The signal that ended the child's programs may have come to us after the look at the top.
+        // The signal that terminated the child's programs may have reached this process after the check at
+        // the top of the loop.
         let late = signals.drain()?.into_iter();
         let signal = interrupted.or_else(|| late.into_iter().find(|signal| ENDING.contains(signal)));
         return Ok(signal.map_or(Ok(status), |signal| Err(interruption(signal))));
@@ -135,7 +138,7 @@ fn watch(child: i32, signals: &Signals) -> io::Result<Result<Status, Failure>> {
 fn interruption(signal: i32) -> Failure {
     let code = u8::try_from(signal).unwrap_or_default();
     if tty::is_terminal(io::stderr().as_fd()) {
-        // The status line of the build, or the ^C of the terminal.
+        // Finish the current line, which holds the build's status line or the terminal's `^C`.
         crate::tell!("");
     }
     let why = match signal {
@@ -145,22 +148,23 @@ fn interruption(signal: i32) -> Failure {
     Failure::new(why).with_exit(code.saturating_add(128))
 }
 
-/// In the builder: true when the build was asked to end. Our parent knows that too and kills us; until then
-/// nothing should be said of commands that the same signal has ended.
+/// Returns `true` in the builder if a termination signal is pending. The parent also received the signal and
+/// will kill the builder. Until then, commands terminated by the same signal should not be reported as
+/// failures.
 pub fn is_interrupted() -> bool {
     poll::is_pending(&ENDING)
 }
 
-/// In the child: waits for its id maps (end of file means that they could not be written), becomes user 0,
-/// works.
+/// Runs in the child. Waits until the ID maps are written (end of file means that writing them failed),
+/// becomes UID 0 and calls `work`.
 fn child(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
     let mut byte = [0];
     match File::from(ready).read(&mut byte) {
         Ok(1) => {}
         _ => return NOT_SET_UP,
     }
-    // Only collected; without, the kernel would not even deliver them to the first process of a PID
-    // namespace.
+    // Block the signals so that they stay pending. Otherwise the kernel would not deliver them to PID 1 of a
+    // namespace at all.
     let held = ending().collect::<Vec<_>>();
     let _signals = Signals::new(&held);
     let result = process::set_ids(0, 0, None)
@@ -178,7 +182,7 @@ fn child(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
     work().into()
 }
 
-/// stdin from `/dev/null`, stdout into stderr.
+/// Redirects stdin from `/dev/null` and stdout to stderr.
 fn standard_streams() -> io::Result<()> {
     let null = File::open("/dev/null")?;
     process::dup_to(null.as_fd(), 0)?;

@@ -1,4 +1,4 @@
-//! Processes in user namespaces of their own, and what to do where the host refuses them.
+//! Runs processes in new user namespaces, and provides hints for hosts that refuse to create them.
 
 mod child;
 pub mod remedy;
@@ -11,7 +11,8 @@ use super::failure::Failure;
 pub use child::{is_interrupted, run, GRACE};
 pub use remedy::Stage;
 
-/// `WHAT: ERROR` with the remedy for a failed clone(2), or the advice to ask the doctor. Exit 121.
+/// Converts a failed clone(2) into a `CONTEXT: ERROR` failure with exit code 121. The hint suggests a fix, or
+/// else running `vagga _doctor`.
 pub fn namespaces_refused(what: &str, error: &io::Error) -> Failure {
     let hint = hint_for(Stage::Clone, error);
     Failure::new(format!("{what}: {error}")).with_hint(
@@ -21,8 +22,7 @@ pub fn namespaces_refused(what: &str, error: &io::Error) -> Failure {
     )
 }
 
-/// The remedy when setting up a container fails at `stage` with this error; `None` when nothing is known
-/// about it.
+/// Returns a hint for an `error` at `stage` of container setup, or `None` if no fix is known.
 pub fn hint_for(stage: Stage, error: &io::Error) -> Option<String> {
     let errno = error.raw_os_error()?;
     remedy::remedy(stage, errno, &surroundings::Surroundings::read())

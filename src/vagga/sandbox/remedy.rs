@@ -1,4 +1,4 @@
-//! Why setting up a container fails: the stage, the errno and the surroundings give the remedy.
+//! Suggests a fix for a failed container setup, based on the stage, the errno and the host's restrictions.
 //!
 //! Sources: user_namespaces(7); Debian's `kernel.unprivileged_userns_clone`; Ubuntu's "Restricted
 //! unprivileged user namespaces" (23.10 and later); the documentation of Docker's seccomp and AppArmor
@@ -6,17 +6,17 @@
 
 use super::surroundings::Surroundings;
 
-/// A value that serves many containers, and that the kernel takes everywhere.
+/// The namespace limit suggested in hints. It is enough for many containers, and every kernel accepts it.
 const ENOUGH_NAMESPACES: u32 = 15000;
 
-/// Which step of setting up a container failed.
+/// A step of container setup that can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// clone(2) or unshare(2) with a new user namespace.
     Clone,
-    /// Writing the id maps.
+    /// Writing the UID and GID maps.
     Maps,
-    /// Becoming id 0 inside.
+    /// Becoming UID 0 inside the user namespace.
     Ids,
     /// Changing mounts in the new namespace.
     Mount,
@@ -26,24 +26,24 @@ pub enum Stage {
     Overlay,
     /// clone(2) with a new network namespace.
     Network,
-    /// Making a bridge.
+    /// Creating a bridge device.
     Bridge,
-    /// Making a pair of devices.
+    /// Creating a veth pair.
     Cable,
     /// Filtering and translating IPv4 packets with nf_tables.
     Filter,
-    /// Filtering what crosses a bridge with nf_tables.
+    /// Filtering bridged packets with nf_tables.
     BridgeFilter,
 }
 
 impl Stage {
-    /// All stages that are tried inside the new namespace, in order.
+    /// The stages that are tested inside a new user namespace, in order.
     pub const INSIDE: [Stage; 4] = [Stage::Ids, Stage::Mount, Stage::Proc, Stage::Overlay];
 
-    /// All stages that are tried in a new network, in order.
+    /// The stages that are tested inside a new network namespace, in order.
     pub const NETWORKS: [Stage; 4] = [Stage::Bridge, Stage::Cable, Stage::Filter, Stage::BridgeFilter];
 
-    /// What is tried, for messages.
+    /// Returns a description of the stage for use in messages.
     pub fn what(self) -> &'static str {
         match self {
             Stage::Clone => "creating a user namespace",
@@ -61,7 +61,7 @@ impl Stage {
     }
 }
 
-/// What to do about `errno` at `stage`.
+/// Returns a suggested fix for `errno` at `stage`, if one is known.
 pub fn remedy(stage: Stage, errno: i32, s: &Surroundings) -> Option<String> {
     match (stage, errno) {
         (Stage::Clone, libc::ENOSPC | libc::EUSERS) => Some(too_many(s)),
@@ -91,7 +91,8 @@ pub fn remedy(stage: Stage, errno: i32, s: &Surroundings) -> Option<String> {
     }
 }
 
-/// A part of the kernel that is loaded by itself where it exists.
+/// Returns a hint to load the kernel modules for `stage`. The kernel normally loads them automatically if
+/// they are installed.
 fn module(stage: Stage) -> String {
     let (modules, option) = match stage {
         Stage::Bridge => ("bridge", "CONFIG_BRIDGE"),
@@ -108,7 +109,7 @@ fn module(stage: Stage) -> String {
     )
 }
 
-/// The sysctl now and after the next start.
+/// Returns a shell command that sets a sysctl both immediately and persistently.
 pub fn sysctl(name: &str, value: impl std::fmt::Display) -> String {
     format!("echo {name}={value} | sudo tee /etc/sysctl.d/80-vagga.conf && sudo sysctl {name}={value}")
 }
@@ -123,7 +124,7 @@ fn too_many(s: &Surroundings) -> String {
     }
 }
 
-/// clone(2) itself is refused.
+/// Returns a hint for a host that denies clone(2) itself.
 fn forbidden(s: &Surroundings) -> Option<String> {
     if s.unprivileged_userns_clone == Some(0) && !s.privileged {
         return Some(sysctl("kernel.unprivileged_userns_clone", 1));
@@ -145,7 +146,7 @@ fn forbidden(s: &Surroundings) -> Option<String> {
     })
 }
 
-/// The namespace exists, but has no power in it.
+/// Returns a hint for a user namespace that was created but grants no capabilities.
 fn powerless(stage: Stage, s: &Surroundings) -> Option<String> {
     if s.apparmor_restrict.is_some_and(|v| v != 0) && !s.privileged {
         return Some(apparmor(s));
@@ -167,7 +168,8 @@ fn powerless(stage: Stage, s: &Surroundings) -> Option<String> {
     })
 }
 
-/// Ubuntu 23.10 and later: a profile that permits user namespaces to this program only.
+/// Returns a command for Ubuntu 23.10 and later that installs an AppArmor profile, which allows only this
+/// program to use user namespaces.
 fn apparmor(s: &Surroundings) -> String {
     format!(
         "printf 'abi <abi/4.0>,\\nprofile vagga {} flags=(unconfined) {{\\n  userns,\\n}}\\n' | sudo tee \

@@ -1,36 +1,39 @@
-//! What the host allows: sysctls, outer containers, filters. No judgement here.
+//! Collects facts about the host's restrictions: sysctls, outer containers and seccomp filters. Interpreting
+//! them is left to `hints`.
 
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What bears on user namespaces.
+/// The host settings and conditions that affect user namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Surroundings {
-    /// `kernel.unprivileged_userns_clone` (Debian, Arch); `None` = no such sysctl.
+    /// The sysctl `kernel.unprivileged_userns_clone` (Debian, Arch), or `None` if it does not exist.
     pub unprivileged_userns_clone: Option<i64>,
-    /// `user.max_user_namespaces`.
+    /// The sysctl `user.max_user_namespaces`.
     pub max_user_namespaces: Option<i64>,
-    /// `kernel.apparmor_restrict_unprivileged_userns` (Ubuntu).
+    /// The sysctl `kernel.apparmor_restrict_unprivileged_userns` (Ubuntu).
     pub apparmor_restrict: Option<i64>,
-    /// Effective uid 0, of whatever user namespace.
+    /// Whether the effective UID is 0 in the current user namespace.
     pub root: bool,
-    /// Effective uid 0 of the initial user namespace, whom restrictions of ordinary users do not touch.
+    /// Whether the effective UID is 0 in the initial user namespace. Restrictions on ordinary users then do
+    /// not apply.
     pub privileged: bool,
-    /// The root directory is not the root of the mount namespace.
+    /// Whether the process runs in a chroot, so that its root directory is not the root of the mount
+    /// namespace.
     pub chroot: bool,
-    /// Signs of Docker, Podman or another outer container.
+    /// Whether the process appears to run inside Docker, Podman or another container.
     pub container: bool,
-    /// A seccomp filter is in force.
+    /// Whether a seccomp filter is active.
     pub seccomp: bool,
-    /// Set-user-id programs have no effect.
+    /// Whether `no_new_privs` is set, which disables set-user-ID programs.
     pub no_new_privs: bool,
-    /// This executable.
+    /// Path of the running executable.
     pub program: PathBuf,
 }
 
 impl Surroundings {
-    /// Reads them.
+    /// Reads the restrictions that apply to the current process.
     pub fn read() -> Surroundings {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let field = |name: &str| {
@@ -58,22 +61,22 @@ impl Surroundings {
     }
 }
 
-/// Whether a map is that of the initial user namespace: everything to itself.
+/// Returns `true` if `uid_map` is the full identity mapping of the initial user namespace.
 fn is_whole(uid_map: &str) -> bool {
     uid_map.split_whitespace().eq(["0", "0", "4294967295"])
 }
 
-/// Whether some mount is at `/`: not so in a chroot to a plain directory.
+/// Returns `true` if `mountinfo` lists a mount at `/`. There is none in a chroot into a plain directory.
 fn has_root(mountinfo: &str) -> bool {
     mountinfo.lines().any(|line| line.split(' ').nth(4) == Some("/"))
 }
 
-/// The content of a small file of `/proc`; empty when it cannot be read.
+/// Reads and trims a small file in `/proc`. Returns an empty string if the file cannot be read.
 pub fn text(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_string()
 }
 
-/// A file of `/proc` with one number.
+/// Reads a file in `/proc` that contains a single number.
 pub fn number(path: &str) -> Option<i64> {
     text(path).parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Keys that say which entries of a tree a step takes.
+//! The configuration keys that select the files of a build step.
 
 use crate::config::keys::keys;
 

@@ -1,24 +1,26 @@
-//! Ordered include and exclude rules in the manner of `.gitignore`, with includes spelled positively.
+//! Ordered include and exclude rules similar to `.gitignore`, except that a plain pattern includes and `!`
+//! excludes.
 
 use regex::Regex;
 
 use super::Decision;
 
-/// A list of rules; later ones win.
+/// An ordered list of glob rules, in which later rules take precedence.
 #[derive(Debug, Default)]
 pub(super) struct Rules(Vec<Rule>);
 
 #[derive(Debug)]
 struct Rule {
     include: bool,
-    /// Trailing slash: matches only directories, and selects them by themselves.
+    /// Whether the rule ends in a slash. Such a rule matches only directories and selects them even if they
+    /// are empty.
     directory: bool,
     pattern: Regex,
-    /// Directories on the way to what an include rule matches.
+    /// Patterns for the parent directories that must be traversed to reach the matches of an include rule.
     leading: Vec<Regex>,
 }
 
-/// How a rule applies to an entry.
+/// The effect of a glob rule on a directory entry.
 #[derive(Clone, Copy, PartialEq)]
 enum Match {
     Exclude,
@@ -64,13 +66,13 @@ impl Rules {
         Ok(())
     }
 
-    /// True when something can be selected at all.
+    /// Returns `true` if there is an include rule. Without one, nothing can be selected.
     pub(super) fn has_include(&self) -> bool {
         self.0.iter().any(|rule| rule.include)
     }
 
-    /// A rule that matches the entry itself beats one that matches a directory above it; then the later rule
-    /// wins.
+    /// Decides whether to select an entry. A rule that matches the entry itself takes precedence over a rule
+    /// that matches a parent directory. Otherwise the later rule wins.
     pub(super) fn decide(&self, path: &str, is_dir: bool) -> Decision {
         let direct = self.0.iter().rev().find_map(|rule| rule.direct(path, is_dir));
         let applied = direct.or_else(|| self.0.iter().rev().find_map(|rule| rule.inherited(path)));
@@ -80,7 +82,8 @@ impl Rules {
                 descend: false,
             },
             Some(Match::Traverse) => Decision {
-                // Whether it is taken itself is up to the rules for the directories above.
+                // The rules that match its parent directories decide whether a traversed directory is
+                // selected.
                 select: self.0.iter().rev().find_map(|rule| rule.inherited(path))
                     == Some(Match::Include { directory: true }),
                 descend: is_dir,
@@ -101,7 +104,8 @@ impl Rule {
         (is_dir && self.leading.iter().any(|r| r.is_match(path))).then_some(Match::Traverse)
     }
 
-    /// The rule matches a directory above the entry (the source itself counts, its path is empty).
+    /// Returns the rule's effect if it matches a parent directory of `path`. The source directory, whose path
+    /// is empty, counts as a parent.
     fn inherited(&self, path: &str) -> Option<Match> {
         let above = path.match_indices('/').map(|(i, _)| i).chain([0]);
         above
@@ -120,13 +124,15 @@ impl Rule {
     }
 }
 
-/// A glob for whole paths whose wildcards stop at slashes, as fnmatch(3) with `FNM_PATHNAME`.
+/// Compiles a glob that matches whole paths. Wildcards do not match slashes, as in fnmatch(3) with
+/// `FNM_PATHNAME`.
 pub fn whole_path(glob: &str) -> Result<Regex, String> {
     Regex::new(&format!("(?s)^{}$", translate(glob, false)?))
         .map_err(|_| format!("invalid pattern {glob:?}; expected a glob such as `src/*.py`"))
 }
 
-/// Translates a glob into the body of a regular expression. With `crossing` the wildcards match slashes too.
+/// Translates a glob into the body of a regular expression. If `match_slashes` is set, wildcards also match
+/// slashes.
 fn translate(glob: &str, crossing: bool) -> Result<String, String> {
     let (any, one) = if crossing { (".*", ".") } else { ("[^/]*", "[^/]") };
     let mut out = String::new();
@@ -168,7 +174,8 @@ fn translate(glob: &str, crossing: bool) -> Result<String, String> {
     }
 }
 
-/// `[abc]`, `[a-z]`, `[!abc]`; the opening bracket is already read. `None` = not closed.
+/// Translates a character class (`[abc]`, `[a-z]` or `[!abc]`) whose opening bracket has been consumed.
+/// Returns `None` if the class is not closed.
 fn class(
     chars: &mut std::iter::Peekable<std::str::Chars<'_>>,
     crossing: bool,

@@ -1,4 +1,4 @@
-//! What a `.dockerignore` leaves of a directory.
+//! Selects the files of a directory according to a `.dockerignore` file.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,12 +6,13 @@ use regex::Regex;
 
 use super::{whole_path, Decision};
 
-/// What version control keeps for itself, and the images of the project; a file may say `!.git`.
+/// Version control directories that are excluded by default. A `.dockerignore` can include them again, for
+/// example with `!.git`.
 const USUAL: [&str; 3] = ["**/.git", "**/.hg", "**/.svn"];
-/// Never part of anything.
+/// The directory that holds the project's images. It is always excluded.
 const IMAGES: &str = ".vagga";
 
-/// A compiled line: whether it excludes, and the paths that it matches.
+/// A compiled `.dockerignore` line: whether it excludes, and the pattern that it matches.
 type Rule = (bool, Regex);
 
 /// A `.dockerignore` file. Its patterns are compiled on first use, and only once for all clones.
@@ -30,7 +31,7 @@ impl PartialEq for IgnoreFile {
 impl Eq for IgnoreFile {}
 
 impl IgnoreFile {
-    /// Invalid patterns are reported when the file is first used.
+    /// Creates the file from its `text`. Invalid patterns are reported when the file is first used.
     pub fn new(text: &str) -> IgnoreFile {
         IgnoreFile {
             text: text.into(),
@@ -62,18 +63,20 @@ fn compile<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<Rule>, String
     Ok(rules)
 }
 
-/// The rules for one source of a `COPY`. The last matching rule wins.
+/// The `.dockerignore` rules for one source of a `COPY`. The last matching rule wins.
 #[derive(Debug)]
 pub(super) struct Ignored {
     file_rules: Arc<[Rule]>,
     extra_rules: Vec<Rule>,
     has_exceptions: bool,
-    /// Directory that the paths to decide about are relative to, relative to the context.
+    /// The source directory, relative to the build context. The paths passed to `decide` are relative to this
+    /// directory.
     below: String,
 }
 
 impl Ignored {
-    /// Combines a file with `extra` lines that follow it. `below`: see [`Ignored::below`].
+    /// Combines the rules of `file` with the `extra` lines that follow them. `source_dir` is relative to the
+    /// build context.
     pub(super) fn new(file: &IgnoreFile, extra: &[String], below: &str) -> Result<Ignored, String> {
         let file_rules = file.rules()?;
         let extra_rules = compile(extra.iter().map(String::as_str))?;
@@ -88,7 +91,7 @@ impl Ignored {
         })
     }
 
-    /// Decides about a path; an empty one is the top.
+    /// Decides whether to select `path`. An empty path means the source directory itself.
     pub(super) fn decide(&self, path: &str, is_dir: bool) -> Decision {
         let whole = match (self.below.as_str(), path) {
             ("" | ".", path) => path.to_string(),
@@ -112,7 +115,7 @@ impl Ignored {
     }
 }
 
-/// Without what means nothing in a path: `./`, doubled slashes, those at the ends.
+/// Normalizes a pattern by removing `./`, repeated slashes, and leading and trailing slashes.
 fn plain(pattern: &str) -> String {
     let parts = pattern.split('/').filter(|part| !matches!(*part, "" | "."));
     parts.collect::<Vec<_>>().join("/")
@@ -142,7 +145,7 @@ mod tests {
         ] {
             assert!(!taken(path), "{path}");
         }
-        // There may be something to take in it.
+        // An excluded directory is still traversed, because an exception may select a file in it.
         assert!(ignored.decide("docs", true).descend);
         assert!(!ignored.decide(".vagga", true).descend);
         let below = Ignored::new(&IgnoreFile::new("docs\n!.git"), &[], "docs/").unwrap();

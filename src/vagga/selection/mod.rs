@@ -1,7 +1,8 @@
-//! Which entries of a tree a step takes: `ignore-regex`/`include-regex`, or `rules` (globs).
+//! Selects the files of a directory tree that a build step uses, by `ignore-regex` and `include-regex` or by
+//! glob `rules`.
 //!
-//! Pure: a selection decides about relative paths, the walk is done elsewhere. Version hashes depend on these
-//! decisions, so they must never change for a given configuration.
+//! A selection only decides about relative paths and performs no I/O. Version hashes depend on its decisions,
+//! so they must never change for a given configuration.
 
 mod filter;
 mod glob;
@@ -21,14 +22,14 @@ pub use ignored::IgnoreFile;
 use ignored::Ignored;
 pub use walk::{walk, WalkError};
 
-/// What `ignore-regex` is when it is not given.
+/// The default value of `ignore-regex`.
 const DEFAULT_IGNORE: &str =
     r"(^|/)\.(git|hg|svn|vagga)($|/)|~$|\.bak$|\.orig$|^#.*#$|(^|/)(\.#[^/]*|\.[^/]*\.sw[a-p])$";
 
-/// What is left out without any other rule: the images of the project themselves.
+/// Matches `.vagga`, which holds the project's images. It is excluded even if the default rules are disabled.
 const IMAGES: &str = r"(^|/)\.vagga($|/)";
 
-/// Rules that stand before the user's unless `no-default-rules` is true.
+/// Rules that precede the user's rules unless `no-default-rules` is true.
 const DEFAULT_RULES: [&str; 10] = [
     "!.git/",
     "!.hg/",
@@ -42,11 +43,11 @@ const DEFAULT_RULES: [&str; 10] = [
     "!.*.sw[a-p]",
 ];
 
-/// The empty file by which Vim finds out, whenever it saves, whether it can write to a directory.
+/// Name of the empty file that Vim creates on every save to test whether a directory is writable.
 const PROBE: &str = "4913";
 
-/// Whether an entry is there only while some program runs, whatever the rules say: sockets, named pipes, the probe of
-/// an editor. Nothing of it can be copied.
+/// Returns `true` for entries that exist only while a program runs: sockets, named pipes and Vim's probe
+/// file. They are never copied, regardless of the rules.
 pub fn is_passing(path: &Path, stat: &Stat) -> bool {
     match stat.kind() {
         Kind::Socket | Kind::Fifo => true,
@@ -55,16 +56,16 @@ pub fn is_passing(path: &Path, stat: &Stat) -> bool {
     }
 }
 
-/// What happens to one entry.
+/// The result of applying a file selection to one directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decision {
-    /// The entry is taken (and with it the directories above it).
+    /// Whether the entry is selected. Selecting an entry also includes its parent directories.
     pub select: bool,
-    /// A directory's entries are looked at.
+    /// Whether to visit the entries of this directory.
     pub descend: bool,
 }
 
-/// A compiled filter.
+/// A compiled filter that selects files by their relative path.
 #[derive(Debug)]
 pub struct Selection(Mode);
 
@@ -77,10 +78,11 @@ enum Mode {
 }
 
 impl Selection {
-    /// Compiles the filter options of a step. A non-empty `rules` selects glob mode, otherwise regexes
-    /// decide.
+    /// Compiles the filter options of a build step. Globs are used if `rules` is not empty, and regular
+    /// expressions otherwise.
     ///
-    /// Errors: both kinds of options given; a bad regex or rule, which is named.
+    /// Fails if both kinds of options are set, or with a message that names an invalid regular expression or
+    /// rule.
     pub fn new(filter: &Filter) -> Result<Selection, String> {
         let has_regex = filter.ignore_regex.is_some() || filter.include_regex.is_some();
         let has_rules = !filter.rules.is_empty() || filter.no_default_rules.is_some();
@@ -116,7 +118,8 @@ impl Selection {
         Ok(Selection(Mode::Rules(rules)))
     }
 
-    /// Rules without the built-in ones (`!Build`); no rules take everything.
+    /// Compiles glob rules without the default rules, as `!Build` needs them. An empty list selects
+    /// everything.
     pub fn from_rules(list: &[String]) -> Result<Selection, String> {
         if list.is_empty() {
             return Ok(Selection(Mode::Everything));
@@ -128,13 +131,13 @@ impl Selection {
         Ok(Selection(Mode::Rules(rules)))
     }
 
-    /// Selects the entries that neither `file` nor the `extra` lines exclude. `below` is the path of the source,
-    /// relative to the build context.
+    /// Selects the entries that neither `file` nor the `extra` lines exclude. `source_dir` is the path of the
+    /// source, relative to the build context.
     pub fn unless_ignored(file: &IgnoreFile, extra: &[String], below: &str) -> Result<Selection, String> {
         Ignored::new(file, extra, below).map(|ignored| Selection(Mode::Ignored(ignored)))
     }
 
-    /// Whether the source itself is taken.
+    /// Returns `true` if the source directory itself is selected.
     pub fn takes_source(&self) -> bool {
         match &self.0 {
             Mode::Ignored(ignored) => ignored.decide("", false).select,
@@ -142,7 +145,8 @@ impl Selection {
         }
     }
 
-    /// Decides about an entry; `path` is relative to the source, without a leading slash, not empty.
+    /// Decides whether to select an entry. `path` is relative to the source, is not empty and has no leading
+    /// slash.
     pub fn decide(&self, path: &str, is_dir: bool) -> Decision {
         match &self.0 {
             Mode::Everything => Decision {
@@ -162,7 +166,7 @@ impl Selection {
         }
     }
 
-    /// A warning when the rules cannot select anything.
+    /// Returns a warning if the rules cannot select any file.
     pub fn warning(&self) -> Option<&'static str> {
         match &self.0 {
             Mode::Rules(rules) if !rules.has_include() => {

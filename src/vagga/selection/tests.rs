@@ -1,8 +1,8 @@
-//! Decisions about a small tree, walked as the builder walks it.
+//! Tests of file selection on a small tree that is walked in the same way as during a build.
 
 use super::*;
 
-/// The tree of the examples: directories end with a slash.
+/// The example tree. Directory names end with a slash.
 const TREE: [&str; 12] = [
     ".git/",
     ".git/config",
@@ -25,7 +25,7 @@ fn rules(list: &[&str]) -> Filter {
     }
 }
 
-/// Selected entries, with a walk that respects `descend`.
+/// Returns the entries of `TREE` that `s` selects, skipping directories that it does not descend into.
 fn selected(s: &Selection) -> Vec<&'static str> {
     let mut closed: Vec<&str> = Vec::new();
     let mut out = Vec::new();
@@ -176,7 +176,7 @@ proptest::proptest! {
     }
 }
 
-/// A tree far deeper than the stack of calls, the descriptors and the length of paths allow.
+/// Walks a tree that is deep enough to exceed the limits on stack size, open descriptors and path length.
 #[test]
 fn very_deep_trees_are_walked() {
     use crate::sys::at;
@@ -214,7 +214,7 @@ fn very_deep_trees_are_walked() {
         (seen, longest)
     };
     let everything = (DEPTH + 2, 2 * DEPTH + 3);
-    // Only the innermost is selected: its parents are visited for its sake.
+    // Only the innermost directory is selected, but all of its parents are visited too.
     let innermost = Filter {
         include_regex: Some("end$".into()),
         ..Filter::default()

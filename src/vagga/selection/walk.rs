@@ -1,4 +1,4 @@
-//! Walking a tree with a selection, in the order in which versions hash it.
+//! Walks a directory tree with a file selection, in the order that version hashing uses.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -13,15 +13,15 @@ use crate::sys::at;
 use crate::sys::fs::{Descent, Kind, Stat};
 use crate::sys::path::Root;
 
-/// How directories are opened to be read.
+/// Flags for opening a directory in order to list it.
 const DIRECTORY: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);
 
-/// What stopped a walk.
+/// An I/O error that stopped the walk of a directory tree.
 #[derive(Debug)]
 pub struct WalkError {
-    /// The entry, a path of the root.
+    /// Path of the entry that failed, within the root.
     pub path: PathBuf,
-    /// Why; `InvalidData` for a name that is not UTF-8.
+    /// The cause. Its kind is `InvalidData` for a file name that is not UTF-8.
     pub error: io::Error,
 }
 
@@ -33,11 +33,11 @@ impl fmt::Display for WalkError {
 
 impl std::error::Error for WalkError {}
 
-/// Visits `source` itself, then every selected entry preceded by its parent directories, component-wise in
-/// byte order. Each entry is visited once; its path is relative to `source` (empty for `source`). Links are
-/// never followed.
+/// Visits `source` itself and then every selected entry, each after its parent directories. The entries of a
+/// directory are sorted by byte order. Each entry is visited once, with its path relative to `source` (empty
+/// for `source` itself). Symlinks are never followed.
 ///
-/// Errors: NotFound with the path `source` when it does not exist.
+/// Fails with `NotFound` and the path `source` if `source` does not exist.
 pub fn walk<E: From<WalkError>>(
     root: &Root,
     source: &Path,
@@ -71,14 +71,15 @@ struct Walk<'a, E> {
     source: &'a Path,
     selection: &'a Selection,
     visit: &'a mut dyn FnMut(&Path, &Stat) -> Result<(), E>,
-    /// Open directories down to the current one, so that neither depth nor length of paths matters.
+    /// The open directories from `source` down to the current one. Using descriptors avoids limits on tree
+    /// depth and path length.
     dirs: Descent,
-    /// Entries to come of each of these directories, and the length of its path.
+    /// For each open directory, the length of its path and its remaining entries.
     frames: Vec<(usize, vec::IntoIter<(String, bool)>)>,
-    /// The current entry.
+    /// Path of the current entry, relative to `source`.
     relative: String,
-    /// Lengths of the paths of parents that have not been visited yet, because nothing in them was selected
-    /// so far.
+    /// Path lengths and metadata of the parent directories that have not been visited yet, because nothing in
+    /// them has been selected.
     pending: Vec<(usize, Stat)>,
 }
 
@@ -99,7 +100,7 @@ impl<E: From<WalkError>> Walk<'_, E> {
         Ok(())
     }
 
-    /// Reads the directory just entered.
+    /// Lists the directory that was just entered and pushes its entries onto `frames`.
     fn list(&mut self) -> Result<(), E> {
         let entries = self.dirs.here().and_then(at::list).map_err(|e| self.fail(e))?;
         let mut names = Vec::with_capacity(entries.len());
@@ -115,7 +116,7 @@ impl<E: From<WalkError>> Walk<'_, E> {
         Ok(())
     }
 
-    /// An entry of the current directory.
+    /// Processes one entry of the current directory.
     fn entry(&mut self, name: &str, is_dir: bool) -> Result<(), E> {
         if !self.relative.is_empty() {
             self.relative.push('/');
@@ -149,7 +150,7 @@ impl<E: From<WalkError>> Walk<'_, E> {
         self.list()
     }
 
-    /// Visits the current entry, after those of its parents that were not visited yet.
+    /// Visits the pending parent directories, followed by the current entry.
     fn flush(&mut self) -> Result<(), E> {
         for (length, stat) in self.pending.drain(..) {
             let relative = self.relative.get(..length).unwrap_or_default();
@@ -158,7 +159,7 @@ impl<E: From<WalkError>> Walk<'_, E> {
         Ok(())
     }
 
-    /// Leaves the current entry, which is no longer needed.
+    /// Removes the current entry from `pending` if it was never visited.
     fn forget(&mut self) {
         let length = self.relative.len();
         if self.pending.last().is_some_and(|(last, _)| *last == length) {

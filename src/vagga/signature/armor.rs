@@ -1,5 +1,5 @@
-//! OpenPGP in the form of text: clear-signed messages, texts with a detached signature, armored keys (RFC
-//! 9580 §6.2, §7).
+//! Parses the text formats of OpenPGP: clear-signed messages, texts with a detached signature, and armored
+//! keys (RFC 9580 §6.2, §7).
 
 use rustc_serialize::base64::FromBase64;
 
@@ -7,16 +7,17 @@ pub const BEGIN_MESSAGE: &str = "-----BEGIN PGP SIGNED MESSAGE-----";
 const BEGIN_SIGNATURE: &str = "-----BEGIN PGP SIGNATURE-----";
 const END_SIGNATURE: &str = "-----END PGP SIGNATURE-----";
 
-/// A clear-signed message taken apart.
+/// A clear-signed OpenPGP message, split into text and signature.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Signed {
-    /// The text with dash escapes undone, ending in a line end.
+    /// The signed text, with dash escaping removed and a trailing newline.
     pub text: Vec<u8>,
     /// The armored signature.
     pub signature: Vec<u8>,
 }
 
-/// Takes a message apart that must be exactly one clear-signed message with nothing before or after it.
+/// Splits `message` into text and signature. Returns `None` unless it is exactly one clear-signed message
+/// with nothing before or after it.
 pub fn split(message: &[u8]) -> Option<Signed> {
     let message = std::str::from_utf8(message).ok()?;
     let mut lines = message.lines();
@@ -60,13 +61,14 @@ pub fn split(message: &[u8]) -> Option<Signed> {
     })
 }
 
-/// One file of `Release` and `Release.gpg`, so that they are always kept together.
+/// Concatenates `Release` and `Release.gpg`, so that both are always stored together in one file.
 pub fn append(mut text: Vec<u8>, signature: &[u8]) -> Vec<u8> {
     text.extend_from_slice(signature);
     text
 }
 
-/// Takes apart what [`append`] has made. The text cannot have such a line itself: it consists of fields.
+/// Splits the output of `append` into text and signature. The text consists of fields, so it cannot contain
+/// the signature's `BEGIN` line.
 pub fn split_detached(message: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut at = 0;
     for line in message.split_inclusive(|byte| *byte == b'\n') {
@@ -78,8 +80,8 @@ pub fn split_detached(message: &[u8]) -> Option<(&[u8], &[u8])> {
     None
 }
 
-/// The text of a message *without* looking at its signature, for `trusted: true`. Plain text is taken as it
-/// is.
+/// Returns the text of a message *without* verifying its signature, for `trusted: true`. Unsigned text is
+/// returned unchanged.
 pub fn unverified_text(message: &[u8]) -> Vec<u8> {
     match split(message) {
         Some(signed) => signed.text,
@@ -87,13 +89,13 @@ pub fn unverified_text(message: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether a key file is in the text form.
+/// Returns `true` if a key file is ASCII-armored.
 pub fn is_armored(bytes: &[u8]) -> bool {
     let head = bytes.get(..4096.min(bytes.len())).unwrap_or_default();
     String::from_utf8_lossy(head).contains("-----BEGIN PGP PUBLIC KEY BLOCK-----")
 }
 
-/// Removes the armor of all key blocks of a file (RFC 9580 §6.2); the checksum is not needed here.
+/// Decodes all armored key blocks of a file (RFC 9580 §6.2). The armor checksum is ignored.
 pub fn dearmor(bytes: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let mut binary = Vec::new();

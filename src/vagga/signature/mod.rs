@@ -1,8 +1,7 @@
-//! OpenPGP signatures, checked by `gpgv` or `sqv` as a child process: of packed images, of `InRelease` files
-//! of Debian's archives, and of `Release` files in `Release.gpg`.
+//! Verifies OpenPGP signatures by running `gpgv` or `sqv`. Used for packed images, for the `InRelease` files
+//! of Debian archives, and for `Release` files signed by `Release.gpg`.
 //!
-//! Only text that was verified leaves this file: for gpgv its own output, for sqv the very bytes it was
-//! given.
+//! Only verified text is returned: the output of `gpgv`, or exactly the bytes that were passed to `sqv`.
 
 pub mod armor;
 
@@ -14,18 +13,18 @@ use std::process::{Command, Stdio};
 
 use armor::{dearmor, is_armored, split, split_detached, BEGIN_MESSAGE};
 
-/// Why a file is not accepted.
+/// The reason why signature verification of a file failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// Neither gpgv nor sqv is installed.
+    /// Neither `gpgv` nor `sqv` is installed.
     NoVerifier,
-    /// There is no signature at all.
+    /// The file has no signature.
     Unsigned,
-    /// No signature by a key of the keyring; the keys that did sign, if known.
+    /// No key in the keyring signed the file. Holds the IDs of the signing keys, if known.
     UnknownKey(Vec<String>),
-    /// A good signature by a key that has expired, as those of ended releases do.
+    /// The signature is valid but its key has expired, which is common for end-of-life releases.
     ExpiredKey,
-    /// A bad signature, a malformed file…
+    /// Any other failure, such as an invalid signature or a malformed file.
     Bad(String),
 }
 
@@ -50,16 +49,16 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// A keyring to verify with.
+/// The OpenPGP keys that are trusted to sign a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Keyring {
-    /// Binary or armored key files, used together.
+    /// Key files in binary or armored form. A signature by a key in any of them is accepted.
     Files(Vec<PathBuf>),
-    /// Keys in binary form that are part of this program.
+    /// Binary keys that are embedded in this program.
     Shipped(&'static [u8]),
 }
 
-/// The program that verifies.
+/// The external program that verifies OpenPGP signatures, with its path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verifier {
     Gpgv(PathBuf),
@@ -67,7 +66,7 @@ pub enum Verifier {
 }
 
 impl Verifier {
-    /// The first of gpgv and sqv in `path` (the value of `PATH`).
+    /// Searches `path` (the value of `PATH`) for `gpgv`, and then for `sqv`.
     pub fn find(path: &std::ffi::OsStr) -> Option<Verifier> {
         let find = |name: &str| {
             std::env::split_paths(path)
@@ -80,8 +79,8 @@ impl Verifier {
     }
 }
 
-/// Verifies the clear-signed `file` and returns the signed text. `scratch` is an existing directory of the
-/// caller alone for temporary files, which are removed.
+/// Verifies the clear-signed `file` and returns the signed text. `scratch` must be an existing directory that
+/// is private to the caller. Temporary files in it are removed afterwards.
 pub fn verify(
     verifier: &Verifier,
     keyring: &Keyring,
@@ -99,7 +98,8 @@ pub fn verify(
     with_keys(keyring, scratch, |keys, dir| match verifier {
         Verifier::Gpgv(program) => gpgv(program, keys, &message, dir),
         Verifier::Sqv(program) => {
-            // The last line end belongs to the framework, not to the text (RFC 9580 §7).
+            // The final newline belongs to the cleartext signature framework, not to the signed text (RFC
+            // 9580 §7).
             let text = signed.text.strip_suffix(b"\n").unwrap_or(&signed.text);
             sqv(program, keys, text, &signed.signature, dir)?;
             Ok(signed.text.clone())
@@ -107,7 +107,8 @@ pub fn verify(
     })
 }
 
-/// The same for what says which packages a suite has: `InRelease`, or `Release` with its signature behind it.
+/// Verifies the release file of a Debian suite and returns the signed text. `file` is either an `InRelease`
+/// file or a `Release` file with its signature appended.
 pub fn verify_release(
     verifier: &Verifier,
     keyring: &Keyring,
@@ -132,7 +133,7 @@ fn read(file: &Path) -> Result<Vec<u8>, Refusal> {
     fs::read(file).map_err(|e| Refusal::Bad(format!("cannot read the file {}: {e}", file.display())))
 }
 
-/// Calls `check` with key files that the verifiers can read, and a directory for its own files.
+/// Calls `check` with key files in a format that the verifiers can read, and with a temporary directory.
 fn with_keys(
     keyring: &Keyring,
     scratch: &Path,
@@ -190,7 +191,7 @@ fn sqv(program: &Path, keys: &[PathBuf], text: &[u8], signature: &[u8], dir: &Pa
     }
 }
 
-/// It tells what it finds on standard output, and has no configuration.
+/// Returns the `gpgv` arguments that send status lines to stdout and ignore the user's configuration.
 fn options_of_gpgv(keys: &[PathBuf], dir: &Path) -> Vec<OsString> {
     let mut args = vec!["--status-fd".into(), "1".into(), "--homedir".into(), dir.into()];
     args.extend(keyring_options(keys));
@@ -203,7 +204,7 @@ fn keyring_options(keys: &[PathBuf]) -> Vec<OsString> {
         .collect()
 }
 
-/// Writes both files; their names in the order of the verifiers' arguments.
+/// Writes the signature and the text to files. Returns their paths in the order that the verifiers expect.
 fn write_detached(text: &[u8], signature: &[u8], dir: &Path) -> Result<[OsString; 2], Refusal> {
     let files = [dir.join("Release.gpg"), dir.join("Release")];
     write(&files[0], signature)?;
@@ -211,8 +212,8 @@ fn write_detached(text: &[u8], signature: &[u8], dir: &Path) -> Result<[OsString
     Ok(files.map(OsString::from))
 }
 
-/// What sqv says when it accepts no signature: `Missing key FINGERPRINT, which is needed…` for each unknown
-/// key.
+/// Converts the stderr of a failed `sqv` into an error. `sqv` prints `Missing key FINGERPRINT, which is
+/// needed…` for each unknown key.
 fn refusal_of_sqv(stderr: &str) -> Refusal {
     let lower = stderr.to_ascii_lowercase();
     let unknown = lower.contains("missing key") || lower.contains("no key");
@@ -234,8 +235,8 @@ fn run(program: &Path, args: &[OsString]) -> Result<std::process::Output, Refusa
         .map_err(|e| Refusal::Bad(format!("cannot run {}: {e}", program.display())))
 }
 
-/// Reads gpgv's status lines (GnuPG doc/DETAILS): the fingerprints of good signatures, at least one.
-/// `messages`: how many texts were signed in place.
+/// Parses the status lines of `gpgv` (GnuPG `doc/DETAILS`) and returns the fingerprints of the valid
+/// signatures. At least one is required. `messages` is the expected number of inline signed texts.
 fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
     let (mut good, mut unknown, mut other, mut expired) = (Vec::new(), Vec::new(), None, false);
     let (mut texts, mut announced) = (0, false);
@@ -280,7 +281,8 @@ fn judge(status: &str, messages: usize) -> Result<Vec<String>, Refusal> {
     }
 }
 
-/// Key files as gpgv wants them: armor removed, shipped ones written out.
+/// Returns the keyring as binary key files, as `gpgv` requires. Armored files are decoded and embedded keys
+/// are written to `dir`.
 fn binary_keyrings(keyring: &Keyring, dir: &Path) -> Result<Vec<PathBuf>, Refusal> {
     let files = match keyring {
         Keyring::Shipped(keys) => {

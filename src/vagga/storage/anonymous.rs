@@ -8,11 +8,12 @@ use std::path::Path;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-/// Maximum length of each readable part. Three parts and the suffixes of temporary names fit in a file name.
+/// Maximum length of each human-readable part of a volume name. Three parts plus the suffix of a temporary
+/// name must fit in a file name.
 const MAX_PART_CHARS: usize = 60;
 const DIGEST_CHARS: usize = 8;
 
-/// The command, or the service of a group, that an anonymous volume belongs to.
+/// The command or service that an anonymous volume belongs to.
 #[derive(Debug, Clone, Copy)]
 pub struct VolumeOwner<'a> {
     command: &'a str,
@@ -20,7 +21,7 @@ pub struct VolumeOwner<'a> {
 }
 
 impl<'a> VolumeOwner<'a> {
-    /// A top-level command.
+    /// Returns the owner for a top-level command.
     pub fn command(command: &'a str) -> VolumeOwner<'a> {
         VolumeOwner {
             command,
@@ -28,8 +29,9 @@ impl<'a> VolumeOwner<'a> {
         }
     }
 
-    /// A service of a group. Groups keep their data apart, so that tests cannot reset a development database. The
-    /// exception is `up-PROFILE`, which `_import` writes for a Compose profile: it uses the volumes of `up`.
+    /// Returns the owner for a service in a group. Each group has separate volumes, so that tests cannot
+    /// reset a development database. The exception is `up-PROFILE`, which `_import` generates for a Compose
+    /// profile and which shares the volumes of `up`.
     pub fn service(group: &'a str, service: &'a str) -> VolumeOwner<'a> {
         VolumeOwner {
             command: if group.starts_with("up-") { "up" } else { group },
@@ -37,10 +39,10 @@ impl<'a> VolumeOwner<'a> {
         }
     }
 
-    /// The name of this owner's volume at `mount_point`.
+    /// Returns the name of this owner's volume at `mount_point`.
     pub fn volume_name(&self, mount_point: &Path) -> String {
         let path = mount_point.to_string_lossy();
-        // The readable parts are ambiguous (`/a/b` and `/a-b`); the digest is not.
+        // The digest distinguishes paths whose readable forms are equal, such as `/a/b` and `/a-b`.
         let identity = [self.command, self.service.unwrap_or_default(), &path].join("\0");
         let mut digest = Blake2b512::digest(identity).as_slice().to_hex();
         digest.truncate(DIGEST_CHARS);
@@ -48,7 +50,7 @@ impl<'a> VolumeOwner<'a> {
         format!("{}{path}.{digest}", self.prefix())
     }
 
-    /// Whether `volume` has the form of this owner's names, at any mount point.
+    /// Returns `true` if `volume` is the name of one of this owner's volumes, at any mount point.
     pub fn owns(&self, volume: &str) -> bool {
         let rest = volume.strip_prefix(&self.prefix());
         let digest = rest.and_then(|rest| Some(rest.split_once('.')?.1));

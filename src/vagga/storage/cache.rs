@@ -1,7 +1,7 @@
-//! Named directories of the cache that programs in containers may write: `!CacheDir` and `!CacheDirs`.
+//! Named cache directories that programs in containers can write to: `!CacheDir` and `!CacheDirs`.
 //!
-//! Projects share a `cache-dir`, and programs may write in some of its directories, see
-//! [`is_believed`](crate::vagga::cover::is_believed). Links that they make there lead nowhere else.
+//! Projects can share a `cache-dir`, and containers can write to some of its directories (see `is_believed`).
+//! This module ensures that symlinks created there cannot redirect vagga to other paths.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -19,7 +19,8 @@ const DOWNLOAD_DIRS: [(&str, u32); 5] = [
 ];
 
 impl Storage {
-    /// Refuses a cache inside the project if a symbolic link would redirect downloads out of it.
+    /// Checks that a cache inside the project contains no symlink that would redirect downloads out of the
+    /// cache.
     pub fn check_cache(&self) -> Result<(), Failure> {
         if !self.cache.starts_with(&self.vagga_dir) || !check_real_dir(&self.cache)? {
             return Ok(());
@@ -30,8 +31,8 @@ impl Storage {
         link.map_or(Ok(()), |link| Err(link_in_cache(&link)))
     }
 
-    /// Makes a directory of the cache, if it is missing. Errors: a bad name, or a link that another user may
-    /// have made.
+    /// Creates the cache directory `name` if it is missing. Fails if the name is invalid, or if the path
+    /// contains a symlink that someone other than the user may have created.
     pub fn make_cache_dir(&self, name: &Path) -> Result<PathBuf, Failure> {
         let plain = name.components().all(|c| matches!(c, Component::Normal(_)));
         if !plain || name.as_os_str().is_empty() {
@@ -40,7 +41,8 @@ impl Storage {
             )));
         }
         let dir = self.cache.join(name);
-        // Programs cannot write beside their directories of a shared cache: a link there is the user's.
+        // Containers cannot write to the top level of a shared cache, so a symlink there was created by the
+        // user.
         let is_shared = !self.cache.starts_with(&self.vagga_dir);
         let mut path = self.cache.clone();
         for (depth, part) in name.components().enumerate() {

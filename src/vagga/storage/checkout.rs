@@ -1,7 +1,7 @@
-//! Where the files of repositories are kept that hold configurations (`!SubConfig` with `source: !Git`).
+//! Locates the cached Git checkouts that provide configuration files (`!SubConfig` with `source: !Git`).
 //!
-//! They are in the cache of the project or of the user, by address and what was asked for. Other commands
-//! read them as they are; only a build fetches.
+//! Checkouts are stored in the project's or the user's cache, keyed by URL, revision and branch. Only a build
+//! fetches them. Other commands read them as they are.
 
 use std::path::PathBuf;
 
@@ -12,12 +12,12 @@ use super::Storage;
 use crate::vagga::build::step::containers::sub_config::Repository;
 
 impl Storage {
-    /// The directory of all checkouts, `<cache>/git-config`. It may be missing.
+    /// Returns the directory that holds all checkouts, `<cache>/git-config`. It may not exist.
     pub fn checkouts(&self) -> PathBuf {
         self.cache.join("git-config")
     }
 
-    /// The directory of one, which is missing until it has been fetched.
+    /// Returns the checkout directory for `source`. It does not exist until the repository has been fetched.
     pub fn checkout(&self, source: &Repository) -> PathBuf {
         let mut digest = Sha256::new();
         let words = [
@@ -26,7 +26,8 @@ impl Storage {
             source.branch.as_ref(),
         ];
         for word in words {
-            // Which word is missing counts, too.
+            // Hash missing fields too, so that a revision and a branch of the same name get different
+            // directories.
             digest.update(word.map_or(String::from("-"), |w| format!("+{w}")));
             digest.update([0]);
         }

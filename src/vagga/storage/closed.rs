@@ -1,21 +1,21 @@
-//! Who may enter the directories of a project: its user, and the group that may enter the project.
+//! Restricts access to a project's storage directories to their owner and to the project directory's group.
 //!
-//! Images have programs with the setuid bit. In a container that makes them its root; on the host it would
-//! give the rights of the user who has built the image to every user who finds them.
+//! Images contain setuid programs. In a container these run as the container's root. On the host they would
+//! give any user who can reach them the privileges of the user who built the image.
 
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{chown, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-/// What is taken away: the rights of others, and that files belong to the group of the directory. Containers do
-/// not know that group, so that their root could not remove such files.
+/// Mode bits to remove: all permissions for others, and the setgid bit. With setgid, files would inherit a
+/// group that is not mapped in containers, so a container's root could not remove them.
 const UNWANTED: u32 = 0o2007;
 const GROUP: u32 = 0o070;
 const OWNER: u32 = 0o700;
 
-/// Takes away the rights of others, if the directory is the caller's. The group has those that it has in the
-/// project: containers, whose processes may be of other ids, pass here with the rights that lead them there.
+/// Removes other users' access to `dir` if the current user owns it. The group gets the same permissions as
+/// on `project`, so container processes with other IDs can enter `dir` whenever they can enter the project.
 pub(super) fn close(dir: &Path, project: &Path) {
     if let Err(e) = try_close(dir, project) {
         log::info!("cannot restrict other users' access to {dir:?}: {e}");
@@ -24,12 +24,12 @@ pub(super) fn close(dir: &Path, project: &Path) {
 
 fn try_close(dir: &Path, project: &Path) -> io::Result<()> {
     let found = fs::symlink_metadata(dir)?;
-    // Nothing to do is the usual case.
+    // Usually the permissions are already correct.
     if found.mode() & UNWANTED == 0 || !found.is_dir() || found.uid() != nix::unistd::geteuid().as_raw() {
         return Ok(());
     }
     let project = fs::metadata(project)?;
-    // Only members of a group can give something to it.
+    // Changing the group fails unless the user is a member of the new group.
     let has_group = found.gid() == project.gid() || chown(dir, None, Some(project.gid())).is_ok();
     let group = if has_group { project.mode() & GROUP } else { 0 };
     fs::set_permissions(dir, Permissions::from_mode(OWNER | group))

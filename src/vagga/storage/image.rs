@@ -1,4 +1,5 @@
-//! Built images: the current one of a container, its last use, the lock that protects it while in use.
+//! Built container images: selecting the current version, recording its last use, and locking it while in
+//! use.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -19,20 +20,20 @@ pub struct Image {
 }
 
 impl Image {
-    /// The file system of the image.
+    /// Returns the path of the image's root file system.
     pub fn root(&self) -> PathBuf {
         self.dir.join("root")
     }
 
-    /// The latest file time that an archive of the image may contain: `epoch`, or a later one that `preserve-times`
-    /// has copied.
+    /// Returns the latest modification time allowed in an archive of the image: `epoch`, or a later time
+    /// copied by `preserve-times`.
     pub fn time_limit(&self, epoch: i64) -> i64 {
         epoch.max(super::metadata::preserved_time(&self.dir))
     }
 }
 
 impl Storage {
-    /// The image that `.vagga/NAME` points to, if there is one.
+    /// Returns the image that `.vagga/NAME` points to, if any.
     pub fn current(&self, name: &str) -> Option<Image> {
         let version = self.linked_version(name)?;
         let dir = self.roots().join(version);
@@ -42,12 +43,14 @@ impl Storage {
         })
     }
 
-    /// Whether `dir` is a directory of `.roots` that is reached without symbolic links. Using an image writes to it.
+    /// Returns whether `dir` and `.roots` are real directories and not symlinks. This matters because using
+    /// an image writes to its directory.
     pub fn is_image_dir(&self, dir: &Path) -> bool {
         is_real_dir(dir) && is_real_dir(&self.roots())
     }
 
-    /// Directory name (`NAME.HASH8`) that the container's link names, whether or not it exists.
+    /// Returns the directory name (`NAME.HASH8`) that the container's symlink points to. The directory may
+    /// not exist.
     pub fn linked_version(&self, name: &str) -> Option<PathBuf> {
         let target = fs::read_link(self.link(name)).ok()?;
         let rest = target
@@ -62,12 +65,12 @@ impl Storage {
         (parts.as_path() == Path::new("root")).then(|| version.into())
     }
 
-    /// The container's link in the project, `.vagga/NAME`.
+    /// Returns the path of the container's symlink in the project, `.vagga/NAME`.
     pub fn link(&self, name: &str) -> PathBuf {
         self.vagga_dir.join(name)
     }
 
-    /// Points `.vagga/NAME` to the image, atomically; nothing is written when it already does.
+    /// Atomically points `.vagga/NAME` to `image`. Writes nothing if the symlink is already correct.
     pub fn set_current(&self, image: &Image) -> Result<(), Failure> {
         check_container_name(&image.name)?;
         let version = image.dir.file_name().unwrap_or_default();
@@ -83,8 +86,9 @@ impl Storage {
         })
     }
 
-    /// Notes that the image is used now and protects it from `_clean` as long as the result lives.
-    /// A failure is only a warning, since a read-only storage must not stop commands.
+    /// Updates the last-use time of `image` and returns a lock that protects the image from `vagga _clean`.
+    ///
+    /// A failure only logs a warning, because read-only storage must not prevent commands from running.
     pub fn use_image(&self, image: &Image) -> Option<Lock> {
         match mark_used(&image.dir) {
             Ok(held) => held,
@@ -99,7 +103,8 @@ impl Storage {
         }
     }
 
-    /// Takes the image for removal: `None` while some process uses it.
+    /// Locks the image in `dir` exclusively so that it can be removed. Returns `None` if a process is using
+    /// the image.
     pub fn lock_unused(&self, dir: &Path) -> io::Result<Option<Lock>> {
         match File::open(dir.join("last_use")) {
             Ok(file) => lock_file(file, true),
@@ -109,21 +114,23 @@ impl Storage {
     }
 }
 
-/// Creates or touches `last_use` and locks it shared.
+/// Creates or touches the `last_use` file and takes a shared lock on it.
 fn mark_used(dir: &Path) -> io::Result<Option<Lock>> {
     let file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(false)
         .mode(0o644)
-        // Programs in containers can write here when the storage is in the project.
+        // Containers can write to this directory if the storage is inside the project, so do not follow
+        // symlinks.
         .custom_flags(libc::O_NOFOLLOW)
         .open(dir.join("last_use"))?;
     file.set_modified(SystemTime::now())?;
     lock_file(file, false)
 }
 
-/// Symlink replacement through a temporary name that carries the whole name and the process id.
+/// Atomically replaces the symlink `link`. The temporary name contains the full link name and the PID to
+/// avoid collisions.
 fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
     let name = link.file_name().unwrap_or_default().to_string_lossy();
     let temporary = link.with_file_name(format!(".tmp.{name}.{}.lnk", std::process::id()));

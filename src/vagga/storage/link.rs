@@ -1,8 +1,8 @@
-//! `.vagga/.lnk`: whose the directory is that a project points to.
+//! Determines which project owns the storage directory that `.vagga/.lnk` points to.
 //!
-//! The link comes with the project: a copy has it, and so may a cloned repository. It counts where the
-//! directory links back, or where the project that it links back to does not use it any more, since that one
-//! was moved.
+//! The symlink alone is not trusted, because a copied project or a cloned repository can contain it. A
+//! project owns the directory if the directory links back to the project. If the back link names another
+//! project that no longer uses the directory, the project is considered moved and also owns it.
 
 use std::fs;
 use std::io;
@@ -10,28 +10,29 @@ use std::path::{Path, PathBuf};
 
 use super::{fail, Failure};
 
-/// Most projects that share a directory by `_init_storage_dir --allow-multiple`.
+/// Maximum number of projects that can share a directory through `_init_storage_dir --allow-multiple`.
 const MAX_SHARING: u32 = 100;
 
-/// What a project's link leads to.
+/// Ownership of the storage directory that a project's `.vagga/.lnk` points to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// There is no link.
+    /// The project has no `.lnk` symlink.
     None,
-    /// The directory is the project's, or is shared.
+    /// The directory belongs to this project or is shared.
     Own(PathBuf),
-    /// The directory is the project's, which was somewhere else before.
+    /// The directory belongs to this project, but its back link still names the project's previous location.
     Moved(PathBuf),
     /// The directory belongs to another project.
     Foreign {
-        /// The directory.
         dir: PathBuf,
-        /// The project that uses it.
+        /// Root of the project that uses the directory.
         owner: PathBuf,
     },
 }
 
-/// Reads the link of the project `root` into `storage`. Errors: it leads elsewhere, or to nothing.
+/// Returns the ownership of the directory that the project at `root` links to.
+///
+/// Fails if the link target does not exist or is not a subdirectory of `storage`.
 pub(super) fn read(root: &Path, storage: &Path) -> Result<Place, Failure> {
     let vagga_dir = root.join(".vagga");
     let link = vagga_dir.join(".lnk");
@@ -59,10 +60,10 @@ pub(super) fn read(root: &Path, storage: &Path) -> Result<Place, Failure> {
     belongs(storage.join(name), root)
 }
 
-/// Whose the directory is, when the project `root` points to it.
+/// Determines who owns `dir`, which the project at `root` links to.
 fn belongs(dir: PathBuf, root: &Path) -> Result<Place, Failure> {
     let Some(owner) = read_link(&dir.join(".lnk"))? else {
-        // Made for several projects.
+        // A directory without a back link was created for several projects to share.
         return Ok(Place::Own(dir));
     };
     if owner == root || same_dir(&owner, root) || sharing(&dir).any(|(_, other)| same_dir(&other, root)) {
@@ -74,7 +75,7 @@ fn belongs(dir: PathBuf, root: &Path) -> Result<Place, Failure> {
     })
 }
 
-/// Whether the project `owner` still points to the directory. What cannot be seen may do so.
+/// Returns whether the project `owner` still links to `dir`. An unreadable link is assumed to do so.
 fn is_used_by(dir: &Path, owner: &Path) -> bool {
     let vagga_dir = owner.join(".vagga");
     match fs::read_link(vagga_dir.join(".lnk")) {
@@ -86,7 +87,7 @@ fn is_used_by(dir: &Path, owner: &Path) -> bool {
     }
 }
 
-/// Lets one more project use a directory that links back to another one.
+/// Lets the project at `root` share `dir` with its owner by adding a `.lnk-N` back link.
 pub(super) fn share(dir: &Path, root: &Path) -> Result<(), Failure> {
     let free = (1..=MAX_SHARING).map(|n| dir.join(format!(".lnk-{n}")));
     for link in free {
@@ -102,7 +103,7 @@ pub(super) fn share(dir: &Path, root: &Path) -> Result<(), Failure> {
     )))
 }
 
-/// The further links back of a directory, and the projects that they name.
+/// Returns the additional back links (`.lnk-N`) in `dir`, each with the project that it points to.
 fn sharing(dir: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let links = (1..=MAX_SHARING).map(|n| format!(".lnk-{n}"));
     let dir = dir.to_path_buf();
@@ -113,7 +114,7 @@ fn sharing(dir: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     })
 }
 
-/// The target of a link, if there is one.
+/// Returns the target of `link`, or `None` if the link does not exist.
 pub(super) fn read_link(link: &Path) -> Result<Option<PathBuf>, Failure> {
     match fs::read_link(link) {
         Ok(target) => Ok(Some(target)),
@@ -122,7 +123,7 @@ pub(super) fn read_link(link: &Path) -> Result<Option<PathBuf>, Failure> {
     }
 }
 
-/// Whether both paths lead to one directory.
+/// Returns whether both paths resolve to the same directory.
 pub(super) fn same_dir(a: &Path, b: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     a == b
@@ -147,7 +148,7 @@ mod tests {
         symlink(at("S/app"), at("copy/.vagga/.lnk")).unwrap();
         let whose = |project: &str| read(&at(project), &at("S")).unwrap();
         assert_eq!(whose("app"), Place::None);
-        // The project of that name is a new one.
+        // `app` has no link, so it counts as a new project at the owner's old path.
         assert_eq!(whose("copy"), Place::Moved(at("S/app")));
         symlink("../../S/app", at("app/.vagga/.lnk")).unwrap();
         assert_eq!(whose("app"), Place::Own(at("S/app")));

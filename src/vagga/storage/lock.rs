@@ -1,4 +1,4 @@
-//! The lock of a build (one build of a container at a time) and that of the packages that builds use.
+//! File locks that serialize the builds of a container and protect cached packages during a build.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,13 @@ use super::{fail, refused, Failure, Storage};
 use crate::cli::units;
 use crate::sys::fs::{lock, lock_waiting, Lock};
 
-/// Seconds of waiting after which the wait is worth a line.
+/// A wait for the build lock is reported to the user if it takes longer than this.
 const LONG_WAIT: u64 = 5;
 
 impl Storage {
-    /// Takes the build lock of a build directory (`<dir>.lock` beside it). With `wait` it blocks while
-    /// another process builds, else that is an error.
+    /// Acquires the lock of the build directory `dir` (the sibling file `<dir>.lock`).
+    ///
+    /// If another process holds the lock, blocks when `wait` is set and fails otherwise.
     pub fn lock_build(&self, dir: &Path, wait: bool) -> Result<Lock, Failure> {
         let path = lock_path(dir);
         let locked = |e: io::Error| refused("cannot acquire the build lock", &path, &e);
@@ -43,14 +44,15 @@ impl Storage {
     }
 }
 
-/// `<dir>.lock`, beside the directory.
+/// Returns the path of the lock file for `dir`, `<dir>.lock`.
 pub fn lock_path(dir: &Path) -> PathBuf {
     let mut name = dir.as_os_str().to_os_string();
     name.push(".lock");
     name.into()
 }
 
-/// Held by builds as long as they count on packages in `dir`, the part of the cache for Debian's archives.
+/// Returns the path of the lock file for the Debian package cache `dir`. Builds hold this lock while they
+/// depend on the cached packages.
 pub fn archive_lock(dir: &Path) -> PathBuf {
     dir.join("lock")
 }

@@ -1,4 +1,4 @@
-//! Small files beside the root of an image: the id maps it was built with, and its variables.
+//! Metadata files stored next to an image's root directory, such as its ID maps and environment variables.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,8 +11,9 @@ use crate::sys::namespace::{IdMap, IdMapping};
 use crate::sys::path::Root;
 use crate::vagga::ids::{self, IdMaps};
 
-/// Writes `uid_map` and `gid_map` in the format of `/proc/PID/uid_map`. Files that a power failure leaves
-/// empty are the maps of no image, so that nothing has to wait for the disk.
+/// Writes `uid_map` and `gid_map` in the format of `/proc/PID/uid_map`.
+///
+/// No `fsync` is needed: a file left empty by a power failure matches no ID map.
 pub fn write_maps(dir: &Path, ids: &IdMaps) -> io::Result<()> {
     let (uid, gid) = ids::outermost(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
@@ -21,7 +22,9 @@ pub fn write_maps(dir: &Path, ids: &IdMaps) -> io::Result<()> {
     Ok(())
 }
 
-/// True when the image was built with these maps. Errors: NotFound when there is no image or it has no maps.
+/// Returns whether the image in `dir` was built with the ID maps `ids`.
+///
+/// Fails with `NotFound` if the image or its map files do not exist.
 pub fn same_maps(dir: &Path, ids: &IdMaps) -> io::Result<bool> {
     let (uid, gid) = ids::outermost(ids);
     for (name, map) in [("uid_map", uid), ("gid_map", gid)] {
@@ -33,11 +36,12 @@ pub fn same_maps(dir: &Path, ids: &IdMaps) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A file that belongs to another user of the container than root.
+/// Name of the marker file that is owned by a non-root user of the container.
 const OWNER: &str = "owner";
 
-/// Writes a file by which [`is_copy`] tells, if not all files of the image belong to root; called in the user namespace
-/// of the container.
+/// Writes the marker file that `is_copy` checks, unless root owns every file in the image.
+///
+/// Must be called in the container's user namespace.
 pub fn write_owner(dir: &Path, ids: &IdMaps) -> io::Result<()> {
     let Some(id) = other_user(ids) else {
         return Ok(());
@@ -58,15 +62,17 @@ pub fn write_owner(dir: &Path, ids: &IdMaps) -> io::Result<()> {
     std::os::unix::fs::chown(&path, Some(id), None)
 }
 
-/// True for the copy of an image whose files all belong to who has copied them (`cp -r`, file managers, caches of CI).
-/// Images of earlier versions do not tell.
+/// Returns whether the image was copied without preserving file ownership (by `cp -r`, a file manager or a CI
+/// cache).
+///
+/// Images built by earlier releases have no marker file, so copies of them are not detected.
 pub fn is_copy(dir: &Path, ids: &IdMaps) -> bool {
     let expected = other_user(ids).and_then(|id| ids.uid.to_outside(id));
     let found = fs::symlink_metadata(dir.join(OWNER)).ok();
     found.zip(expected).is_some_and(|(file, uid)| file.uid() != uid)
 }
 
-/// The first user of the container who is not root.
+/// Returns the first non-root UID that is mapped into the container.
 fn other_user(ids: &IdMaps) -> Option<u32> {
     let first = |line: &IdMapping| match (line.inside, line.count) {
         (0, 1) => None,
@@ -76,12 +82,12 @@ fn other_user(ids: &IdMaps) -> Option<u32> {
     ids.uid.0.iter().find_map(first)
 }
 
-/// Name of the file with the variables of the OCI image that an image was made of.
+/// Name of the file that stores the environment variables of the base OCI image.
 const ENVIRON: &str = "environ.json";
-/// Largest such file, in bytes; an OCI configuration has 4 MiB at most.
+/// Maximum size of `environ.json`. An OCI image configuration is at most 4 MiB.
 const MAX_ENVIRON: u64 = 8 << 20;
 
-/// Writes the variables, if there are any.
+/// Writes `environ.json` into the image directory `dir`, unless `environ` is empty.
 pub fn write_environ(dir: &Path, environ: &BTreeMap<String, String>) -> io::Result<()> {
     match environ.is_empty() {
         true => Ok(()),
@@ -92,7 +98,7 @@ pub fn write_environ(dir: &Path, environ: &BTreeMap<String, String>) -> io::Resu
     }
 }
 
-/// The variables of the OCI image that an image was made of; none for most images.
+/// Returns the environment variables of the base OCI image, or an empty map if none were recorded.
 pub fn read_environ(dir: &Path) -> io::Result<BTreeMap<String, String>> {
     let file = match fs::File::open(dir.join(ENVIRON)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
@@ -103,10 +109,11 @@ pub fn read_environ(dir: &Path) -> io::Result<BTreeMap<String, String>> {
     serde_json::from_slice(&text).map_err(io::Error::other)
 }
 
-/// File with the latest time that `preserve-times` has copied into the image, in seconds since 1970.
+/// Name of the file that stores the latest modification time copied into the image by `preserve-times`, as a
+/// Unix timestamp.
 const PRESERVED_TIME: &str = "preserved_time";
 
-/// Records the latest preserved time, unless it is 0.
+/// Records the latest modification time copied by `preserve-times`, unless `seconds` is 0.
 pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
     match seconds {
         0 => Ok(()),
@@ -114,7 +121,8 @@ pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
     }
 }
 
-/// The latest preserved time of an image; 0 if none is recorded.
+/// Returns the latest modification time that `preserve-times` copied into the image, or 0 if none was
+/// recorded.
 pub fn preserved_time(dir: &Path) -> i64 {
     let text = read_small(dir.join(PRESERVED_TIME)).unwrap_or_default();
     String::from_utf8_lossy(&text).parse().unwrap_or(0)

@@ -1,7 +1,7 @@
-//! Where images, volumes and caches live on the host, and the locks that protect them.
+//! The host directories for images, volumes and caches, and the locks that protect them.
 //!
-//! Nothing here reads more than the entries it is asked for: the cost of opening a storage does not grow with
-//! the number of images in it.
+//! This module reads only the entries that are requested, so the cost of opening a storage does not grow with
+//! the number of images.
 
 mod anonymous;
 mod cache;
@@ -31,29 +31,32 @@ use std::path::{Path, PathBuf};
 use super::config::Project;
 use super::failure::Failure;
 
-/// The directories of one project.
+/// The host directories in which vagga stores a project's images, volumes and caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Storage {
-    /// `PROJECT/.vagga`.
+    /// The directory `PROJECT/.vagga`.
     pub vagga_dir: PathBuf,
-    /// Directory with `.roots`, `.volumes`, `.transient`: [`Storage::vagga_dir`] or a subdirectory of
-    /// `storage-dir`.
+    /// The directory that contains `.roots`, `.volumes` and `.transient`: either `vagga_dir` or a
+    /// subdirectory of `storage-dir`.
     pub base: PathBuf,
-    /// Prefix of the target of `.vagga/NAME` links: empty, or `.lnk` with a storage directory.
+    /// Prefix of the targets of the `.vagga/NAME` symlinks: `.lnk` if `storage-dir` is set, otherwise empty.
     pub link_prefix: PathBuf,
-    /// The cache directory: `cache-dir`, else `.cache` below [`Storage::base`].
+    /// The cache directory: `cache-dir` if it is set, otherwise `.cache` in `base`.
     pub cache: PathBuf,
-    /// Where packages of Debian are kept: [`shared`] with other projects if it can be, else [`Storage::cache`].
+    /// The cache for Debian packages. It is shared with the user's other projects if possible, and equals
+    /// `cache` otherwise.
     pub shared: PathBuf,
 }
 
 impl Storage {
-    /// Finds and creates the project's directories. Errors: exit 121, with what to repair.
+    /// Locates the project's directories and creates them if necessary. Failures exit with code 121 and
+    /// suggest a fix.
     pub fn open(project: &Project) -> Result<Storage, Failure> {
         Storage::open_with(project, &|name| std::env::var(name).ok())
     }
 
-    /// [`Storage::open`] with the environment as a function, for `storage-subdir-from-env-var`.
+    /// Opens the storage like `open`, but reads environment variables (for `storage-subdir-from-env-var`)
+    /// through `env`.
     pub fn open_with(project: &Project, env: &dyn Fn(&str) -> Option<String>) -> Result<Storage, Failure> {
         let vagga_dir = project.root.join(".vagga");
         internal_dir(&vagga_dir)?;
@@ -83,28 +86,31 @@ impl Storage {
         })
     }
 
-    /// The directory of all images and builds, `<base>/.roots`. It may be missing before the first build.
+    /// Returns `<base>/.roots`, which holds all images and running builds. It may not exist before the first
+    /// build.
     pub fn roots(&self) -> PathBuf {
         self.base.join(".roots")
     }
 
-    /// The directory of the layers of builds, `<base>/.layers`. It may be missing.
+    /// Returns the layer cache directory, `<base>/.layers`. It may not exist.
     pub fn layers(&self) -> PathBuf {
         self.base.join(".layers")
     }
 
-    /// The directory of one version of a container. `short` is the first 8 hex digits of its hash.
+    /// Returns the directory of one version of a container. `short` is the first 8 hex digits of the version
+    /// hash.
     pub fn image_dir(&self, name: &str, short: &str) -> PathBuf {
         self.roots().join(format!("{name}.{short}"))
     }
 
-    /// What programs keep in `~/.cache` of a container, `<base>/.home-cache/NAME.UID`: never shared by projects,
-    /// as [`Storage::cache`] may be. It may be missing.
+    /// Returns `<base>/.home-cache`, whose `NAME.UID` subdirectories hold each container's `~/.cache`. Unlike
+    /// `cache`, it is never shared between projects. It may not exist.
     pub fn home_caches(&self) -> PathBuf {
         self.base.join(".home-cache")
     }
 
-    /// The directory in which a container is being built; `short` with the setting `versioned-build-dir`.
+    /// Returns the directory in which the container `name` is built. `short`, the abbreviated version hash,
+    /// is given if `versioned-build-dir` is set.
     pub fn build_dir(&self, name: &str, short: Option<&str>) -> Result<PathBuf, Failure> {
         check_container_name(name)?;
         Ok(self.roots().join(match short {
@@ -113,19 +119,21 @@ impl Storage {
         }))
     }
 
-    /// Creates an internal directory (`.roots`, `.cache`, `.volumes`…) that must be a real directory.
+    /// Creates an internal directory such as `.roots`, `.cache` or `.volumes`. Fails if `path` is a symlink
+    /// or a file.
     pub fn create_dir(&self, path: &Path) -> Result<(), Failure> {
         internal_dir(path)
     }
 }
 
-/// True for a directory of the storage directory that belongs to a project: with a link back, or with images.
+/// Returns `true` if a subdirectory of `storage-dir` belongs to a project, because it has a link back to the
+/// project or contains images.
 pub fn is_project_dir(dir: &Path) -> bool {
     let images = dir.join(".roots");
     dir.join(".lnk").is_symlink() || (images.is_dir() && !images.is_symlink())
 }
 
-/// Refuses a container name that is not a single path component. Such names can come from sources other than
+/// Rejects a container name that is not a single path component. Such names can come from sources other than
 /// `vagga.yaml`: the command line, or the stages of a Dockerfile.
 pub fn check_container_name(name: &str) -> Result<(), Failure> {
     match matches!(name, "" | "." | "..") || name.contains(['/', '\0']) {
@@ -136,12 +144,12 @@ pub fn check_container_name(name: &str) -> Result<(), Failure> {
     }
 }
 
-/// True for a directory, false for a symbolic link to one.
+/// Returns `true` if `path` is a directory and not a symlink to one.
 pub fn is_real_dir(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|m| m.is_dir())
 }
 
-/// Creates a directory of vagga's own if it is missing; anything but a real directory is refused.
+/// Creates one of vagga's internal directories if it is missing. Fails if `path` is a symlink or a file.
 fn internal_dir(path: &Path) -> Result<(), Failure> {
     if check_real_dir(path)? {
         return Ok(());
@@ -156,7 +164,8 @@ fn internal_dir(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// An operation that failed at a path. If a permission is missing, the hint names the owner.
+/// Builds the failure for an I/O error at `path`. If permission was denied, the hint names the directory's
+/// owner.
 fn refused(what: &str, path: &Path, e: &io::Error) -> Failure {
     let failure = fail(format!("{what} {path:?}: {e}"));
     let place = path
@@ -187,7 +196,7 @@ fn ownership_hint(dir: &Path, owner: u32, own: u32) -> String {
     }
 }
 
-/// True when the path is a directory, false when there is nothing.
+/// Returns `true` if `path` is a directory and `false` if it does not exist. Fails for a symlink or a file.
 fn check_real_dir(path: &Path) -> Result<bool, Failure> {
     match fs::symlink_metadata(path) {
         Ok(m) if m.is_dir() => Ok(true),
@@ -240,7 +249,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// A project in a fresh directory `app` below `t`.
+    /// Creates a project in a new directory `app` under `t`.
     pub(crate) fn project(t: &Temp, settings: Settings) -> Project {
         let root = t.0.join("app");
         fs::create_dir_all(&root).unwrap();

@@ -1,7 +1,8 @@
-//! What all projects of a user share without being told to: packages of Debian and Ubuntu, and systems made of them.
+//! The cache that all projects of a user share by default. It holds Debian and Ubuntu packages and the base
+//! systems built from them.
 //!
-//! It is in the user's directory for caches. Only vagga writes there, and names every file by what is in it, so that no
-//! project can give anything to another one. No other user may write there.
+//! The cache is in the user's cache directory. Only vagga writes to it and every file is content-addressed,
+//! so one project cannot inject files into another. The directory must not be writable by other users.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -11,8 +12,10 @@ use std::path::{Path, PathBuf};
 use super::{signs, Storage};
 use crate::vagga::config::Settings;
 
-/// The directory, which need not exist: `$XDG_CACHE_HOME/vagga`, else `~/.cache/vagga`. `None`: the settings name
-/// another cache, or there is no home.
+/// Returns the path of the shared cache, which may not exist yet: `$XDG_CACHE_HOME/vagga`, or else
+/// `~/.cache/vagga`.
+///
+/// Returns `None` if the settings select another cache or disable sharing, or if there is no home directory.
 pub fn of_user(settings: &Settings, env: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
     if settings.cache_dir.is_some() || !settings.shared_cache {
         return None;
@@ -23,7 +26,7 @@ pub fn of_user(settings: &Settings, env: &dyn Fn(&str) -> Option<String>) -> Opt
 }
 
 impl Storage {
-    /// Makes the shared directory. Where that cannot be the project keeps everything itself.
+    /// Creates the shared cache directory. Falls back to the project's own cache on failure.
     pub fn make_shared(&mut self) {
         if self.shared == self.cache {
             return;
@@ -44,7 +47,8 @@ fn make(dir: &Path) -> io::Result<()> {
         |dir: &Path| fs::metadata(dir).map(|m| m.is_dir() && m.uid() == own && m.mode() & 0o022 == 0);
     let made = match is_own(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            // With sudo the home may be that of another user, who could not remove what root makes there.
+            // Under sudo, the home directory may belong to another user, who could not remove files created
+            // by root.
             let above = dir.ancestors().skip(1).find(|above| above.exists());
             if above.is_none_or(|above| fs::metadata(above).is_ok_and(|m| m.uid() != own)) {
                 return Err(io::Error::other("the home directory belongs to another user"));

@@ -1,5 +1,7 @@
-//! Signs for other programs: git and searches pass by what vagga keeps in a project, backups what can be
-//! built again. They are a courtesy: where they cannot be written nothing else fails.
+//! Marker files that make git and search tools ignore vagga's data, and make backup tools skip rebuildable
+//! directories.
+//!
+//! Writing these files is best effort and never causes a command to fail.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -8,9 +10,10 @@ use std::path::Path;
 
 use super::is_real_dir;
 
-/// In `.vagga`, for git, and under the other name for searches that do not ask git (ripgrep, fd, ag). Links
-/// of containers and names with a dot are ours; files of the configuration and directories may be the
-/// project's.
+/// Contents of `.vagga/.gitignore` and of `.vagga/.ignore`, which is for search tools (ripgrep, fd, ag).
+///
+/// Container symlinks and dotfiles belong to vagga and are ignored. Configuration files and directories may
+/// belong to the project.
 const IGNORED: &str = "\
 # vagga stores images, layers, caches and volumes here. Do not commit or search them.
 /*
@@ -19,11 +22,11 @@ const IGNORED: &str = "\
 /.*
 /local.yaml
 ";
-/// Files in `.vagga` that tell git and searches what to pass by.
+/// Names of the ignore files that vagga writes into `.vagga` for git and search tools.
 pub const IGNORE_FILES: [&str; 2] = [".gitignore", ".ignore"];
 
-/// Marks a directory that backups leave out (Cache Directory Tagging Specification: borg, restic, `tar
-/// --exclude-caches`). Volumes hold data of people and carry none.
+/// Name of the file that excludes a directory from backups (Cache Directory Tagging Specification, used by
+/// borg, restic and `tar --exclude-caches`). Volumes hold user data and are never tagged.
 const TAG: &str = "CACHEDIR.TAG";
 const TAGGED: &str = "\
 Signature: 8a477f597d28d172789f06886806bc55
@@ -31,8 +34,8 @@ Signature: 8a477f597d28d172789f06886806bc55
 ";
 const BUILT_AGAIN: [&str; 4] = [".roots", ".layers", ".cache", ".home-cache"];
 
-/// Puts up the signs of a project that has none, whichever program made its directories. One system call when
-/// it has.
+/// Writes the ignore files and cache tags if the project has none, regardless of which program created its
+/// directories. Costs one system call if they already exist.
 pub(super) fn put_up(vagga_dir: &Path, base: &Path) {
     let [first, ..] = IGNORE_FILES;
     match vagga_dir.join(first).symlink_metadata() {
@@ -42,25 +45,25 @@ pub(super) fn put_up(vagga_dir: &Path, base: &Path) {
     for name in BUILT_AGAIN {
         tag(&base.join(name));
     }
-    // The one that was looked for comes last.
+    // Write `.gitignore` last, because its presence means that all markers were written.
     for name in IGNORE_FILES.into_iter().rev() {
         write_new(&vagga_dir.join(name), IGNORED);
     }
 }
 
-/// Tags a directory, if it is there and one of those that can be built again.
+/// Writes `CACHEDIR.TAG` into `dir` if the directory exists and is one of `REBUILDABLE_DIRS`.
 pub(super) fn tag(dir: &Path) {
     if BUILT_AGAIN.iter().any(|name| dir.ends_with(name)) && is_real_dir(dir) {
         write_new(&dir.join(TAG), TAGGED);
     }
 }
 
-/// Tags a directory of a cache.
+/// Writes `CACHEDIR.TAG` into the cache directory `dir`.
 pub(super) fn tag_cache(dir: &Path) {
     write_new(&dir.join(TAG), TAGGED);
 }
 
-/// Writes a file unless something is there.
+/// Creates a file with the contents `text`, unless `path` already exists.
 fn write_new(path: &Path, text: &str) {
     let options = OpenOptions::new()
         .write(true)

@@ -1,5 +1,7 @@
-//! How an image starts when a command says `run: !Image`: what an OCI image or a Dockerfile had to say about
-//! it, in a small file beside the root.
+//! Startup configuration for commands with `run: !Image`.
+//!
+//! The configuration comes from an OCI image or a Dockerfile and is stored next to the image's root
+//! directory.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,26 +10,27 @@ use std::path::{Component, Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-/// Name of the file.
 const FILE: &str = "startup.json";
-/// Largest such file, in bytes; an OCI configuration has 4 MiB at most.
+/// Maximum size of `startup.json`. An OCI image configuration is at most 4 MiB.
 const MAX: u64 = 8 << 20;
 
-/// Program, directory and user of an image. What it does not say is empty.
+/// The default command, working directory, user and volumes of an image. Fields that the image does not set
+/// are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Startup {
-    /// Program and first arguments.
+    /// The program and its leading arguments (`ENTRYPOINT`).
     pub entrypoint: Vec<String>,
-    /// Further arguments, or the program where there is no entry point.
+    /// Additional arguments (`CMD`), or the whole command line if `entrypoint` is empty.
     pub command: Vec<String>,
-    /// Directory to start in.
+    /// Working directory of the process (`WORKDIR`).
     pub work_dir: String,
-    /// `USER[:GROUP]`, by name or number.
+    /// The user to run as, in the form `USER[:GROUP]` with names or numeric IDs.
     pub user: String,
     /// Absolute mount points declared with `VOLUME`.
     pub volumes: BTreeSet<PathBuf>,
-    /// True for images and layers of vagga 0.10 and earlier, which have no such field and dropped `VOLUME`.
+    /// Whether the image or layer was built by vagga 0.10 or earlier, which ignored `VOLUME` and did not
+    /// write this field.
     #[serde(default = "true_if_absent")]
     pub predates_volumes: bool,
 }
@@ -52,12 +55,12 @@ impl Startup {
         }
     }
 
-    /// Whether the image may declare volumes that were not recorded when it was built.
+    /// Returns whether the image may declare volumes that were not recorded when it was built.
     pub fn may_lack_volumes(&self) -> bool {
         self.predates_volumes && !self.is_empty()
     }
 
-    /// True for containers that are not based on an OCI image or a Dockerfile.
+    /// Returns `true` for containers that are not based on an OCI image or a Dockerfile.
     fn is_empty(&self) -> bool {
         let empty = Startup {
             predates_volumes: self.predates_volumes,
@@ -66,7 +69,7 @@ impl Startup {
         *self == empty
     }
 
-    /// Writes it into the directory of an image, unless it says nothing.
+    /// Writes `startup.json` into the image directory `dir`, unless the configuration is empty.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         match self.is_empty() {
             true => Ok(()),
@@ -77,7 +80,8 @@ impl Startup {
         }
     }
 
-    /// That of an image; nothing for most images.
+    /// Reads `startup.json` from the image directory `dir`. Returns an empty configuration if the file does
+    /// not exist.
     pub fn read(dir: &Path) -> io::Result<Startup> {
         let file = match fs::File::open(dir.join(FILE)) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Startup::default()),

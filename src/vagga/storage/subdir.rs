@@ -1,4 +1,5 @@
-//! `storage-dir`: which of its subdirectories belongs to this project, and the links in both directions.
+//! Assigns each project a subdirectory of `storage-dir` and maintains the symlinks between the project and
+//! that subdirectory.
 
 use std::fs;
 use std::io;
@@ -10,12 +11,13 @@ use super::{fail, Failure};
 use crate::sys::fs::{lock, replace_symlink};
 use crate::vagga::config::Project;
 
-/// How many suffixed names are tried when the project's own name is taken.
+/// Highest numeric suffix to try if a directory with the project's name already exists.
 const MAX_SUFFIX: u32 = 100;
-/// Exit code of [`init`] for what can never work.
+/// Exit code of `_init_storage_dir` for an invalid name or a missing `storage-dir` setting.
 const REFUSED: u8 = 1;
 
-/// The project's directory in `storage`; chosen, created and linked on first use, and for a copy of a project.
+/// Returns the project's subdirectory of `storage`. Creates and links a new one on first use, or if the
+/// project is a copy of another project.
 pub(super) fn find(
     project: &Project,
     vagga_dir: &Path,
@@ -28,11 +30,11 @@ pub(super) fn find(
     if !storage.is_dir() {
         return Err(missing(storage));
     }
-    // Where there are no locks, as on some file systems of a network, only the first use is not safe.
+    // Some network file systems do not support locks. Ignore the error, because only the first use can race.
     let _lock = lock(&storage.join("."), true, true);
     let replace =
         |link: &Path, target: &Path| replace_symlink(link, target).map_err(|e| cant_create(link, &e));
-    // Another process may have been faster.
+    // Check again under the lock, because another process may have created the link.
     match link::read(&project.root, storage)? {
         Place::Own(dir) => return Ok(dir),
         Place::Moved(dir) => {
@@ -50,7 +52,7 @@ pub(super) fn find(
     Ok(dir)
 }
 
-/// What is said when a copy of a project gets a directory of its own.
+/// Returns the warning that is logged when a copied project gets its own storage directory.
 fn copied(root: &Path, dir: &Path, owner: &Path) -> String {
     let name = dir.file_name().unwrap_or_default();
     format!(
@@ -60,7 +62,7 @@ fn copied(root: &Path, dir: &Path, owner: &Path) -> String {
     )
 }
 
-/// The project whose directory this one points to, if that is another one.
+/// Returns the owner of the storage directory that `root` links to, if the owner is a different project.
 pub fn owner_of_linked(root: &Path, storage: &Path) -> Result<Option<PathBuf>, Failure> {
     Ok(match link::read(root, storage)? {
         Place::Foreign { owner, .. } => Some(owner),
@@ -68,11 +70,12 @@ pub fn owner_of_linked(root: &Path, storage: &Path) -> Result<Option<PathBuf>, F
     })
 }
 
-/// `_init_storage_dir`: makes the directory `name` of the storage directory the project's. What is linked so
-/// already is fine; a directory of another project is taken only with `allow_multiple`.
+/// Implements `_init_storage_dir`: links the project to the subdirectory `name` of `storage-dir`.
 ///
-/// Errors: exit 1 for a bad name or without the setting, 121 when a link leads elsewhere. Nothing is made
-/// then.
+/// Existing correct links are accepted. Using the directory of another project requires `allow_multiple`.
+///
+/// Fails with exit code 1 if `name` is invalid or `storage-dir` is not set, and with 121 if an existing link
+/// points elsewhere. Nothing is created in these cases.
 pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), Failure> {
     let refused = |text: String| Failure::new(format!("_init_storage_dir: {text}")).with_exit(REFUSED);
     let Some(storage) = &project.settings.storage_dir else {
@@ -114,7 +117,7 @@ pub fn init(project: &Project, name: &str, allow_multiple: bool) -> Result<(), F
     }
 }
 
-/// True when the link is to be made. Errors: it leads elsewhere.
+/// Returns whether `link` needs to be created. Fails if it exists and does not point to `target`.
 fn is_link_missing(link: &Path, target: &Path) -> Result<bool, Failure> {
     match read_link(link)? {
         Some(found) if same_dir(&found, target) => Ok(false),
@@ -128,7 +131,8 @@ fn is_link_missing(link: &Path, target: &Path) -> Result<bool, Failure> {
     }
 }
 
-/// The directory named by the variable; several checkouts may share it, so it has no link back.
+/// Creates and returns the subdirectory named by the environment variable `var`. Several checkouts may share
+/// it, so it has no back link.
 fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -> Result<PathBuf, Failure> {
     let name = env(var).map(|value| sanitize(&value)).unwrap_or_default();
     if name.is_empty() {
@@ -148,7 +152,7 @@ fn shared_dir(storage: &Path, var: &str, env: &dyn Fn(&str) -> Option<String>) -
     }
 }
 
-/// A fresh directory named after the project, with a link back to it.
+/// Creates a new subdirectory that is named after the project and links back to it.
 fn own_dir(project: &Project, storage: &Path) -> Result<PathBuf, Failure> {
     let name = project.root.file_name().unwrap_or("root".as_ref());
     for suffix in 0..=MAX_SUFFIX {
@@ -188,7 +192,7 @@ fn cant_create(path: &Path, e: &io::Error) -> Failure {
     super::refused("cannot create", path, e)
 }
 
-/// Every run of characters outside `[A-Za-z0-9_-]` becomes one dash.
+/// Replaces every run of characters outside `[A-Za-z0-9_-]` with a single dash.
 fn sanitize(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     let mut in_run = false;

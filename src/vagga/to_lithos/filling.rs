@@ -1,5 +1,7 @@
-//! `init-command` of volumes: a daemon makes the first data of its directory itself, before its program starts. So
-//! nothing has to be called in the right order, and no server begins on half of its data.
+//! Exports the `init-command` of persistent volumes.
+//!
+//! A daemon initializes its own empty volumes before its program starts. The operator does not have to run
+//! commands in a particular order, and a server never starts during initialization.
 
 use std::path::{Path, PathBuf};
 
@@ -8,20 +10,20 @@ use crate::vagga::config::command::CommandInfo;
 use crate::vagga::config::volume::Persistent;
 use crate::vagga::config::{cross, Config, Container, MainCommand, Run, Volume};
 
-/// The shell that decides.
+/// The shell that checks whether a volume is empty and runs its init command.
 pub const SHELL: &str = "/bin/sh";
 
-/// A command that fills a volume.
+/// A command that initializes a persistent volume.
 pub struct Filler<'a> {
-    /// Where the volume is mounted.
     pub point: &'a Path,
     /// Name of the command.
     pub command: &'a str,
-    /// Its configuration, if the daemon itself can do what it does: as the same user, in the same container.
+    /// The command's configuration, or `None` if the daemon cannot run the command itself, for example
+    /// because the user or container differs.
     pub info: Option<&'a CommandInfo>,
 }
 
-/// The persistent volumes that a process has, by their mount points.
+/// Returns the persistent volumes of a process with their mount points.
 pub fn persistent<'a>(
     container: &'a Container,
     info: &'a CommandInfo,
@@ -38,7 +40,7 @@ pub fn persistent<'a>(
         })
 }
 
-/// What fills the volumes of a process.
+/// Returns the init commands for the persistent volumes of a process.
 pub fn fillers<'a>(
     config: &'a Config,
     container: &'a Container,
@@ -74,7 +76,7 @@ pub fn fillers<'a>(
     with_filler.collect()
 }
 
-/// The command line of a daemon that fills what is empty first.
+/// Wraps `argv` in a shell script that first runs the init command of each empty volume.
 pub fn after(fillings: &[(&Path, Vec<String>)], argv: Vec<String>) -> Vec<String> {
     if fillings.is_empty() {
         return argv;
@@ -89,7 +91,7 @@ pub fn after(fillings: &[(&Path, Vec<String>)], argv: Vec<String>) -> Vec<String
     shell.into_iter().map(String::from).chain(argv).collect()
 }
 
-/// For a shell; plain where that is the same.
+/// Quotes `word` for a POSIX shell if it needs quoting.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@,=".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
@@ -124,7 +126,7 @@ mod tests {
             assert_eq!(String::from_utf8(done.stdout).unwrap(), "a 'b'\n");
         }
         fs::remove_dir_all(&dir).unwrap();
-        // What cannot be filled is not started upon.
+        // If the init command fails, the program does not start.
         fs::create_dir(&dir).unwrap();
         let argv = after(
             &[(&dir, words(&["/bin/sh", "-c", "exit 3"]))],

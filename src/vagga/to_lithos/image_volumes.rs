@@ -1,7 +1,8 @@
-//! Volumes of `run: !Image` processes in production.
+//! Exports the volumes of `run: !Image` processes.
 //!
-//! vagga initializes a new volume with the files and the owner of the image's directory. lithos creates an empty
-//! directory instead. So the export takes the owner from the image, and reports the files that a volume would hide.
+//! vagga initializes a new volume with the files and the owner of the image's directory. lithos creates an
+//! empty directory instead. The export therefore takes the owner from the image and warns about files that a
+//! volume would hide.
 
 use std::io;
 use std::path::Path;
@@ -16,10 +17,11 @@ use crate::vagga::ids::IdMaps;
 use crate::vagga::run::decide::image_volumes;
 use crate::vagga::storage::Image;
 
-/// Every exported process has a tmpfs at these paths.
+/// Paths at which every exported process has a tmpfs.
 const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];
 
-/// Adds the image's `VOLUME`s to `resolved`, which is `process` with the image's program and user. Returns warnings.
+/// Adds the image's `VOLUME`s to `resolved` and returns warnings. `resolved` is the configuration of
+/// `process` with the image's program and user applied.
 pub fn add_volumes(
     process: &Found,
     resolved: &mut CommandInfo,
@@ -43,7 +45,7 @@ pub fn add_volumes(
         let has_files = match root.read_dir(&path) {
             Ok(entries) => Some(!entries.is_empty()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Some(false),
-            // A private directory of a subordinate id.
+            // The directory is unreadable because it is private to a subordinate UID.
             Err(_) => None,
         };
         if is_anonymous && TEMPORARY_DIRS.iter().any(|dir| path == Path::new(dir)) {
@@ -51,7 +53,8 @@ pub fn add_volumes(
             resolved.volumes.remove(&path);
             continue;
         }
-        // Such volumes typically hold dependencies (`node_modules`), which must follow each release.
+        // Anonymous volumes with files typically hold dependencies (`node_modules`), which must be updated
+        // with each release.
         if is_anonymous && has_files == Some(true) {
             warn("not exported, because it would hide files of the image; the directory is read-only unless you mount a named !Persistent volume there");
             resolved.volumes.remove(&path);
@@ -66,14 +69,16 @@ pub fn add_volumes(
     Ok(warnings)
 }
 
-/// Gives a volume without a configured owner the owner of the image's directory.
+/// Sets the owner of `volume` to the owner of the directory `path` in the image, unless an owner is
+/// configured.
 fn set_owner(volume: &mut Persistent, image: &Root, path: &Path, process: &CommandInfo, ids: &IdMaps) {
     if (volume.owner_uid, volume.owner_gid) != (0, 0) {
         return;
     }
     let owner = image.stat(path).ok().and_then(|stat| {
         let owner = (ids.uid.to_inside(stat.uid)?, ids.gid.to_inside(stat.gid)?);
-        // The exported mode is 755, so a directory that root shares with everybody goes to the process.
+        // Exported volumes have mode 755, so a world-writable directory of root is assigned to the process's
+        // user instead.
         let is_shared = owner.0 == 0 && stat.mode & 0o002 != 0;
         (!is_shared).then_some(owner)
     });

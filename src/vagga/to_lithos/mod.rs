@@ -1,17 +1,20 @@
-//! `_to_lithos`: what runs in development becomes what lithos runs: an image directory with the configuration
-//! of its processes in it, and the files that a machine needs beside it.
+//! Implements `_to_lithos`, which exports a development container for lithos.
+//!
+//! The export consists of an image directory that includes the process configurations, and the files that a
+//! node needs to run it:
 //!
 //! ```text
-//! DIR/images/NAME.ID/            the image, owners as in the container's map; /config/PROCESS.yaml for each process
-//! DIR/sandboxes/NAME.yaml        what it may do on the machine: ids, ports, paths
-//! DIR/processes/NAME.yaml        what runs
-//! DIR/.gitignore …               for programs that look through the project
+//! DIR/images/NAME.ID/       the image, owned according to the container's ID maps,
+//!                           with /config/PROCESS.yaml for each process
+//! DIR/sandboxes/NAME.yaml   the allowed IDs, ports and paths
+//! DIR/processes/NAME.yaml   the processes to run
+//! DIR/.gitignore …          ignore files for tools that scan the project
 //! ```
 //!
-//! ID is that of the image's content, see [`crate::image::description`]. So a changed argument is another image,
-//! which lithos starts, and the same content has the same name wherever and whenever it is exported.
+//! ID is a hash of the image's content (see [`crate::image::description`]). Changing an argument therefore
+//! produces a new image, which lithos starts. The same content always gets the same name.
 //!
-//! Nothing that exists is overwritten; an export that fails leaves nothing.
+//! An export never overwrites existing files and leaves nothing behind if it fails.
 
 mod filling;
 mod image_volumes;
@@ -49,35 +52,36 @@ use crate::sys::namespace::IdMap;
 use crate::sys::path::Root;
 use crate::sys::process::{self, Status};
 
-/// Largest `environ-file`, in bytes.
+/// Maximum size of an `environ-file`.
 const MAX_ENVIRON: u64 = 1 << 20;
 
-/// An image has ten thousand files, tests of Python among them, which are none of the project's: git, searches and
-/// programs that go by the files of either do not look at them, and neither does pytest.
+/// Names and contents of the files that make git, search tools and pytest ignore the export directory.
+///
+/// An image contains thousands of files that are not part of the project, including Python tests.
 const PASSED_BY: [(&str, &str); 3] = [
     (".gitignore", "*\n"),
     (".ignore", "*\n"),
     ("conftest.py", "collect_ignore_glob = [\"*\"]\n"),
 ];
 
-/// What an export has made.
+/// The result of exporting a container for lithos.
 pub struct Exported {
-    /// The directory of the image.
+    /// Path of the exported image directory.
     pub image: PathBuf,
-    /// With these maps all of it can be read, and has the owners that its containers see.
+    /// The ID maps under which the whole export is readable and has the file owners that its containers see.
     pub ids: IdMaps,
-    /// By name the container files of what runs all the time.
+    /// Path of each daemon's container configuration file inside the image, by process name.
     pub daemons: BTreeMap<String, String>,
-    /// Names of the group members that run to completion. Nothing starts them in production.
+    /// Names of the services that run to completion. Nothing starts them in production.
     pub jobs: Vec<String>,
-    /// What is not the same in production, one line each.
+    /// One-line warnings about behavior that differs in production.
     pub notes: Vec<String>,
 }
 
-/// Builds the container if need be and writes the export into the new directory `dir`. `chosen`: names of
-/// processes, none for all.
+/// Builds the container `name` if necessary and exports it into the new directory `dir`.
 ///
-/// Errors: exit 121, with the file or the process.
+/// `selected` lists the processes to export. An empty list selects all of them. Errors have exit code 121 and
+/// name the affected file or process.
 pub fn export(
     project: &Project,
     storage: &Storage,
@@ -134,7 +138,8 @@ pub fn export(
     })
 }
 
-/// Each process with its command line, which `line` makes, and before that what fills its volumes.
+/// Builds the processes to export. Each command line comes from `build_argv` and is prefixed with the init
+/// commands of the process's volumes.
 fn with_fillings<'a>(
     (project, container, root): (&Project, &Container, &Root),
     found: &[processes::Found<'a>],
@@ -188,7 +193,7 @@ fn must_be_new(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// What is said of several processes is one line, `A, B: what`.
+/// Merges notes that have the same text into one line of the form `A, B: text`.
 fn joined(notes: Vec<String>) -> Vec<String> {
     let mut all: Vec<(String, String)> = Vec::new();
     for note in notes {
@@ -203,7 +208,8 @@ fn joined(notes: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-/// Variables weaker than those of the configuration.
+/// Returns the base environment: the default `PATH`, the image's variables and the `environ-file`. The
+/// `environ` settings override it.
 fn base_environ(
     image: &Image,
     root: &Root,
@@ -235,7 +241,8 @@ fn utf8(text: OsString) -> Result<String, Failure> {
     })
 }
 
-/// The command line with the absolute path of the program: lithos does not search.
+/// Returns the command line with the program resolved to an absolute path, because lithos does not search
+/// `PATH`.
 fn argv(
     process: &str,
     container: &Container,
@@ -272,25 +279,26 @@ fn argv(
     Ok(argv)
 }
 
-/// Where the export grows.
+/// Returns the temporary directory in which the export is written before it is renamed to `dir`.
 fn unfinished(dir: &Path) -> PathBuf {
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     dir.with_file_name(format!(".tmp.{name}.{}", std::process::id()))
 }
 
-/// What is written.
+/// Writes the image and the configuration files of an export.
 struct Export<'a> {
     /// Name of the container.
     name: &'a str,
     image: &'a Image,
     output: &'a Output,
     ids: &'a IdMaps,
-    /// No file is younger, so that the time of the export is no part of the content.
+    /// Upper limit for file modification times, so that the image content does not depend on the time of the
+    /// export.
     epoch: i64,
 }
 
 impl Export<'_> {
-    /// Returns the name of the image.
+    /// Writes the export to `dir` atomically and returns the name of the image.
     fn write(&self, dir: &Path) -> Result<String, Failure> {
         let unfinished = unfinished(dir);
         let result = self.write_into(&unfinished).and_then(|name| {
@@ -326,7 +334,8 @@ impl Export<'_> {
         Ok(name)
     }
 
-    /// Fills the directory of the image; returns the digits of its id that its name ends with.
+    /// Writes the image into `target` and returns its short content ID, which becomes the suffix of the image
+    /// name.
     fn write_image(&self, target: &Path) -> Result<String, Failure> {
         let (read, write) = process::pipe().map_err(|e| {
             fail(format!(
@@ -354,7 +363,8 @@ impl Export<'_> {
         }
     }
 
-    /// As user 0 of the container: the image with its configurations and mount points.
+    /// Copies the image to `target`, adds the process configurations and mount points, and returns the short
+    /// content ID. Runs as the container's root user.
     fn fill(&self, target: &Path) -> io::Result<String> {
         let (from, to) = (Root::open(self.image.root())?, Root::open(target)?);
         let options = CopyOptions {

@@ -1,5 +1,7 @@
-//! Which commands become processes of lithos, and how: services run all the time, what ends by itself runs when it is
-//! called, and tests stay at home.
+//! Selects the commands that are exported as lithos processes.
+//!
+//! Services become daemons, commands that run to completion are started on demand, and tests are not
+//! exported.
 
 use std::collections::BTreeSet;
 
@@ -10,29 +12,27 @@ use crate::vagga::config::{ChildCommand, Config, MainCommand, Run};
 use crate::vagga::failure::Failure;
 use crate::vagga::storage::VolumeOwner;
 
-/// Most bytes of a process's name, as lithos has it.
+/// Maximum length of a process name that lithos accepts.
 const LONGEST_NAME: usize = 100;
 
-/// A command by the name that its process has.
+/// A vagga command or service that can be exported as a lithos process.
 pub struct Found<'a> {
-    /// That of the command, or `GROUP-CHILD`.
+    /// Process name: the command name, or `GROUP-SERVICE` for a service.
     pub name: String,
-    /// How it runs.
     pub kind: Kind,
-    /// Its configuration.
     pub info: &'a CommandInfo,
-    /// The group that it belongs to.
+    /// The service group, if this is a service.
     pub group: Option<&'a SuperviseInfo>,
-    /// Name of the command that it is, or belongs to.
+    /// Name of the command, or of the service group if this is a service.
     command: &'a str,
-    /// Why it is no part of production, unless somebody names it.
+    /// The reason to skip this process unless the user selects it by name.
     why_not: Option<String>,
 }
 
-/// The processes of a container: those that are `chosen`, or all that belong into production. With them what is left
-/// out, one line each.
+/// Returns the processes to export from `container`, and a one-line note for each skipped command.
 ///
-/// Errors: a name that the container does not have, that lithos does not take, or nothing at all.
+/// If `selected` is empty, returns all processes that are suitable for production. Fails if a selected name
+/// does not exist, if a name is invalid for lithos, or if there is nothing to export.
 pub fn find<'a>(
     config: &'a Config,
     container: &str,
@@ -76,7 +76,7 @@ pub fn find<'a>(
 }
 
 impl Found<'_> {
-    /// The identity that names this process's anonymous volumes.
+    /// Returns the owner from which the names of this process's anonymous volumes are derived.
     pub fn volume_owner(&self) -> VolumeOwner<'_> {
         // A service is named `GROUP-SERVICE`; a command has no suffix.
         match self.name.get(self.command.len() + 1..) {
@@ -86,7 +86,7 @@ impl Found<'_> {
     }
 }
 
-/// The names of the group members that run to completion.
+/// Returns the names of the services that run to completion.
 pub fn jobs(all: &[Found]) -> Vec<String> {
     let jobs = all
         .iter()
@@ -94,7 +94,8 @@ pub fn jobs(all: &[Found]) -> Vec<String> {
     jobs.map(|found| found.name.clone()).collect()
 }
 
-/// Warnings about the members of exported groups that this export cannot include.
+/// Returns warnings about services of exported groups that run in another container and are therefore not
+/// included.
 fn in_other_containers(all: &[Found], container: &str) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
     for found in all {
@@ -111,7 +112,8 @@ fn in_other_containers(all: &[Found], container: &str) -> BTreeSet<String> {
     notes
 }
 
-/// Commands by name, children of groups as `GROUP-CHILD`, and what has no counterpart.
+/// Returns all commands and services that run in `container`, and notes about commands that lithos does not
+/// support.
 fn of_container<'a>(config: &'a Config, container: &str) -> (Vec<Found<'a>>, Vec<String>) {
     let (mut all, mut notes): (Vec<Found>, _) = (Vec::new(), Vec::new());
     for (command, what) in &config.commands {
@@ -155,7 +157,8 @@ fn of_container<'a>(config: &'a Config, container: &str) -> (Vec<Found<'a>>, Vec
     (all, notes)
 }
 
-/// lithos restarts a daemon whenever it exits, so work that runs to completion must be a command.
+/// Returns the lithos process kind of a service. lithos restarts a daemon whenever it exits, so a service
+/// that runs to completion must be a command.
 fn kind(group: &SuperviseInfo, info: &CommandInfo) -> Kind {
     let is_batch = group.mode == SuperviseMode::wait_all_successful && !is_service(info);
     match info.job || is_batch {
@@ -164,8 +167,10 @@ fn kind(group: &SuperviseInfo, info: &CommandInfo) -> Kind {
     }
 }
 
-/// Recognizes a long-running member of a `wait-all-successful` group. Batch jobs use that mode, but so does every
-/// file that `_import` writes, because a Compose service may exit without stopping the others.
+/// Returns whether a member of a `wait-all-successful` group is long-running.
+///
+/// Batch jobs use that mode, but so does every file that `_import` writes, because a Compose service may exit
+/// without stopping the others.
 fn is_service(info: &CommandInfo) -> bool {
     let is_imported = matches!(info.run, Run::Image(_))
         && (info.network.is_some() || info.write_mode != WriteMode::read_only);
@@ -175,7 +180,10 @@ fn is_service(info: &CommandInfo) -> bool {
         || info.common.pass_tcp_socket.is_some()
 }
 
-/// Tests would run again and again, on the data of production, and a server of two groups would run twice on them.
+/// Returns the reason not to export a service by default, if there is one.
+///
+/// A test would run in a loop against production data. A server that appears in two groups would run twice on
+/// the same data.
 fn why_not(
     command: &str,
     group: &SuperviseInfo,
@@ -198,13 +206,13 @@ fn why_not(
     Some(format!("it duplicates {}", twin.name))
 }
 
-/// `test`, `unit-tests`
+/// Returns whether `name` contains the word `test` or `tests`, as in `unit-tests`.
 fn is_for_tests(name: &str) -> bool {
     name.split(|c: char| !c.is_alphanumeric())
         .any(|word| ["test", "tests"].contains(&word))
 }
 
-/// Files are named after processes, and lithos keeps `cmd.` for itself.
+/// Checks that the process names are unique and valid as file names. lithos reserves the prefix `cmd.`.
 fn check_names(all: &[Found]) -> Result<(), Failure> {
     let mut taken = BTreeSet::new();
     for Found { name, .. } in all {

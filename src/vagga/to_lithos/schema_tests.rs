@@ -1,4 +1,5 @@
-//! Walks the schema of `vagga.yaml`, so that a new key cannot be dropped from the export unnoticed.
+//! Checks that the lithos export handles every key in the `vagga.yaml` schema, so that a new key cannot be
+//! dropped unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +12,10 @@ use crate::vagga::config::{Config, Container, MainCommand};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::program::Program;
 
-/// What the export does with a key.
+/// The effect of a `vagga.yaml` key on the lithos export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Treatment {
-    /// The key changes the files for lithos.
+    /// The key changes the generated lithos configuration.
     Translated,
     /// The key causes a warning.
     Reported,
@@ -23,7 +24,7 @@ enum Treatment {
 }
 use Treatment::{DevelopmentOnly, Reported, Translated};
 
-/// Each sample replaces one piece of this project. The comments mark places for further keys.
+/// The base `vagga.yaml` that each sample modifies. The YAML comments are placeholders for additional keys.
 const PROJECT: &str = "
 containers:
   app:
@@ -49,7 +50,8 @@ commands:
         #child
 ";
 
-/// The key, its treatment, a piece of [`PROJECT`], and the replacement that sets the key.
+/// Test cases: the key, its expected treatment, a substring of [`PROJECT`], and the replacement that sets the
+/// key.
 #[rustfmt::skip]
 const SAMPLES: &[(&str, Treatment, &str, &str)] = &[
     ("container.environ", Translated, "#container", "environ: { A: b }"),
@@ -127,7 +129,7 @@ const PRESENTATION: [(&str, &str); 9] = [
     ("expect_inotify_limit", "1"),
 ];
 
-/// Keys that are translated with the help of a built image, which only the shell tests have.
+/// Keys whose translation needs a built image. The shell tests cover them.
 const NEEDS_IMAGE: [&str; 7] = [
     "container.setup",
     "container.data_dirs",
@@ -138,7 +140,8 @@ const NEEDS_IMAGE: [&str; 7] = [
     "!Image",
 ];
 
-/// Exports the container `app`. The notes of the result are all warnings of the export.
+/// Exports the container `app` from the configuration `text`. The result's `notes` contain all warnings and
+/// job names.
 fn export(text: &str) -> Output {
     let config: Config =
         load_text("vagga.yaml", text, &Config::KIND).unwrap_or_else(|e| panic!("{e}\n{text}"));
@@ -186,7 +189,7 @@ fn treatment(piece: &str, replacement: &str) -> Treatment {
     }
 }
 
-/// Collects the names of all keys below `path`. It skips the inside of the keys in `opaque`.
+/// Collects the paths of all schema keys under `path`, without descending into the keys in `opaque`.
 fn collect_keys(kind: &Kind, path: &str, opaque: &BTreeSet<&str>, keys: &mut BTreeSet<String>) {
     if opaque.contains(path) {
         keys.insert(path.to_string());

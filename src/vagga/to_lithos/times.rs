@@ -1,8 +1,10 @@
-//! Times of files that tell one version from another.
+//! Derives file modification times from file contents, so that a changed file has a different mtime in each
+//! release.
 //!
-//! In images of vagga all files that were copied or made have one of two fixed times. But servers and browsers take
-//! a page of the same size and time for the same (RFC 9110, validators): they would go on showing the former one.
-//! So would rsync leave it on the machine, and a password that was replaced by another one as long.
+//! In vagga images, all copied or generated files have one of two fixed times. Web servers and browsers treat
+//! a file with the same size and mtime as unchanged (RFC 9110, validators) and would keep showing the old
+//! page. rsync would also skip such a file, for example a password that was replaced by one of the same
+//! length.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +16,8 @@ use crate::sys::path::Root;
 use crate::vagga::build::settle;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
-/// Gives files with a fixed time one that follows from their content, in the half year before `epoch`.
+/// Replaces each fixed file time with a time that is derived from the file's content, at most about six
+/// months before `epoch`.
 pub fn tell_versions_apart(root: &Root, epoch: i64) -> io::Result<()> {
     let made = Time { sec: epoch, nsec: 0 };
     settle::change_times(root, &|visit, time| {

@@ -1,5 +1,7 @@
-//! The `subdirs` and `files` of tmpfs volumes. lithos mounts a tmpfs empty, so a shell creates them before it
-//! executes the program. A new lithos key would make the release unusable on nodes that are not yet upgraded.
+//! Exports the `subdirs` and `files` of tmpfs volumes.
+//!
+//! lithos mounts an empty tmpfs, so a shell creates the contents before it executes the program. Adding a
+//! lithos key instead would make the release unusable on nodes that are not yet upgraded.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,12 +14,12 @@ use crate::vagga::config::{Container, Volume};
 
 const MKDIR: &str = "/bin/mkdir";
 
-/// Whether the image has the programs that [`populate_first`] uses.
+/// Returns whether the image has the shell and `mkdir` that are needed to populate a tmpfs.
 pub fn can_populate(image: &Root) -> bool {
     image.exists(SHELL) && image.exists(MKDIR)
 }
 
-/// Whether the volume starts with directories or files.
+/// Returns whether the tmpfs volume declares initial directories or files.
 pub fn has_contents(tmpfs: &Tmpfs) -> bool {
     !tmpfs.subdirs.is_empty() || !tmpfs.files.is_empty()
 }

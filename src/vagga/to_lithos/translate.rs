@@ -1,6 +1,7 @@
-//! From a vagga container and its commands to the files of lithos, as text; what has no counterpart is said.
+//! Translates a vagga container and its commands into lithos configuration files, and warns about unsupported
+//! settings.
 //!
-//! Pure: nothing is read or written here.
+//! This module performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,23 +17,23 @@ use crate::vagga::config::volume::Persistent;
 use crate::vagga::config::{Container, Volume};
 use crate::vagga::ids::IdMaps;
 
-/// Directory of the configurations inside of the image.
+/// Directory inside the image that holds the process configuration files.
 pub const CONFIG_DIR: &str = "/config";
-/// Default size of tmpfs volumes, as in vagga, bytes.
+/// Default size of a tmpfs volume, the same as in vagga.
 const DEFAULT_SIZE: u64 = 100 << 20;
-/// The smallest size that limits a tmpfs, bytes.
+/// Smallest tmpfs size that acts as a limit. A size of 0 means unlimited.
 const SMALLEST_SIZE: u64 = 1;
 
-/// The default of `kill-unresponsive-after`. It suits Ctrl-C in a terminal, so production keeps the longer default
-/// of lithos instead.
+/// Default value of `kill-unresponsive-after`. This short timeout suits Ctrl-C in a terminal, so it is not
+/// exported and lithos uses its own longer default.
 const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
 
-/// How lithos shall see a process.
+/// The lithos `kind` of an exported process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A child of a supervised group: runs all the time.
+    /// A long-running service that lithos restarts whenever it exits.
     Daemon,
-    /// A command: runs when it is called.
+    /// A command that runs on demand.
     Command,
 }
 
@@ -45,53 +46,50 @@ impl Kind {
     }
 }
 
-/// One process to translate.
+/// A vagga command or service, prepared for translation into a lithos process.
 pub struct Process<'a> {
-    /// Its name for lithos.
+    /// Process name in lithos.
     pub name: String,
-    /// How it runs.
     pub kind: Kind,
-    /// Its configuration.
     pub info: &'a CommandInfo,
-    /// The group that it belongs to.
+    /// The service group, if this process is a service.
     pub group: Option<&'a SuperviseInfo>,
-    /// The command line, its first word an absolute path.
+    /// The command line. The first element is an absolute path.
     pub argv: Vec<String>,
 }
 
-/// What is translated.
+/// The container and the processes to translate into lithos configuration.
 pub struct Input<'a> {
     /// Name of the container.
     pub name: &'a str,
-    /// Its configuration.
     pub container: &'a Container,
-    /// Variables of every process, weaker than those of the container: automatic ones, of the OCI image,
-    /// `environ-file`.
+    /// Base environment of every process: automatic variables, variables of the OCI image and the
+    /// `environ-file`. The container's `environ` overrides it.
     pub environ: BTreeMap<String, String>,
-    /// How ids of the container are ids of the host.
+    /// Mapping from container UIDs and GIDs to host IDs.
     pub ids: &'a IdMaps,
-    /// See [`tmpfs::can_populate`].
+    /// Whether the image has the shell and `mkdir` that are needed to create the initial contents of a tmpfs.
     pub can_populate_tmpfs: bool,
-    /// The processes.
     pub processes: Vec<Process<'a>>,
 }
 
-/// Files for lithos.
+/// The generated lithos configuration for one container.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// Container files by the name of the process; they belong into [`CONFIG_DIR`] of the image.
+    /// Contents of the container configuration files, by process name. The files go into [`CONFIG_DIR`] of
+    /// the image.
     pub configs: BTreeMap<String, String>,
-    /// The sandbox file.
+    /// Contents of the sandbox configuration file.
     pub sandbox: String,
-    /// What runs: names of processes, and how.
+    /// Name and kind of each process, for the processes file.
     pub entries: Vec<(String, Kind)>,
-    /// Directories that the image must have.
+    /// Directories that must exist in the image as mount points.
     pub mount_points: BTreeSet<PathBuf>,
-    /// What is not the same in production, one line each.
+    /// One-line warnings about behavior that differs in production.
     pub notes: Vec<String>,
 }
 
-/// What the processes together want of the sandbox.
+/// The paths, IDs and ports that the sandbox must allow for the exported processes.
 #[derive(Default)]
 struct Wants {
     readable: BTreeMap<String, String>,
@@ -101,7 +99,7 @@ struct Wants {
     ports: BTreeSet<u16>,
 }
 
-/// Translates.
+/// Generates the container configuration files and the sandbox file for `input`.
 pub fn translate(input: &Input) -> Output {
     let mut out = Output::default();
     let mut wants = Wants::default();
@@ -114,7 +112,10 @@ pub fn translate(input: &Input) -> Output {
     out
 }
 
-/// The processes file, once the image has its name: that covers everything in it, the configurations included.
+/// Returns the contents of the processes file.
+///
+/// This file is generated separately because it needs the image name, which is a hash that covers the other
+/// configuration files.
 pub fn processes_file(entries: &[(String, Kind)], image: &str) -> String {
     let entries = entries.iter().map(|(name, kind)| {
         let keys = [
@@ -193,7 +194,7 @@ fn container_file(input: &Input, process: &Process, wants: &mut Wants, out: &mut
     document(&keys)
 }
 
-/// Keys that lithos has nothing for, each with what holds instead.
+/// Returns warnings about the keys of `process` that lithos does not support.
 fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
     let info = process.info;
     let any_level = |is_set: fn(&Common) -> bool| {
@@ -251,7 +252,7 @@ fn lost(process: &Process) -> impl Iterator<Item = &'static str> {
     keys.into_iter().filter_map(|(set, what)| set.then_some(what))
 }
 
-/// Warnings about the keys that only a group has.
+/// Returns warnings about service group settings that lithos does not support.
 fn lost_from_group(process: &Process) -> Vec<&'static str> {
     let Some(group) = process.group else {
         return Vec::new();
@@ -273,7 +274,7 @@ fn lost_from_group(process: &Process) -> Vec<&'static str> {
         .collect()
 }
 
-/// Warnings about the keys that only a container has.
+/// Returns warnings about container settings that lithos does not support.
 fn lost_from_container(container: &Container) -> impl Iterator<Item = &'static str> {
     let keys = [
         (
@@ -288,7 +289,7 @@ fn lost_from_container(container: &Container) -> impl Iterator<Item = &'static s
     keys.into_iter().filter_map(|(set, what)| set.then_some(what))
 }
 
-/// Lithos looks at ports and files; it runs no programs.
+/// Translates the readiness check. lithos supports TCP and file checks, but not command checks.
 fn ready(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<Node> {
     let ready = info.ready.as_ref()?;
     let passed = info
@@ -318,7 +319,8 @@ fn ready(info: &CommandInfo, note: &mut impl FnMut(&str)) -> Option<Node> {
     Some(Node::Map(keys.map(|(k, v)| (k.to_owned(), v)).to_vec()))
 }
 
-/// `@{` begins a variable for lithos and cannot be written otherwise.
+/// Returns `text` unchanged and warns if it contains `@{`. In lithos this sequence starts a variable and
+/// cannot be escaped.
 fn escape(text: &str, note: &mut impl FnMut(&str)) -> String {
     if text.contains("@{") {
         note("lithos interprets `@{` as the start of a variable; remove it from the command");
@@ -337,7 +339,8 @@ fn environ(input: &Input, info: &CommandInfo, note: &mut impl FnMut(&str)) -> No
     )
 }
 
-/// The project is not there in production.
+/// Returns the working directory of a process. Warns if it is in `/work`, because the project is not mounted
+/// in production.
 fn work_dir(info: &CommandInfo, note: &mut impl FnMut(&str)) -> String {
     match &info.work_dir {
         Some(dir) if dir.is_absolute() && !dir.starts_with("/work") => dir.display().to_string(),
@@ -351,7 +354,7 @@ fn work_dir(info: &CommandInfo, note: &mut impl FnMut(&str)) -> String {
     }
 }
 
-/// `PORT`, `HOST:PORT`, `*:PORT`.
+/// Parses `PORT`, `HOST:PORT` or `*:PORT` into a host and a port.
 fn address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("127.0.0.1", text));
     let host = match host.trim_matches(['[', ']']) {
@@ -395,13 +398,15 @@ fn volumes(
     .collect()
 }
 
-/// Where the data of a container are.
+/// Returns the host directory that holds the persistent volumes of `container`.
 fn data_dir(container: &str) -> String {
     format!("/var/lib/lithos-data/{container}")
 }
 
-/// The owner of a new volume. With `external-user-id` the files of a process belong to another user than its own; here
-/// they are its own.
+/// Returns the UID that owns a new volume.
+///
+/// In vagga, `external-user-id` makes the files of a process belong to a different UID. lithos has no such
+/// mapping, so the process's own UID is used.
 fn owner(input: &Input, volume: &Persistent) -> u32 {
     let has_it = |process: &&Process| {
         let mut volumes = filling::persistent(input.container, process.info);
@@ -429,12 +434,12 @@ fn one_volume(
             if tmpfs::has_contents(t) && !input.can_populate_tmpfs {
                 note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir; the tmpfs starts empty");
             } else if tmpfs::has_contents(t) && !is_writable {
-                // The process creates the contents itself.
+                // The process creates the initial contents itself, so it must own the tmpfs.
                 keys.push(("user", Node::Number(info.user_id.into())));
             }
             Some(Node::tagged("Tmpfs", keys))
         }
-        // A size of 0 would be no limit at all.
+        // A tmpfs size of 0 would mean unlimited.
         Volume::Empty => Some(Node::tagged(
             "Tmpfs",
             vec![("size", Node::Number(SMALLEST_SIZE)), ("mode", Node::Octal(0))],
@@ -448,7 +453,8 @@ fn one_volume(
         }
         Volume::CacheDir(_) => Some(Node::tagged("Statedir", vec![("mode", Node::Octal(0o777))])),
         Volume::Persistent(p) => {
-            // One directory for all of them, in which lithos makes those that are missing.
+            // All persistent volumes share one host directory, in which lithos creates missing
+            // subdirectories.
             wants.writable.insert("/".into(), data_dir(input.name));
             let path = format!("/{}", p.name);
             Some(Node::tagged(
@@ -477,7 +483,9 @@ fn one_volume(
     }
 }
 
-/// `/volumes/NAME/…` is a path that the sandbox must allow; the project does not exist in production.
+/// Translates the source of a bind mount and adds it to the `allowed` paths of the sandbox.
+///
+/// Only `/volumes/NAME/…` is supported, because the project directory does not exist in production.
 fn outside(
     path: &Path,
     allowed: &mut BTreeMap<String, String>,
@@ -519,7 +527,7 @@ fn sandbox_file(input: &Input, wants: &Wants) -> String {
         ("writable-paths", paths(&wants.writable)),
     ];
     if is_identity(&input.ids.uid) && wants.users.contains(&0) {
-        // Without a map user 0 is root of the host, which an operator has to permit.
+        // Without an ID map, UID 0 is the host's root user, which the sandbox must allow explicitly.
         keys.push(("allow-root", Node::Bool(true)));
     }
     for (name, map) in [("uid-map", &input.ids.uid), ("gid-map", &input.ids.gid)] {

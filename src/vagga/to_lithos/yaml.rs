@@ -1,41 +1,39 @@
-//! Writing the YAML that lithos reads: mappings as blocks, everything inside of them on one line, all text
-//! quoted.
+//! A minimal YAML writer for lithos configuration.
+//!
+//! Top-level mappings use block style, nested values use flow style, and all strings are quoted.
 
 use std::fmt::Write;
 
-/// A value.
+/// A YAML value to write into a lithos configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Node {
-    /// Any text.
+    /// A string, which is always quoted.
     Text(String),
-    /// A number in decimal.
+    /// A decimal integer.
     Number(u64),
-    /// Permission bits.
+    /// An octal integer, used for permission bits.
     Octal(u32),
-    /// `true` or `false`
     Bool(bool),
-    /// A list.
     List(Vec<Node>),
-    /// A mapping, in this order.
+    /// A mapping that keeps the order of its keys.
     Map(Vec<(String, Node)>),
-    /// A value with a tag.
+    /// A value with a YAML tag, such as `!Tmpfs`.
     Tagged(&'static str, Box<Node>),
-    /// A word that is not quoted, such as the name of a variant.
+    /// An unquoted scalar, such as the name of an enum variant.
     Word(&'static str),
 }
 
 impl Node {
-    /// Text.
     pub fn text(text: impl Into<String>) -> Node {
         Node::Text(text.into())
     }
 
-    /// A list of texts.
+    /// Creates a list of strings.
     pub fn texts(list: impl IntoIterator<Item = String>) -> Node {
         Node::List(list.into_iter().map(Node::Text).collect())
     }
 
-    /// A mapping with a tag.
+    /// Creates a mapping with a YAML tag.
     pub fn tagged(tag: &'static str, keys: Vec<(&str, Node)>) -> Node {
         let keys = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
         Node::Tagged(tag, Box::new(Node::Map(keys)))
@@ -50,8 +48,7 @@ impl Node {
     }
 }
 
-/// A document: a line for each key, and for each key of mappings two levels deep. Empty lists and mappings
-/// are left out.
+/// Formats a YAML document with one line per key for the first two levels. Omits empty lists and mappings.
 pub fn document(keys: &[(String, Node)]) -> String {
     let mut out = String::new();
     for (key, node) in keys.iter().filter(|(_, node)| !node.is_empty()) {
@@ -85,7 +82,7 @@ fn line(node: &Node) -> String {
     }
 }
 
-/// Plain where that is unmistakable.
+/// Formats a mapping key, quoting it only if the plain form could be ambiguous.
 fn key_text(key: &str) -> String {
     let plain = key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/' || c == '_')
         && key

@@ -1,4 +1,4 @@
-//! The encoder: turns titles, values and files into the bytes that are hashed.
+//! Encodes the fields and files of build steps into the byte stream from which the version hash is computed.
 
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -23,28 +23,28 @@ use crate::vagga::config::{Container, IdRange, Project};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::Storage;
 
-/// Size of the buffer through which files are hashed, bytes.
+/// Size of the read buffer for hashing files.
 const BUFFER: usize = 256 * 1024;
 
-/// Id shown inside for owners that the id map does not contain (the kernel's overflow id).
+/// The ID that a container sees for an unmapped owner (the kernel's overflow ID).
 const OVERFLOW_ID: u32 = 65534;
 
-/// Containers within containers deeper than this are taken for a cycle.
+/// Maximum nesting depth of container references. Deeper nesting is treated as a cycle.
 pub(super) const MAX_DEPTH: u32 = 100;
 
-/// Encodes values and project files into a sink.
+/// Encodes the fields of build steps and project files as input for the version hash.
 pub struct Encoder<'a> {
     memory: &'a Memory,
     pub project: &'a Project,
     pub storage: &'a Storage,
     pub ids: &'a IdMaps,
-    /// The project directory; every file of the project is read beneath it.
+    /// The project directory. All project files are opened relative to it.
     pub work: Rc<Root>,
-    /// Containers and sub-configurations being encoded, to refuse endless nesting.
+    /// Current nesting depth of containers and sub-configurations, used to detect cycles.
     depth: u32,
-    /// Files are looked at, not read.
+    /// If set, the encoder hashes file metadata instead of file contents and records the files here.
     pub(super) seen: Option<&'a Seen>,
-    /// Containers being encoded, to be kept in the memory; the innermost last.
+    /// Stack of the containers whose encoding is being recorded for the cache. The innermost is last.
     open: Vec<Encoded>,
     sink: &'a mut dyn Sink,
     item: Vec<u8>,
@@ -52,7 +52,7 @@ pub struct Encoder<'a> {
 }
 
 impl<'a> Encoder<'a> {
-    /// An encoder for a project; opens the project directory.
+    /// Opens the project directory and creates an encoder that writes to `sink`.
     pub fn new(
         memory: &'a Memory,
         project: &'a Project,
@@ -95,33 +95,33 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// `title ␀ value ␀`; numbers decimal, booleans `true` and `false`.
+    /// Encodes `title ␀ value ␀`. Numbers are decimal, and booleans are `true` or `false`.
     pub fn field(&mut self, title: &str, value: impl Display) {
         self.item.clear();
         let _ = write!(self.item, "{title}\0{value}\0");
         self.send_item();
     }
 
-    /// `title ␀ raw path bytes ␀`
+    /// Encodes `title ␀ path ␀`, using the raw bytes of the path.
     pub fn path(&mut self, title: &str, path: &Path) {
         self.bytes(title, path.as_os_str().as_bytes());
     }
 
-    /// [`Encoder::field`] if there is a value, else nothing.
+    /// Encodes a field if `value` is `Some`.
     pub fn opt(&mut self, title: &str, value: &Option<impl Display>) {
         if let Some(value) = value {
             self.field(title, value);
         }
     }
 
-    /// [`Encoder::path`] if there is a path, else nothing.
+    /// Encodes a path field if `path` is `Some`.
     pub fn opt_path(&mut self, title: &str, path: &Option<PathBuf>) {
         if let Some(path) = path {
             self.path(title, path);
         }
     }
 
-    /// `title ␀` and each element followed by `␀`.
+    /// Encodes `title ␀`, then each element followed by `␀`.
     pub fn list(&mut self, title: &str, list: &[impl AsRef<OsStr>]) {
         self.item.clear();
         self.item.extend_from_slice(title.as_bytes());
@@ -133,19 +133,20 @@ impl<'a> Encoder<'a> {
         self.send_item();
     }
 
-    /// Numbers as [`Encoder::list`].
+    /// Encodes a list of decimal numbers.
     pub fn numbers(&mut self, title: &str, list: &[u32]) {
         let text: Vec<String> = list.iter().map(u32::to_string).collect();
         self.list(title, &text);
     }
 
-    /// Id ranges, `start-end` with an exclusive end.
+    /// Encodes a list of ID ranges as `start-end`, where `end` is exclusive.
     pub fn ranges(&mut self, title: &str, ranges: &[IdRange]) {
         let text: Vec<String> = ranges.iter().map(|r| format!("{}-{}", r.start, r.end)).collect();
         self.list(title, &text);
     }
 
-    /// The raw contents of a file, streamed.
+    /// Streams the raw contents of `file` to the sink. When computing a metadata stamp, encodes the file's
+    /// metadata instead.
     pub fn contents(&mut self, file: &mut File) -> io::Result<()> {
         if self.seen.is_some() {
             self.look(&at::fstat(file.as_fd())?);
@@ -170,7 +171,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Raw bytes without any framing.
+    /// Encodes `bytes` without any framing.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.sink.contents(bytes);
         if let Some(open) = self.open.last_mut() {
@@ -185,7 +186,8 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Where files are only looked at: takes the place of the contents of one. False: it has to be read.
+    /// Encodes a file's metadata in place of its contents when computing a metadata stamp. Returns `false` if
+    /// the caller must read the file instead.
     pub fn look(&mut self, stat: &Stat) -> bool {
         let Some(seen) = self.seen else {
             return false;
@@ -194,8 +196,10 @@ impl<'a> Encoder<'a> {
         true
     }
 
-    /// Encodes what the image is made of, too, and what has no part in the version: images of earlier builds keep theirs.
-    /// What cannot be read is left to the build.
+    /// Encodes extra inputs that affect the image but are excluded from the version hash, so that existing
+    /// images keep their versions.
+    ///
+    /// Read errors are ignored here and left for the build to report.
     pub fn beside(&mut self, encode: impl FnOnce(&mut Encoder) -> Result<(), VersionError>) {
         let mut digest = Digest::new();
         let (work, ids) = (self.work.clone(), self.ids);
@@ -216,7 +220,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// See [`Sink::boundary`].
+    /// Marks the start of a top-level build step, or the end of the last one.
     pub fn boundary(&mut self) {
         self.sink.boundary();
     }
@@ -230,17 +234,17 @@ impl<'a> Encoder<'a> {
         self.send_item();
     }
 
-    /// User id inside of a file's owner.
+    /// Translates a host UID to the UID that the container sees.
     pub fn inside_uid(&self, uid: u32) -> u32 {
         self.ids.uid.to_inside(uid).unwrap_or(OVERFLOW_ID)
     }
 
-    /// Group id inside of a file's group.
+    /// Translates a host GID to the GID that the container sees.
     pub fn inside_gid(&self, gid: u32) -> u32 {
         self.ids.gid.to_inside(gid).unwrap_or(OVERFLOW_ID)
     }
 
-    /// A container that a step refers to.
+    /// Returns the configuration of the container `name`, which a step refers to.
     pub fn container(&self, name: &str) -> Result<&'a Container, VersionError> {
         self.project
             .config
@@ -249,7 +253,8 @@ impl<'a> Encoder<'a> {
             .ok_or_else(|| VersionError::failed(format!("container {name:?} not found")))
     }
 
-    /// Directory name and root of the current image of a container; "not ready" when it is not built.
+    /// Returns the directory name and the root of the up-to-date image of the container `name`, or `NotReady`
+    /// if it is not built.
     pub fn image(&self, name: &str) -> Result<(PathBuf, Root), VersionError> {
         let version = self.memory.version(self.project, self.storage, self.ids, name)?;
         let dir = self.storage.image_dir(name, &version.short());
@@ -259,7 +264,8 @@ impl<'a> Encoder<'a> {
         Ok((PathBuf::from(dir.file_name().unwrap_or_default()), root))
     }
 
-    /// Encodes steps one after another, also those of other containers; an error names the step.
+    /// Encodes `steps` in order, including the containers that they refer to. An error names the failing
+    /// step.
     pub fn steps(&mut self, steps: &[Step]) -> Result<(), VersionError> {
         if self.depth > MAX_DEPTH {
             return Err(VersionError::failed(
@@ -276,7 +282,8 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// Encodes the steps of another container, once in a run.
+    /// Encodes the steps of the container `name`. The result is cached, so each container's files are read
+    /// only once.
     pub fn steps_of(&mut self, name: &str) -> Result<(), VersionError> {
         let steps = &self.container(name)?.setup;
         let known = format!("{name}\n{}\n{}", self.ids.uid, self.ids.gid);
@@ -357,14 +364,14 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// The project directory once more, for a walk while the encoder is written to.
+    /// Opens the project directory again, so that a caller can walk it while the encoder is mutably borrowed.
     pub fn project_root(&self) -> Result<Root, VersionError> {
         let path = &self.project.root;
         Root::open(path)
             .map_err(|error| VersionError::failed(format!("cannot open project {path:?}: {error}")))
     }
 
-    /// A file of the project as builds find it: links may lead to anywhere in the project.
+    /// Opens a project file in the same way as a build. Symlinks may point anywhere inside the project.
     fn open(&self, path: &Path) -> io::Result<File> {
         let file = self.work.read_inside(path.strip_prefix("/").unwrap_or(path));
         file.map_err(|e| match leads_out(&e) {
@@ -373,14 +380,14 @@ impl<'a> Encoder<'a> {
         })
     }
 
-    /// The contents of a file of the project that is a `what`.
+    /// Encodes the contents of a project file. `description` names the kind of file in error messages.
     pub fn project_file(&mut self, what: &str, path: &Path) -> Result<(), VersionError> {
         self.open(path)
             .and_then(|mut file| self.contents(&mut file))
             .map_err(|error| VersionError::failed(format!("cannot read {what} {path:?}: {error}")))
     }
 
-    /// Reads a small text file of the project (requirements, JSON). Missing is a hard error.
+    /// Reads a small text file of the project, such as a requirements file. A missing file is a fatal error.
     pub fn read_text(&self, path: &Path) -> Result<String, VersionError> {
         let mut text = String::new();
         self.open(path)
@@ -389,7 +396,7 @@ impl<'a> Encoder<'a> {
         Ok(text)
     }
 
-    /// The same, `None` when it does not exist.
+    /// Reads a small text file of the project. Returns `None` if the file does not exist.
     pub fn read_optional(&self, path: &Path) -> Result<Option<String>, VersionError> {
         match self.open(path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -403,7 +410,7 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Puts the step's name before a hard error (once: the innermost step is the one to name).
+/// Prefixes a fatal error with the step's name, unless the error already names a more deeply nested step.
 fn name_step(name: &str, error: VersionError) -> VersionError {
     const PREFIX: &str = "cannot compute the version hash of step !";
     match error {
@@ -414,13 +421,13 @@ fn name_step(name: &str, error: VersionError) -> VersionError {
     }
 }
 
-/// Parses what was read from `path`; a byte-order mark is passed over, as by npm and yarn.
+/// Parses `text`, the contents of `path`, as JSON. Ignores a byte-order mark, as npm and yarn do.
 pub fn parse_json(path: &Path, text: &str) -> Result<Value, String> {
     serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| format!("cannot parse {path:?}: {error}"))
 }
 
-/// The part of a path below `/work`, relative to the project; `None` for paths elsewhere in the container.
+/// Converts a container path under `/work` to a path relative to the project. Returns `None` for other paths.
 pub fn below_work(path: &Path) -> Option<&Path> {
     path.strip_prefix("/work").ok()
 }

@@ -1,4 +1,4 @@
-//! A project on disk with given containers, for tests of versions.
+//! A temporary project on disk for tests of version hashes.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -10,7 +10,7 @@ use crate::vagga::config::range::default_ranges;
 use crate::vagga::config::{Config, Container, Settings, Step};
 use crate::vagga::storage::tests::Temp;
 
-/// The maps with which files of this directory's owner belong to id 0 of a container.
+/// Returns ID maps that map the owner of `dir` to root in the container.
 pub(crate) fn owners(dir: &Path) -> IdMaps {
     let meta = fs::metadata(dir).unwrap();
     let single = |outside| {
@@ -27,7 +27,7 @@ pub(crate) fn owners(dir: &Path) -> IdMaps {
     }
 }
 
-/// The storage in a project's own directory, whether that exists or not.
+/// Returns a `Storage` in the project's `.vagga` directory, which does not need to exist.
 pub(crate) fn storage_in(project: &Path) -> Storage {
     let base = project.join(".vagga");
     Storage {
@@ -39,7 +39,7 @@ pub(crate) fn storage_in(project: &Path) -> Storage {
     }
 }
 
-/// A project with the given containers whose files belong to inside id 0.
+/// A temporary project whose files belong to root in its containers.
 pub(super) struct Fixture {
     pub dir: Temp,
     pub project: Project,

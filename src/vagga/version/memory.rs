@@ -1,7 +1,7 @@
-//! What one run of vagga has found out about containers, so that no file is read twice: many containers are made of the
-//! same ones.
+//! Caches version hash computations within one vagga run, so that files shared by many containers are read
+//! only once.
 //!
-//! It holds as long as no file changes: whoever has built something forgets it all.
+//! The cache is valid only while no file changes, so callers must clear it after a build.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -18,47 +18,49 @@ use crate::vagga::config::{Project, Step};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::Storage;
 
-/// Contents of files that are kept in memory, bytes in all.
+/// Maximum total size of the encoded steps and file contents in the cache.
 const ROOM: usize = 64 << 20;
-/// A container that takes others more often than this, with all that those take, is named by its digest instead of all
-/// that it stands for: reading all that took minutes before each command.
+/// A referenced container that expands to more than this many containers is encoded as its digest instead of
+/// inline. Without this limit, hashing can take minutes before each command.
 const TOO_OFTEN: u64 = 1 << 17;
-/// The same limit for the stages of a Dockerfile. Each use hashes the stage's files again, and a stage often contains
-/// the whole build context.
+/// Maximum number of uses that a Dockerfile stage may expand to before it is encoded as its digest. Each use
+/// hashes the stage's files again, and a stage often contains the whole build context.
 const MAX_STAGE_USES: u64 = 64;
-/// Reading that takes longer is worth a line.
+/// Time spent reading files after which a progress message is printed.
 const LONG: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// Intermediate results of version hashing, cached for one vagga run.
 #[derive(Default)]
 pub struct Memory {
-    /// The steps of containers as they were encoded.
+    /// The encoded steps of each container.
     encoded: RefCell<BTreeMap<String, Rc<Encoded>>>,
-    /// How the digest stood after the steps of a container, by how it stood before.
+    /// The hasher state after a container's steps, keyed by the container and the preceding state.
     states: RefCell<BTreeMap<String, Digest>>,
-    /// How often containers take others.
+    /// The number of containers that each container expands to, including itself and repeated references.
     uses: RefCell<BTreeMap<String, u64>>,
-    /// Digests of containers that are named by them.
+    /// Digests of the containers that are encoded as a digest instead of inline.
     pub(super) digests: RefCell<BTreeMap<String, Digest>>,
-    /// Stamps of containers that others take, and of those that were asked for, with the time before.
+    /// Metadata stamps of the containers that other containers refer to.
     pub(super) stamps: RefCell<BTreeMap<String, Stamp>>,
+    /// Metadata stamp of each requested container, with the time at which the scan started.
     seen: RefCell<BTreeMap<String, Option<(Stamp, SystemTime)>>>,
     records: OnceCell<Records>,
     kept: Cell<usize>,
-    /// When files were read for the first time; afterwards the user has been told.
+    /// The time of the first file read, used to decide when to print a progress message.
     reading: Cell<Option<Instant>>,
     silent: Cell<bool>,
 }
 
 impl Memory {
-    /// One that tells nothing, for builds, which show progress themselves.
+    /// Creates a cache that never prints a progress message. Builds use it because they show their own
+    /// progress.
     pub fn silent() -> Memory {
         let memory = Memory::default();
         memory.silent.set(true);
         memory
     }
 
-    /// Files may have changed.
+    /// Discards all cached results. Call this when files may have changed.
     pub fn forget(&self) {
         self.encoded.borrow_mut().clear();
         self.states.borrow_mut().clear();
@@ -69,14 +71,16 @@ impl Memory {
         self.reading.set(None);
     }
 
-    /// The version of a container as an earlier run has computed it from the same files, which are not read again.
+    /// Returns the version that an earlier run recorded for the container `name`, if its files are unchanged.
+    /// Does not read the files.
     pub fn recall(&self, project: &Project, storage: &Storage, ids: &IdMaps, name: &str) -> Option<Known> {
         let (stamp, _) = self.look(project, storage, ids, name)?;
         let records = self.records.get_or_init(|| Records::read(&storage.vagga_dir));
         records.find(&stamp)
     }
 
-    /// Looks at the files of a container, once. `None` when none of them is read for its version.
+    /// Returns the container's metadata stamp and the start time of the scan, computing them on first use.
+    /// Returns `None` if the version does not depend on any file contents.
     fn look(
         &self,
         project: &Project,
@@ -94,7 +98,7 @@ impl Memory {
         seen
     }
 
-    /// Computes a version, or recalls it.
+    /// Returns the version of the container `name`, computing it only if no earlier run has recorded it.
     pub fn version(
         &self,
         project: &Project,
@@ -112,14 +116,16 @@ impl Memory {
         Ok(version)
     }
 
-    /// Notes for later runs what has been read of a container, if that was looked at before and has not changed meanwhile.
+    /// Records a computed version for later runs, if the container's files were scanned beforehand and have
+    /// not changed since.
     pub fn note(&self, storage: &Storage, name: &str, known: &Known) {
         if let Some(Some((stamp, begun))) = self.seen.borrow().get(name) {
             record::add(&storage.vagga_dir, stamp, *begun, known);
         }
     }
 
-    /// Whether a container is named by its digest, see [`TOO_OFTEN`].
+    /// Returns whether the container `name` exceeds `MAX_CONTAINER_USES` when expanded and must be encoded as
+    /// its digest.
     pub(super) fn is_too_long(&self, project: &Project, name: &str) -> bool {
         let mut steps = project
             .config
@@ -139,7 +145,7 @@ impl Memory {
             return *uses;
         }
         let container = project.config.containers.get(name);
-        // Circles are reported elsewhere.
+        // Stop at the depth limit. Reference cycles are reported elsewhere.
         let steps = container
             .filter(|_| depth <= super::encode::MAX_DEPTH)
             .map(|c| &c.setup);
@@ -151,14 +157,15 @@ impl Memory {
         uses
     }
 
-    /// Passes the steps of a container on to `sink` if they were encoded before.
+    /// Writes the cached encoding of a container's steps to `sink` and returns it. Returns `None` if it is
+    /// not cached.
     pub(super) fn replay(&self, name: &str, sink: &mut dyn Sink) -> Option<Rc<Encoded>> {
         let encoded = self.encoded.borrow().get(name).cloned()?;
         encoded.replay(sink);
         Some(encoded)
     }
 
-    /// Keeps the steps of a container, if there is room.
+    /// Caches the encoded steps of a container if they fit within `MAX_CACHED_BYTES`.
     pub(super) fn keep(&self, name: &str, encoded: &Rc<Encoded>) {
         let all = self.kept.get() + encoded.own;
         if all <= ROOM && !encoded.cut {
@@ -169,7 +176,8 @@ impl Memory {
         }
     }
 
-    /// The state after the steps of a container that begin at `before`.
+    /// Returns the cached hasher state after a container's steps. `key` identifies the container and the
+    /// preceding state.
     pub(super) fn state(&self, key: &str) -> Option<Digest> {
         self.states.borrow().get(key).cloned()
     }
@@ -178,7 +186,7 @@ impl Memory {
         self.states.borrow_mut().insert(key, state);
     }
 
-    /// Files are being read: says so when it takes long.
+    /// Registers a file read, and prints a progress message once if hashing takes long.
     pub(super) fn reads(&self) {
         let since = self.reading.get().unwrap_or_else(Instant::now);
         self.reading.set(Some(since));
@@ -191,13 +199,13 @@ impl Memory {
     }
 }
 
-/// The steps of a container as bytes, with those of others in their places.
+/// The encoded build steps of a container, with references to the encodings of nested containers.
 #[derive(Debug, Default)]
 pub(super) struct Encoded {
     parts: Vec<Part>,
-    /// Bytes without those of others.
+    /// Size in bytes, excluding nested containers.
     own: usize,
-    /// It is too much to be kept.
+    /// Whether the encoding exceeded the size limit and cannot be cached.
     pub cut: bool,
 }
 
@@ -256,7 +264,7 @@ mod tests {
         Document::parse("t", text).decode(&T::KIND).unwrap()
     }
 
-    /// Each container takes files of the two before it.
+    /// Creates a project of `count` containers, each of which depends on the previous two.
     fn parts(count: usize) -> Fixture {
         let names: Vec<String> = (0..count).map(|n| format!("part{n}")).collect();
         let setup = |n: usize| {
@@ -292,7 +300,7 @@ mod tests {
 
     #[test]
     fn parts_that_take_one_another_many_times_have_a_version() {
-        // Written out these would be more than 2^60 steps.
+        // Fully expanded, these containers would have more than 2^60 steps.
         let f = parts(60);
         assert_eq!(f.version("part59"), f.version("part59"));
         assert_ne!(f.version("part59"), f.version("part58"));

@@ -1,9 +1,12 @@
-//! The version hash of a container: BLAKE2b-512 over the encoded steps and the files they read.
+//! Computes the version hash of a container: BLAKE2b-512 over the encoded build steps and the files that they
+//! read.
 //!
-//! The byte encoding is fixed (it is what makes images portable between implementations): `COMMAND ␀ name ␀`,
-//! then per field `title ␀ value ␀`; lists are `title ␀ element ␀ …`; files are raw contents. Everything here
-//! runs in the launcher without any namespace: the owner of a file is translated to the id that it has inside
-//! the container by the id map.
+//! The byte encoding must not change, because it makes images portable between implementations. A step is
+//! `COMMAND ␀ name ␀`, followed by `title ␀ value ␀` for each field. A list is `title ␀ element ␀ …`. Files
+//! contribute their raw contents.
+//!
+//! Hashing runs in the launcher, outside any namespace. File owners are translated to container IDs through
+//! the ID map.
 
 mod encode;
 mod memory;
@@ -38,22 +41,22 @@ pub use sink::{Digest, Dump, Listing, Sink, Stepwise};
 /// Number of hex digits of the hash in the name of an image directory.
 pub const SHORT: usize = 8;
 
-/// A version hash, BLAKE2b with 64 bytes of output.
+/// The 64-byte BLAKE2b hash that identifies a version of a container.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Version(pub [u8; 64]);
 
 impl Version {
-    /// All 128 lower-case hex digits.
+    /// Returns the hash as 128 lowercase hex digits.
     pub fn hex(&self) -> String {
         self.0.to_hex()
     }
 
-    /// One that nothing has: for what no configuration describes.
+    /// Returns a random version, for an image that does not correspond to any configuration.
     pub fn of_nothing() -> io::Result<Version> {
         crate::sys::random::bytes().map(Version)
     }
 
-    /// The first 8 hex digits, as in the name of the image directory.
+    /// Returns the first 8 hex digits, as used in the name of the image directory.
     pub fn short(&self) -> String {
         let mut hex = self.hex();
         hex.truncate(SHORT);
@@ -67,22 +70,24 @@ impl fmt::Debug for Version {
     }
 }
 
-/// Why there is no version.
+/// An error that prevents computing the version hash of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VersionError {
-    /// It can be known only after a build; says what is missing.
+    /// The hash can only be computed after a build. The string describes the missing input.
     NotReady(String),
-    /// It cannot be known: bad JSON, a missing requirements file, trouble with git…
+    /// The hash cannot be computed, for example because of invalid JSON, a missing requirements file or a git
+    /// error.
     Failed(Failure),
 }
 
 impl VersionError {
-    /// A hard error of the step being encoded.
+    /// Creates a fatal error for the step that is being encoded.
     pub fn failed(message: impl Into<String>) -> VersionError {
         VersionError::Failed(Failure::new(message).with_exit(exit::SETUP))
     }
 
-    /// For what cannot be read: missing means "not ready", everything else is an error.
+    /// Converts an error from reading `subject`. A missing file becomes `NotReady`, and any other error
+    /// becomes `Failed`.
     pub fn missing_or_failed(what: impl fmt::Display, e: &io::Error) -> VersionError {
         match e.kind() {
             io::ErrorKind::NotFound => VersionError::NotReady(format!("{what} does not exist")),
@@ -91,10 +96,10 @@ impl VersionError {
     }
 }
 
-/// Computes the version of a container of the project.
+/// Computes the version hash of `container`.
 ///
-/// Errors: an unknown container is a failure with exit 121; trouble with a step has exit 124
-/// (`_version_hash`) and names the step.
+/// Fails with exit code 121 if the container does not exist. An error in a build step has exit code 124 (in
+/// `_version_hash`) and names the step.
 pub fn version(
     project: &Project,
     storage: &Storage,
@@ -106,9 +111,9 @@ pub fn version(
     Ok(digest.finish())
 }
 
-/// [`version`], and the state of the digest before every step of the container and after the last one: what
-/// layers of builds are named by. Without a version it is the state before every step up to the first one
-/// that is not ready.
+/// Computes the version hash, and also returns the hasher state before each step and after the last step.
+///
+/// These states name the build layers. If hashing fails, they end before the first step that is not ready.
 pub fn version_by_steps(
     memory: &Memory,
     project: &Project,
@@ -122,7 +127,7 @@ pub fn version_by_steps(
     (encoded.map(|()| version), boundaries)
 }
 
-/// The digest after one more step, as its files are now.
+/// Returns the hasher state after adding `step` to `before`, using the current contents of the step's files.
 pub fn extended(
     project: &Project,
     storage: &Storage,
@@ -136,7 +141,8 @@ pub fn extended(
     Ok(digest)
 }
 
-/// The version of a container whose steps have led to `last`, see [`version_by_steps`].
+/// Returns the version of `container`, given the hasher state `last` after its final step (see
+/// [`version_by_steps`]).
 pub fn completed(
     project: &Project,
     storage: &Storage,
@@ -152,14 +158,14 @@ pub fn completed(
     Ok(digest.finish())
 }
 
-/// What follows the steps.
+/// Encodes the container settings that are hashed after the build steps.
 fn end(encoder: &mut Encoder, container: &Container) {
     if !container.data_dirs.is_empty() {
         encoder.list("data_dirs", &container.data_dirs);
     }
 }
 
-/// Feeds the encoded container to any sink; [`version`] with a [`Dump`] or a [`Listing`].
+/// Writes the encoded form of `container` to `sink`.
 pub fn encode_container(
     memory: &Memory,
     project: &Project,
@@ -187,19 +193,19 @@ fn encode(encoder: &mut Encoder, container: &str) -> Result<(), VersionError> {
     Ok(())
 }
 
-/// What `_version_hash` prints.
+/// Output options of `vagga _version_hash`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PrintOptions {
-    /// `--short`: only 8 digits.
+    /// Print only the first 8 hex digits (`--short`).
     pub short: bool,
-    /// `--debug-versioning`: list the hashed items first.
+    /// List the hashed items before the hash (`--debug-versioning`).
     pub debug: bool,
-    /// `--dump-version-data`: write the hashed bytes themselves instead of the digest.
+    /// Write the hashed bytes instead of the hash (`--dump-version-data`).
     pub dump: bool,
 }
 
-/// `vagga _version_hash`: prints the version and returns the exit code (0, or 29 when it is not
-/// ready).
+/// Implements `vagga _version_hash`. Prints the version and returns exit code 0, or 29 if the container must
+/// be built first.
 pub fn print(
     project: &Project,
     storage: &Storage,

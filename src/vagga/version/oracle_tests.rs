@@ -1,6 +1,7 @@
-//! Hashes of public configurations, recorded from the original: at least those that depend on nothing outside
-//! the corpus must be equal. The corpus is not part of the repository; without it there is nothing to
-//! compare.
+//! Compares version hashes of public configurations with those recorded from the original vagga.
+//!
+//! Hashes that depend on nothing outside the corpus must match. The corpus is not part of the repository, and
+//! the test is skipped without it.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +17,7 @@ fn corpus() -> Option<PathBuf> {
     Some(shared.join("corpus")).filter(|dir| dir.join("oracle.json").exists())
 }
 
-/// What we answer in the words of the oracle: the hash, or the exit code.
+/// Returns our result in the format of `oracle.json`: the hash, or the exit code.
 fn answer(dir: &Path, container: &str) -> Value {
     let Ok(project) = config::load_project(dir, &|_| None) else {
         return serde_json::json!({ "exit": 126 });

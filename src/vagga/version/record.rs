@@ -1,11 +1,14 @@
-//! `.vagga/.versions`: which stamps of files have led to which versions, so that a command need not read the files of its
-//! container again. A line each, the newest last:
+//! The file `.vagga/.versions`, which maps metadata stamps to version hashes so that a command does not have
+//! to reread its container's files.
+//!
+//! The file has one record per line, with the newest last. All fields are hex digits:
 //!
 //! ```text
-//! STAMP VERSION BESIDE CHECK      hex digits; BESIDE is `-` without any, CHECK the digest of the others
+//! STAMP VERSION EXTRA CHECKSUM
 //! ```
 //!
-//! Whatever is damaged here is missing, and costs no more than the reading.
+//! `EXTRA` is the hash of the extra inputs, or `-` if there are none. `CHECKSUM` covers the other fields. A
+//! damaged record is ignored, which only causes the files to be read again.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,28 +22,27 @@ use super::stamp::Stamp;
 use super::{Digest, Sink, Version};
 
 const FILE: &str = ".versions";
-/// Lines that are kept.
+/// Maximum number of records kept in `.vagga/.versions`.
 const MOST: usize = 200;
-/// Bytes that are read.
+/// Maximum size of `.vagga/.versions`. A larger file is ignored.
 const MAX_SIZE: u64 = 1 << 20;
-/// Ticks of clocks of file systems are not longer.
+/// Upper bound on the timestamp granularity of a file system.
 const TICK: Duration = Duration::from_secs(2);
 
-/// What is known of a container whose files were read before.
+/// The hashes of a container, as recorded in `.vagga/.versions`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
-    /// Its version.
     pub version: Version,
-    /// See [`Digest::others`].
+    /// Hash of the inputs that affect the image but are excluded from the version hash, if there are any.
     pub others: Option<String>,
 }
 
-/// The lines of the file that are whole.
+/// The lines of `.vagga/.versions` that have a valid checksum.
 #[derive(Default)]
 pub struct Records(Vec<String>);
 
 impl Records {
-    /// Reads the file of a project.
+    /// Reads `.versions` from `vagga_dir`. A missing, oversized or unreadable file yields no records.
     pub fn read(vagga_dir: &Path) -> Records {
         let path = vagga_dir.join(FILE);
         let small = fs::symlink_metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_SIZE);
@@ -56,7 +58,7 @@ impl Records {
         Records(whole.map(String::from).collect())
     }
 
-    /// What a stamp has led to.
+    /// Returns the most recent version recorded for `stamp`.
     pub fn find(&self, stamp: &Stamp) -> Option<Known> {
         let stamp = stamp.hex();
         let line = self.0.iter().rev().find(|line| line.starts_with(&stamp))?;
@@ -71,7 +73,9 @@ impl Records {
     }
 }
 
-/// Adds a line, unless files may have changed since the stamp was taken at `begun`. What cannot be written is read again.
+/// Appends a record, unless the files may have changed since the stamp was taken at `started`.
+///
+/// A write error is only logged, because the next run can read the files again.
 pub fn add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) {
     if let Err(e) = try_add(vagga_dir, stamp, begun, known) {
         log::info!("cannot cache the version in {vagga_dir:?}: {e}");
@@ -79,7 +83,7 @@ pub fn add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) {
 }
 
 fn try_add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) -> io::Result<()> {
-    // Most that is too young is so by our own clock, too.
+    // Fast path: the local clock already detects most files that changed too recently to trust.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     if stamp.latest.sec >= now.saturating_sub(TICK).as_secs() as i64 {
         return Ok(());
@@ -87,7 +91,7 @@ fn try_add(vagga_dir: &Path, stamp: &Stamp, begun: SystemTime, known: &Known) ->
     let temporary: PathBuf = vagga_dir.join(format!("{FILE}.{}", std::process::id()));
     let mut file = File::options().write(true).create_new(true).open(&temporary)?;
     let written = (|| {
-        // By the clock of the file system, which may be that of another machine.
+        // Compare with the file system's clock, which may be that of another host.
         let since = begun.elapsed().unwrap_or(Duration::MAX).saturating_add(TICK);
         let safe = file
             .metadata()?

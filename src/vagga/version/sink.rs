@@ -1,29 +1,30 @@
-//! Where encoded bytes go: into the digest, into memory, or into a listing for people.
+//! Destinations for the encoded input of a version hash: a hasher, a byte buffer or a human-readable listing.
 
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
 use super::{Version, SHORT};
 
-/// Receives the encoded bytes in order.
+/// A destination for the encoded bytes from which a version hash is computed.
 pub trait Sink {
-    /// One complete item: `title ␀ value ␀ …`, already framed.
+    /// Receives one complete item, already framed as `title ␀ value ␀ …`.
     fn item(&mut self, bytes: &[u8]);
-    /// A piece of a file's contents, not framed.
+    /// Receives an unframed chunk of a file's contents.
     fn contents(&mut self, bytes: &[u8]);
-    /// Something that an image is made of and that has no part in the version, for the sake of images that exist.
+    /// Receives an input that affects the image but is excluded from the version hash, so that existing
+    /// images keep their versions.
     fn beside(&mut self, _: &[u8]) {}
-    /// A step of the container itself begins, or the last one has ended.
+    /// Marks the start of a top-level build step, or the end of the last one.
     fn boundary(&mut self) {}
-    /// All that was received; `None` when it takes more than digests.
+    /// Returns the current hasher state, or `None` if this sink needs the actual bytes and cannot skip ahead.
     fn state(&self) -> Option<Digest> {
         None
     }
-    /// Goes on as if all that had been received which led to a state.
+    /// Skips ahead to a state that was previously returned by `state`.
     fn resume(&mut self, _: Digest) {}
 }
 
-/// The digest itself.
+/// Incrementally computes a version hash and a separate hash of the extra inputs.
 #[derive(Clone)]
 pub struct Digest {
     version: Blake2b512,
@@ -31,7 +32,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// BLAKE2b, 64 bytes of output, no key.
+    /// Creates an unkeyed BLAKE2b hasher with 64 bytes of output.
     pub fn new() -> Digest {
         Digest {
             version: Blake2b512::new(),
@@ -39,19 +40,20 @@ impl Digest {
         }
     }
 
-    /// The digest of what is beside the version, 32 hex digits; `None`: nothing is.
+    /// Returns the hash of the inputs that are excluded from the version hash, as 32 hex digits, or `None` if
+    /// there were none.
     pub fn others(&self) -> Option<String> {
         let mut hex = self.beside.clone()?.finalize().as_slice().to_hex();
         hex.truncate(32);
         Some(hex)
     }
 
-    /// Tells two digests apart, with what is beside the version.
+    /// Returns the version hash and the hash of the extra inputs, which together identify the hasher state.
     pub fn whole(&self) -> (Version, Option<String>) {
         (self.clone().finish(), self.others())
     }
 
-    /// The digest of everything received.
+    /// Returns the version hash of all bytes received.
     pub fn finish(self) -> Version {
         Version(self.version.finalize().into())
     }
@@ -85,16 +87,16 @@ impl Sink for Digest {
     }
 }
 
-/// The digest, and how it stood before every step of the container and after the last one.
+/// A version hasher that saves its state before each build step and after the last one.
 #[derive(Default)]
 pub struct Stepwise {
     digest: Digest,
-    /// One more than there are steps.
+    /// The saved hasher states. There is one more state than there are steps.
     pub boundaries: Vec<Digest>,
 }
 
 impl Stepwise {
-    /// The digest of everything received.
+    /// Returns the version hash and the hasher state at each step boundary.
     pub fn finish(self) -> (Version, Vec<Digest>) {
         (self.digest.finish(), self.boundaries)
     }
@@ -126,7 +128,7 @@ impl Sink for Stepwise {
     }
 }
 
-/// Keeps the bytes (`--dump-version-data`).
+/// A sink that collects the raw hashed bytes for `--dump-version-data`.
 #[derive(Debug, Default)]
 pub struct Dump(pub Vec<u8>);
 
@@ -140,18 +142,19 @@ impl Sink for Dump {
     }
 }
 
-/// Lists the items, one a line, and computes the digest as well (`--debug-versioning`).
+/// A sink for `--debug-versioning` that lists the hashed items, one per line, and also computes the version
+/// hash.
 #[derive(Default)]
 pub struct Listing {
     lines: String,
     file_size: u64,
     hasher: Digest,
-    /// The digest when it was computed elsewhere.
+    /// A precomputed version to print instead of the result of `hasher`.
     pub(super) digest: Option<Version>,
 }
 
 impl Listing {
-    /// The listing followed by the digest, each with a newline.
+    /// Returns the listing followed by a line with the version hash.
     pub fn text(mut self, short: bool) -> String {
         self.end_file();
         let version = self.digest.unwrap_or_else(|| self.hasher.finish());

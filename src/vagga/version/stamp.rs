@@ -1,6 +1,7 @@
-//! What the files of a container are, without reading them: names, sizes, times, numbers of inodes. The same stamp means
-//! the same version, by the rule of git's index: a file that was changed when it was read may have changed again within
-//! the same tick of the clock, so its stamp proves nothing.
+//! Fingerprints a container's files by name, size, timestamps and inode number, without reading them.
+//!
+//! Equal stamps imply equal versions, with the same exception as in git's index: a file that was modified
+//! just before it was read may change again within one timestamp tick, so its stamp cannot be trusted.
 
 use std::cell::Cell;
 
@@ -10,17 +11,17 @@ use crate::vagga::config::Project;
 use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::Storage;
 
-/// The stamp of a container.
+/// A fingerprint of a container's build steps and the metadata of its input files.
 #[derive(Clone)]
 pub struct Stamp {
     digest: Digest,
-    /// Files whose contents count.
+    /// Number of files whose contents are part of the version hash.
     pub files: u64,
-    /// The youngest change of one.
+    /// The most recent mtime or ctime of any input file.
     pub latest: Time,
 }
 
-/// What an encoder that does not read notes.
+/// Tracks the number of input files and their latest change while a metadata stamp is computed.
 #[derive(Default)]
 pub struct Seen {
     files: Cell<u64>,
@@ -28,7 +29,7 @@ pub struct Seen {
 }
 
 impl Stamp {
-    /// Looks at the files of a container.
+    /// Computes the stamp of the container `name` from the metadata of its input files.
     pub fn of(
         memory: &Memory,
         project: &Project,
@@ -43,14 +44,14 @@ impl Stamp {
         Ok(seen.stamp(digest))
     }
 
-    /// 128 hex digits.
+    /// Returns the stamp as 128 hex digits.
     pub fn hex(&self) -> String {
         self.digest.clone().finish().hex()
     }
 }
 
 impl Seen {
-    /// A file whose contents count.
+    /// Registers an input file and returns the metadata string that is hashed in place of its contents.
     pub fn file(&self, stat: &Stat) -> String {
         self.files.set(self.files.get() + 1);
         self.latest.set(self.latest.get().max(stat.mtime).max(stat.ctime));
@@ -68,13 +69,13 @@ impl Seen {
         )
     }
 
-    /// What another container is made of.
+    /// Registers the input files of a referenced container.
     pub fn container(&self, stamp: &Stamp) {
         self.files.set(self.files.get() + stamp.files);
         self.latest.set(self.latest.get().max(stamp.latest));
     }
 
-    /// All that was seen.
+    /// Combines `digest` with the collected file count and change time into a stamp.
     pub fn stamp(&self, digest: Digest) -> Stamp {
         Stamp {
             digest,

@@ -1,4 +1,4 @@
-//! Trees of files in the hash: what `!Copy`, `!Depends` and `!Build` with `content-hash` take.
+//! Adds directory trees to the version hash, for `!Copy`, `!Depends` and `!Build` with `content-hash`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ impl From<WalkError> for VersionError {
     }
 }
 
-/// The target of the symbolic link at `path`, relative to the project. Returns `None` if `path` is not a link, or if
-/// the target is missing or outside the project.
+/// Returns the target of the symlink at `path`, relative to the project. Returns `None` if `path` is not a
+/// symlink, or if the target is missing or outside the project.
 pub fn link_target(project: &Root, path: &Path) -> Option<PathBuf> {
     if project.lstat(path).ok()?.kind() != Kind::Symlink {
         return None;
@@ -25,35 +25,35 @@ pub fn link_target(project: &Root, path: &Path) -> Option<PathBuf> {
     target.strip_prefix(top).ok().map(Path::to_path_buf)
 }
 
-/// A tree to hash.
+/// A directory tree to include in a version hash.
 pub struct Tree<'a> {
-    /// Root of the walk.
+    /// The directory that `source` is resolved in.
     pub root: &'a Root,
-    /// The path of the tree in it.
+    /// Path of the tree inside `root`.
     pub source: &'a Path,
-    /// The name that stands for `source` in the hash.
+    /// The path that is hashed in place of `source`.
     pub shown: PathBuf,
-    /// What counts of every entry besides its name and contents.
+    /// The attributes to hash for each entry, in addition to its name and contents.
     pub attributes: Attributes,
 }
 
-/// What counts of an entry.
+/// Selects the file attributes that are included in a version hash.
 pub enum Attributes {
-    /// Mode and owner that the copy will have.
+    /// The mode and owner that the copied file will have.
     Result {
-        /// `None` keeps all 12 bits.
+        /// The umask applied to the copy. `None` preserves all 12 permission bits.
         umask: Option<u32>,
-        /// The user, if it is not that of the entry.
+        /// The UID of the copy, if it overrides the owner of the source.
         uid: Option<u32>,
-        /// The group, if it is not that of the entry.
+        /// The GID of the copy, if it overrides the group of the source.
         gid: Option<u32>,
     },
-    /// Only whether a file is executable.
+    /// Only the executable bit of regular files.
     Executable,
 }
 
 impl Tree<'_> {
-    /// Hashes the entries that `selection` takes.
+    /// Hashes the entries that match `selection`.
     pub fn hash(&self, e: &mut Encoder, selection: &Selection) -> Result<(), VersionError> {
         if let Err(error) = self.root.lstat(self.source) {
             return Err(VersionError::missing_or_failed(
@@ -108,7 +108,7 @@ fn entry(e: &mut Encoder, tree: &Tree, relative: &Path, stat: &Stat) -> Result<(
     done.map_err(|error| VersionError::failed(format!("cannot read {shown:?}: {error}")))
 }
 
-/// The mode that `!Copy` gives without `preserve-permissions`.
+/// Returns the mode that `!Copy` assigns without `preserve-permissions`.
 fn result_mode(stat: &Stat, umask: u32) -> u32 {
     match stat.kind() {
         Kind::Dir => 0o777 & !umask,

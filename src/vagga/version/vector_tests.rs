@@ -1,4 +1,4 @@
-//! The published vectors of the encoding: every row must give its short hash.
+//! Checks the version hash encoding against the published test vectors.
 
 use std::fs;
 use std::os::unix::fs::{symlink, PermissionsExt};
@@ -336,7 +336,8 @@ fn node_ruby_php() {
     assert_eq!(f.version("x").unwrap().short(), "5abd5479");
 }
 
-/// What the original forgot is in the version, but only when it is there.
+/// The original vagga ignores lock files. They are hashed only if they exist, so other versions stay
+/// compatible.
 #[test]
 fn lock_files_count() {
     let npm = Step::NpmDependencies(NpmDependencies {

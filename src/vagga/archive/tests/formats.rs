@@ -1,10 +1,11 @@
-//! Dialects of tar: pax records, sparse files, odd types, and what is not a tar archive.
+//! Tests of tar format variants (pax records, sparse files, unusual entry types) and of input that is not a
+//! tar archive.
 
 use std::io::Read;
 
 use super::*;
 
-/// A pax archive of one file.
+/// Builds a pax archive that contains a single file.
 fn pax(records: &[(&str, &[u8])], name: &str, content: &[u8]) -> Vec<u8> {
     let mut builder = Builder::new(Vec::new());
     builder.append_pax_extensions(records.iter().copied()).unwrap();
@@ -67,7 +68,7 @@ fn extended_attributes() {
     temp.unpack(&pax(&records, "f", b"x"), "/", &Options::default())
         .unwrap();
     let root = Root::open(temp.root()).unwrap();
-    // Not every file system of a temporary directory has them.
+    // The filesystem of the temporary directory may not support extended attributes.
     if let Ok(value) = root.get_xattr("f", "user.color".as_ref()) {
         assert!(matches!(value.as_deref(), Some(b"blue") | None));
     }
@@ -138,7 +139,7 @@ fn truncated_archives_are_errors() {
     }
 }
 
-/// Memory stays small whatever an archive expands to.
+/// Memory use must stay small regardless of the unpacked size.
 #[test]
 fn large_files_are_streamed() {
     let temp = Temp::new();

@@ -1,4 +1,4 @@
-//! Archives made in memory, honest and hostile, unpacked into a temporary directory.
+//! Tests that build valid and malicious archives in memory and unpack them into a temporary directory.
 
 use std::fs;
 use std::io::{Cursor, Write};
@@ -17,7 +17,8 @@ mod zip_files;
 
 static DIRS: AtomicUsize = AtomicUsize::new(0);
 
-/// A temporary directory with a root inside, so that an escape is visible beside it.
+/// A temporary directory that contains the destination `root` and a `secret` file, so that writes outside the
+/// destination can be detected.
 struct Temp(PathBuf);
 
 impl Temp {
@@ -56,7 +57,7 @@ impl Drop for Temp {
     }
 }
 
-/// An entry of a test archive: name, type, link name, content.
+/// A test archive entry: path, entry type, link target and content.
 type Item<'a> = (&'a str, EntryType, &'a str, &'a [u8]);
 
 const FILE: EntryType = EntryType::Regular;
@@ -65,7 +66,7 @@ fn tar(items: &[Item]) -> Vec<u8> {
     let mut builder = Builder::new(Vec::new());
     for (name, kind, link, content) in items {
         let mut header = Header::new_gnu();
-        // Written by hand, since the builder refuses the names that matter here.
+        // Write the header fields directly, because `Builder` rejects the unsafe paths that these tests need.
         header.as_mut_bytes()[..name.len()].copy_from_slice(name.as_bytes());
         header.as_mut_bytes()[157..157 + link.len()].copy_from_slice(link.as_bytes());
         header.set_entry_type(*kind);

@@ -1,4 +1,4 @@
-//! Zip files.
+//! Tests of zip extraction.
 
 use std::io::{Read, Seek};
 
@@ -75,7 +75,7 @@ fn unpack(temp: &Temp, file: fs::File, subdir: &str) -> Result<Summary, ArchiveE
     unpack_zip(file, Writer::new(&root, Path::new("/"), &options)?)
 }
 
-/// The bytes of a zip file, to be damaged.
+/// Reads the whole zip file so that a test can corrupt its bytes.
 fn bytes(mut file: fs::File) -> Vec<u8> {
     let mut data = Vec::new();
     file.rewind().unwrap();
@@ -148,7 +148,7 @@ proptest! {
 fn directories_of_windows() {
     let temp = Temp::new();
     let mut data = bytes(zip(&[("app\\conf\\main.ini", 0o644, b"x")]));
-    // The system is the upper byte of "version made by" in the central directory.
+    // The host system is the upper byte of the "version made by" field in the central directory.
     let entry = data.windows(4).position(|w| w == b"PK\x01\x02").unwrap();
     let unpacked = |data: &[u8]| unpack(&temp, file_of(data), "").unwrap();
     unpacked(&data);

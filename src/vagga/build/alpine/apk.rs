@@ -1,7 +1,8 @@
-//! A package file of apk v2: signature, control and data, three gzip streams (apk-package(5)).
+//! Reads and verifies apk v2 package files. A package consists of three gzip streams: signature, control and
+//! data (see apk-package(5)).
 //!
-//! The index has the digest of the control part, the control part the digest of the data: what both fit is
-//! what the signer of the index meant.
+//! The signed index contains the digest of the control section, which contains the digest of the data. A
+//! package that matches both digests is therefore authenticated by the index signature.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -15,24 +16,24 @@ use super::package::{self, Package};
 use super::segment::{self, invalid, Counter, MAX_CONTROL};
 use crate::vagga::archive::decompress;
 
-/// An opened package file.
+/// An open Alpine package (`.apk`) file.
 #[derive(Debug)]
 pub struct Apk {
     file: File,
     signatures: Vec<Signature>,
-    /// The control part as it is in the file.
+    /// The compressed control section, exactly as stored in the file.
     control: Vec<u8>,
-    /// Where the data begin, and what the file is long.
+    /// Byte offset of the data section in the file.
     data: u64,
     size: u64,
-    /// The text of `.PKGINFO`.
+    /// The contents of `.PKGINFO`.
     info: String,
 }
 
 impl Apk {
-    /// Reads everything but the data.
+    /// Opens a package and reads its signature and control sections.
     ///
-    /// Errors: broken files, the newer format, no `.PKGINFO`.
+    /// Fails if the file is corrupt, uses the apk v3 format or has no `.PKGINFO`.
     pub fn open(path: &Path) -> io::Result<Apk> {
         let file = File::open(path)?;
         let size = file.metadata()?.len();
@@ -67,13 +68,13 @@ impl Apk {
         })
     }
 
-    /// A value of its `.PKGINFO`, or nothing.
+    /// Returns the value of `key` in the package's `.PKGINFO`, or an empty string if the key is missing.
     pub fn info(&self, key: &str) -> &str {
         package::info(&self.info, key)
     }
 
-    /// Checks that this is the package of the index, to the last byte. A signature by one of `keys` must be
-    /// right.
+    /// Verifies that the whole file matches the index entry `package`. A signature is optional, but any
+    /// signature by one of `keys` must be valid.
     pub fn verify(&self, package: &Package, keys: &Keys) -> io::Result<()> {
         if !package.checksum.fits(&self.control) {
             return Err(invalid(
@@ -101,8 +102,8 @@ impl Apk {
         }
     }
 
-    /// The data as they are in the file. The descriptor stays the one that was checked, whatever happens to
-    /// the name.
+    /// Returns a reader for the compressed data section. It uses the file descriptor that was verified, so
+    /// replacing the file on disk has no effect.
     fn raw_data(&self) -> io::Result<Span> {
         Ok(Span {
             file: self.file.try_clone()?,
@@ -110,7 +111,7 @@ impl Apk {
         })
     }
 
-    /// The tar stream of the files.
+    /// Returns the decompressed tar stream that contains the package's files.
     pub fn data(&self) -> io::Result<Box<dyn Read>> {
         match self.data == self.size {
             true => Ok(Box::new(io::empty())),
@@ -119,7 +120,7 @@ impl Apk {
     }
 }
 
-/// The rest of a file from a position on, whatever others do with the descriptor's own position.
+/// Reads a file from a given offset to its end, independently of the descriptor's shared file offset.
 struct Span {
     file: File,
     position: u64,

@@ -1,7 +1,7 @@
-//! The cache `<cache>/alpine-cache/`, mounted at `/etc/apk/cache` of containers: indexes and package files,
-//! named as by apk, which shares them.
+//! Caches Alpine indexes and packages in `<cache>/alpine-cache/`, which is mounted at `/etc/apk/cache` in
+//! containers. Files follow apk's naming scheme so that apk can share them.
 //!
-//! Whoever may write there is not believed: signatures and digests are checked on every use.
+//! The cache is not trusted. Signatures and digests are verified on every use.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -19,19 +19,19 @@ use crate::vagga::build::debian::store::{self, Fetch, Http};
 use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::{self, Client, OnProgress, Proxies};
 
-/// How old an index may be.
+/// Controls whether a cached Alpine package index may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Age {
-    /// The one that the mirror has now.
+    /// Download the current index from the mirror.
     New,
-    /// The one in the cache, if there is any.
+    /// Use the cached index if there is one.
     Any,
 }
 
-/// Packages, and the verified file that lists them.
+/// The packages of an Alpine index, and the raw bytes of the verified index file.
 type Index = (Vec<Package>, Vec<u8>);
 
-/// The cache and the way to the mirrors.
+/// Downloads Alpine indexes and packages from mirrors and caches them on disk.
 pub struct Cache {
     dir: PathBuf,
     proxies: bool,
@@ -39,7 +39,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// `proxies`: see the setting `proxy-env-vars`.
+    /// Creates a cache in `dir`. `use_proxies` is the value of the `proxy-env-vars` setting.
     pub fn new(dir: &Path, proxies: bool) -> Cache {
         Cache {
             dir: dir.to_path_buf(),
@@ -48,8 +48,8 @@ impl Cache {
         }
     }
 
-    /// The packages of a repository, and the file that lists them: from the network; from the cache with a warning
-    /// when that fails. Without `keys` signatures do not matter.
+    /// Returns the packages of `repository` and the raw index file. If the download fails, logs a warning and
+    /// uses the cached index. Signatures are not checked if `keys` is `None`.
     pub fn index(
         &mut self,
         repository: &Repository,
@@ -88,12 +88,12 @@ impl Cache {
         index
     }
 
-    /// Temporary files of this process, for one operation.
+    /// Creates a temporary directory in the cache for a single download operation.
     fn scratch(&self) -> Result<Scratch, Failure> {
         Scratch::new(&self.dir, ".fetch").at("create a temporary directory in", &self.dir)
     }
 
-    /// Name of a package's file.
+    /// Returns the name of the package's file in the cache.
     pub fn name_of(package: &Package) -> String {
         format!("{}.{}.apk", package.full_name(), package.checksum.short())
     }
@@ -102,14 +102,15 @@ impl Cache {
         self.dir.join(Cache::name_of(package))
     }
 
-    /// The opened and verified files of packages (with the URL of each), in their order.
+    /// Downloads, opens and verifies the `requested` packages, each given with its URL. Returns the files in
+    /// the same order.
     pub fn packages(
         &mut self,
         wanted: &[(&Package, String)],
         keys: &Keys,
         progress: OnProgress,
     ) -> Result<Vec<Apk>, Failure> {
-        // What was there already and is not right any more gets one more chance.
+        // A previously cached file that fails verification is downloaded once more.
         let there: Vec<bool> = wanted.iter().map(|(p, _)| self.path_of(p).exists()).collect();
         self.fetch(wanted, progress)?;
         let mut opened = Vec::with_capacity(wanted.len());
@@ -145,7 +146,7 @@ impl Cache {
         })
     }
 
-    /// Opens a package of the cache; one that is not right is removed.
+    /// Opens and verifies a cached package. Deletes the file if verification fails.
     fn open(&self, package: &Package, url: &str, keys: &Keys) -> Result<Apk, Failure> {
         let path = self.path_of(package);
         let opened = Apk::open(&path).and_then(|apk| apk.verify(package, keys).map(|()| apk));

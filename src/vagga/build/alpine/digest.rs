@@ -1,19 +1,20 @@
-//! Checksums as apk writes them: `Q1` and base64 of a SHA-1, `Q2` and base64 of a SHA-256; in tar headers
-//! hex.
+//! Checksums in apk's format: `Q1` followed by a base64 SHA-1 digest, or `Q2` followed by a base64 SHA-256
+//! digest. Tar headers use hex instead.
 
 use ring::digest::{self, Algorithm, Context};
 use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
 use rustc_serialize::hex::ToHex;
 
-/// SHA-1 is what the format demands for packages and files; it proves nothing against its maker.
+/// The apk format requires SHA-1 for packages and files. SHA-1 is not collision resistant, so it does not
+/// protect against a malicious packager.
 static SHA1: &Algorithm = &digest::SHA1_FOR_LEGACY_USE_ONLY;
 
-/// The identity of a package (of its control part) or of a file.
+/// An apk checksum that identifies a file, or a package by its control section.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Checksum(String);
 
 impl Checksum {
-    /// Reads `Q1…` or `Q2…`. `None` when it is neither.
+    /// Parses a checksum of the form `Q1…` or `Q2…`. Returns `None` for any other input.
     pub fn parse(text: &str) -> Option<Checksum> {
         let length = match text.get(..2)? {
             "Q1" => 20,
@@ -24,12 +25,12 @@ impl Checksum {
         (bytes.len() == length && written(text.get(..2)?, &bytes) == text).then(|| Checksum(text.to_string()))
     }
 
-    /// The SHA-1 of `bytes`.
+    /// Computes the SHA-1 checksum of `bytes`.
     pub fn sha1(bytes: &[u8]) -> Checksum {
         Checksum(written("Q1", digest::digest(SHA1, bytes).as_ref()))
     }
 
-    /// True when `bytes` have this checksum.
+    /// Returns whether `bytes` has this checksum.
     pub fn fits(&self, bytes: &[u8]) -> bool {
         let (prefix, algorithm) = match self.0.starts_with("Q2") {
             true => ("Q2", &digest::SHA256),
@@ -38,13 +39,13 @@ impl Checksum {
         written(prefix, digest::digest(algorithm, bytes).as_ref()) == self.0
     }
 
-    /// As it stands in an index.
+    /// Returns the checksum as it is written in a package index.
     #[cfg(test)]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The first eight hexadecimal digits, part of the name of a file in apk's cache.
+    /// Returns the first eight hex digits of the digest, which apk uses in cache file names.
     pub fn short(&self) -> String {
         let bytes = self
             .0
@@ -59,7 +60,7 @@ fn written(prefix: &str, bytes: &[u8]) -> String {
     format!("{prefix}{}", bytes.to_base64(STANDARD))
 }
 
-/// SHA-256 of a whole stream in lower-case hex.
+/// Returns the SHA-256 digest of `input` as lowercase hex.
 pub fn sha256_hex(mut input: impl std::io::Read) -> std::io::Result<String> {
     let mut context = Context::new(&digest::SHA256);
     let mut buffer = vec![0; 1 << 16];

@@ -1,4 +1,4 @@
-//! What the packages behind the features of language steps are called in Alpine.
+//! Maps the features that language build steps require to Alpine package names.
 
 use std::collections::HashSet;
 
@@ -6,21 +6,22 @@ use super::repository;
 use crate::vagga::build::distro::Feature;
 use crate::vagga::failure::Failure;
 
-/// Packages of a feature.
+/// The Alpine packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Packages {
-    /// To stay in the image.
+    /// Packages that stay in the image.
     pub kept: Vec<String>,
-    /// For the build only.
+    /// Packages that are installed only for the duration of the build.
     pub build: Vec<String>,
 }
 
-/// Parts of PHP that are packages of their own.
+/// PHP extensions that Alpine ships as separate packages.
 const PHP_PARTS: [&str; 9] = [
     "openssl", "phar", "pdo", "dom", "zip", "mbstring", "iconv", "curl", "ctype",
 ];
 
-/// The packages of `feature` in a release; `names` are all that the repositories have.
+/// Returns the packages that provide `feature` in Alpine `version`. `names` lists all packages in the
+/// repositories.
 pub fn packages<'a>(
     feature: Feature,
     version: &str,
@@ -43,7 +44,7 @@ pub fn packages<'a>(
         Feature::Https => build(&["ca-certificates"]),
         Feature::Python3 => kept(&["python3"]),
         Feature::Python3Dev => build(&["python3-dev"]),
-        // It was a part of python3 up to v3.11.
+        // pip was part of the `python3` package up to Alpine v3.11.
         Feature::Pip3
             if repository::numbers(version).is_some_and(|v| v < (3, 12))
                 && !names.any(|n| n == "py3-pip") =>
@@ -82,12 +83,13 @@ pub fn packages<'a>(
     }
 }
 
-/// In old releases npm crashes.
+/// Returns whether `version` is an old Alpine release (before v3.9) in which npm crashes.
 pub fn lacks_npm(version: &str) -> bool {
     repository::numbers(version).is_some_and(|v| v < (3, 9))
 }
 
-/// What old releases have of Python 2, which was called `python` up to v3.4.
+/// Returns the Python 2 packages of an old Alpine release. The interpreter package was called `python` up to
+/// v3.4.
 fn python2(feature: Feature, names: &HashSet<&str>) -> Result<Packages, Failure> {
     let named = |list: [&'static str; 2]| list.into_iter().find(|name| names.contains(name));
     let Some(python) = named(["python2", "python"]) else {
@@ -116,7 +118,7 @@ fn strings(list: &[&str]) -> Vec<String> {
     list.iter().map(ToString::to_string).collect()
 }
 
-/// `php84` of `php83`, `php84`, `php84-dom`…
+/// Returns the newest PHP package in `names`, for example `php84` from `php83`, `php84` and `php84-dom`.
 fn newest_php<'a>(names: impl Iterator<Item = &'a str>) -> Result<String, Failure> {
     names
         .filter_map(|name| name.strip_prefix("php")?.parse::<u32>().ok())

@@ -1,4 +1,4 @@
-//! `APKINDEX.tar.gz`: the packages of one repository and architecture, and the signature over them.
+//! Reads `APKINDEX.tar.gz`, the signed list of packages for one repository and architecture.
 
 use std::io::{self, Read};
 
@@ -7,17 +7,17 @@ use super::package::Package;
 use super::segment::{self, Counter, MAX_CONTROL};
 use crate::vagga::archive::{decompress, Guard};
 
-/// Largest index file, in bytes: those of Alpine have up to 3 MB.
+/// Maximum size of a compressed index file. Alpine's own indexes are up to 3 MB.
 pub const MAX_FILE: u64 = 128 << 20;
-/// Most text in an index, in bytes: that of Alpine's largest has some 12 MB.
+/// Maximum size of a decompressed index. Alpine's largest is about 12 MB.
 const MAX_TEXT: u64 = 256 << 20;
 
-/// Why an index is not used.
+/// An error from reading an Alpine package index.
 #[derive(Debug)]
 pub enum Error {
-    /// Its signature.
+    /// Signature verification failed.
     Refused(Refusal),
-    /// Its content.
+    /// The index is corrupt or malformed.
     Broken(io::Error),
 }
 
@@ -27,7 +27,7 @@ impl From<io::Error> for Error {
     }
 }
 
-/// Reads an index file. With `keys`, only one that is signed by them.
+/// Parses an index file. If `keys` is given, the index must be signed by one of those keys.
 pub fn read(file: &[u8], keys: Option<&Keys>) -> Result<Vec<Package>, Error> {
     let mut input = Counter::new(file);
     let (signatures, signed) = match segment::begins(file, b".SIGN.")? {
@@ -38,7 +38,7 @@ pub fn read(file: &[u8], keys: Option<&Keys>) -> Result<Vec<Package>, Error> {
         }
         false => (Vec::new(), file),
     };
-    // Nothing more is decompressed of what nobody vouches for.
+    // Verify the signature first, so that unauthenticated data is not decompressed any further.
     if let Some(keys) = keys {
         keys.verify(&signatures, signed).map_err(Error::Refused)?;
     }
@@ -46,7 +46,8 @@ pub fn read(file: &[u8], keys: Option<&Keys>) -> Result<Vec<Package>, Error> {
     parse(&text).map_err(|why| Error::Broken(segment::invalid(&why)))
 }
 
-/// The signatures of a first part; none when it is something else.
+/// Returns the signatures in the first segment of an apk file, or an empty list if it is not a signature
+/// segment.
 pub fn signatures(first: &[u8]) -> io::Result<Vec<Signature>> {
     Ok(match first.starts_with(b".SIGN.") {
         true => segment::files(first)?,
@@ -66,12 +67,12 @@ fn index_text(signed: &[u8]) -> io::Result<String> {
             text = Some(String::from_utf8_lossy(&bytes).into_owned());
         }
     }
-    // To the end, for the checksum of the stream.
+    // Read to the end so that the decoder verifies the stream's checksum.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
     text.ok_or_else(|| segment::invalid("the archive contains no APKINDEX"))
 }
 
-/// The packages of the text: paragraphs separated by blank lines.
+/// Parses the text of an index, which has one paragraph per package. Blank lines separate the paragraphs.
 pub fn parse(text: &str) -> Result<Vec<Package>, String> {
     text.split("\n\n")
         .map(|paragraph| paragraph.trim_matches('\n'))

@@ -1,25 +1,25 @@
-//! The packages that an image has, from apk's database.
+//! Reads the list of installed packages from apk's database in an image.
 
 use std::io;
 
 use crate::sys::path::Root;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// apk's database; below `/usr` where `/lib` is a link.
+/// Path of apk's database. It resolves to a file below `/usr` if `/lib` is a symlink.
 pub const DATABASE: &str = "/lib/apk/db/installed";
 
-/// An installed package.
+/// A package recorded in apk's database of installed packages.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Installed {
     pub name: String,
     pub version: String,
-    /// Its description, one line.
+    /// One-line description of the package.
     title: String,
-    /// A script has failed, or files could not be written.
+    /// Whether an install script failed or some of the package's files could not be written.
     pub broken: bool,
 }
 
-/// The packages of a root; none where there is no database.
+/// Returns the packages installed in `root`, or an empty list if there is no database.
 pub fn packages(root: &Root) -> Result<Vec<Installed>, Failure> {
     match root.open_read(DATABASE).and_then(io::read_to_string) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -27,7 +27,7 @@ pub fn packages(root: &Root) -> Result<Vec<Installed>, Failure> {
     }
 }
 
-/// Paragraphs of lines `K:value`.
+/// Parses apk's database, which has one paragraph of `K:value` lines per package.
 fn parse(text: &str) -> Vec<Installed> {
     let paragraphs = text.split("\n\n").map(|paragraph| {
         let mut package = Installed::default();
@@ -45,7 +45,7 @@ fn parse(text: &str) -> Vec<Installed> {
     paragraphs.filter(|package| !package.name.is_empty()).collect()
 }
 
-/// What `alpine-packages.txt` holds: `NAME-VERSION - DESCRIPTION`, sorted.
+/// Formats the contents of `alpine-packages.txt`: sorted lines of the form `NAME-VERSION - DESCRIPTION`.
 pub fn listing(packages: &[Installed]) -> String {
     let line = |p: &Installed| format!("{}-{} - {}\n", p.name, p.version, p.title);
     let mut lines: Vec<String> = packages.iter().map(line).collect();

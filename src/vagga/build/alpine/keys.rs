@@ -1,8 +1,8 @@
-//! Public keys and signatures of repositories: RSA PKCS#1 v1.5 over SHA-1, SHA-256 or SHA-512 of the signed
-//! bytes.
+//! Verifies the signatures of Alpine repositories, which use RSA PKCS#1 v1.5 with SHA-1, SHA-256 or SHA-512.
 //!
-//! A signature names its key by file name (`.SIGN.RSA.<key>`, apk-package(5)); only keys that were given,
-//! found in the image's `/etc/apk/keys` or shipped with us for the architecture are believed.
+//! A signature identifies its key by file name (`.SIGN.RSA.<key>`, see apk-package(5)). A key is trusted only
+//! if the user configured it, it is in the image's `/etc/apk/keys`, or it is bundled with vagga for the
+//! architecture.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,21 +12,21 @@ use rustc_serialize::base64::FromBase64;
 
 use super::shipped_keys;
 
-/// Largest key file read, in bytes.
+/// Maximum number of bytes read from a key file.
 pub const MAX_KEY: u64 = 64 << 10;
 
-/// The keys that are trusted, by the name signatures use.
+/// Trusted Alpine public keys, indexed by the file name that signatures refer to.
 #[derive(Debug, Default, Clone)]
 pub struct Keys(BTreeMap<String, Vec<u8>>);
 
-/// Why a signature is not accepted.
+/// The reason why signature verification of an Alpine index or package failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// There is none.
+    /// The file has no supported signature.
     Unsigned,
-    /// None by a known key; the names of the keys that signed.
+    /// No signature was made by a trusted key. Contains the names of the signing keys.
     UnknownKey(Vec<String>),
-    /// The signature by this key does not fit the bytes.
+    /// The signature by the named key does not match the data.
     Bad(String),
 }
 
@@ -46,25 +46,25 @@ impl std::fmt::Display for Refusal {
     }
 }
 
-/// One signature file of a signature part: `(name, content)`.
+/// The file name and content of one signature in an apk signature segment.
 pub type Signature = (String, Vec<u8>);
 
 impl Keys {
-    /// The keys of the distribution for an architecture.
+    /// Returns the official Alpine keys for `arch` that are bundled with vagga.
     pub fn shipped(arch: &str) -> Keys {
         let mut keys = Keys::default();
         for (name, arches, pem) in shipped_keys::KEYS {
             if arches.contains(&arch) {
-                // A test sees to it that all of them can be read.
+                // This cannot fail, because a test checks that every bundled key parses.
                 let _ = keys.add(name, pem);
             }
         }
         keys
     }
 
-    /// Adds a key in PEM. The name is that of its file, e.g. `me-5f3c.rsa.pub`.
+    /// Adds a PEM-encoded key. `name` is the key's file name, such as `me-5f3c.rsa.pub`.
     ///
-    /// Errors: no RSA key.
+    /// Fails if `pem` is not an RSA public key.
     pub fn add(&mut self, name: &str, pem: &str) -> Result<(), String> {
         let key = from_pem(pem).ok_or_else(|| {
             format!("{name:?} is not an RSA public key in PEM format; use the repository's *.rsa.pub file")
@@ -73,9 +73,10 @@ impl Keys {
         Ok(())
     }
 
-    /// Reads a key file, or all `*.pub` files of a directory; returns their names and contents.
+    /// Adds the key file at `path`, or all `*.pub` files if `path` is a directory. Returns the names and
+    /// contents of the files.
     ///
-    /// Errors: a file that cannot be read or is not a key, a directory without any.
+    /// Fails if a file is unreadable or is not a key, or if the directory contains no keys.
     pub fn add_path(&mut self, path: &Path) -> Result<Vec<(String, String)>, String> {
         let bad = |e: std::io::Error| {
             format!(
@@ -122,8 +123,8 @@ impl Keys {
             .extend(other.0.iter().map(|(name, key)| (name.clone(), key.clone())));
     }
 
-    /// Checks the signatures of `signed`: one by a known key must be there, and none by a known key may be
-    /// wrong.
+    /// Verifies `signatures` over the bytes `signed`. At least one signature must be by a trusted key, and
+    /// all signatures by trusted keys must be valid.
     pub fn verify(&self, signatures: &[Signature], signed: &[u8]) -> Result<(), Refusal> {
         let mut unknown = Vec::new();
         let mut good = false;
@@ -149,7 +150,8 @@ impl Keys {
     }
 }
 
-/// Algorithm and key of `.SIGN.RSA.<key>`, `.SIGN.RSA256.<key>`, `.SIGN.RSA512.<key>`; others are not for us.
+/// Returns the algorithm and key name from `.SIGN.RSA.<key>`, `.SIGN.RSA256.<key>` or `.SIGN.RSA512.<key>`.
+/// Returns `None` for other file names.
 fn parse_name(file: &str) -> Option<(&'static RsaParameters, &str)> {
     let rest = file.strip_prefix(".SIGN.")?;
     let (algorithm, name) = rest.split_once('.')?;
@@ -162,13 +164,14 @@ fn parse_name(file: &str) -> Option<(&'static RsaParameters, &str)> {
     Some((parameters, name))
 }
 
-/// OID 1.2.840.113549.1.1.1 (rsaEncryption) with NULL parameters, as an AlgorithmIdentifier (RFC 3279
-/// §2.3.1).
+/// DER encoding of the `AlgorithmIdentifier` for `rsaEncryption` (OID 1.2.840.113549.1.1.1) with NULL
+/// parameters. See RFC 3279 §2.3.1.
 const RSA_ALGORITHM: [u8; 15] = [
     0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00,
 ];
 
-/// The RSAPublicKey (RFC 8017 A.1.1) inside a `PUBLIC KEY` (RFC 7468 §13) or `RSA PUBLIC KEY`.
+/// Extracts the `RSAPublicKey` (RFC 8017 A.1.1) from a `PUBLIC KEY` (RFC 7468 §13) or `RSA PUBLIC KEY` PEM
+/// block.
 fn from_pem(pem: &str) -> Option<Vec<u8>> {
     let (label, rest) = pem.split_once("-----BEGIN ")?.1.split_once("-----")?;
     let (body, _) = rest.split_once("-----END ")?;
@@ -183,14 +186,14 @@ fn from_pem(pem: &str) -> Option<Vec<u8>> {
             let (info, _) = der_value(&der, 0x30)?;
             let bits = info.strip_prefix(&RSA_ALGORITHM)?;
             let (key, _) = der_value(bits, 0x03)?;
-            // The first byte of a bit string counts unused bits.
+            // The first byte of a DER bit string is the number of unused bits.
             Some(key.strip_prefix(&[0])?.to_vec())
         }
         _ => None,
     }
 }
 
-/// Content and rest of a DER element (X.690 §8.1) with this tag.
+/// Parses one DER element (X.690 §8.1) with the given `tag`. Returns its content and the remaining input.
 fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (_, rest) = der.split_first().filter(|(first, _)| **first == tag)?;
     let (length, rest) = rest.split_first()?;
@@ -210,7 +213,7 @@ mod tests {
     use super::*;
     use rustc_serialize::hex::FromHex;
 
-    /// A 1024-bit key and its signatures of `hello`, made with openssl.
+    /// A 1024-bit test key, generated with OpenSSL. `HELLO_SHA1_SIGNATURE` is its signature of `hello`.
     const PEM: &str = include_str!("tests/key.rsa.pub");
     const SHA1: &str = include_str!("tests/hello.sha1.hex");
 

@@ -1,8 +1,9 @@
-//! Alpine Linux: packages by its own apk, which [`program`] runs in the root of the build.
+//! Installs Alpine Linux packages with Alpine's own `apk`, which the `program` module runs in the build's
+//! root filesystem.
 //!
-//! What apk reads is fetched and verified here, in the same way for all releases: [`repository`] and [`sources`]
-//! say from where, [`cache`] fetches, [`keys`], [`index`] and [`apk`] verify files that are not trusted.
-//! [`system`] is what steps see.
+//! vagga downloads and verifies all input to `apk` itself, in the same way for every release. `repository`
+//! and `sources` determine the URLs, `cache` downloads the files, and `keys`, `index` and `apk` verify them.
+//! Build steps use the interface in `system`.
 
 pub mod apk;
 pub mod cache;

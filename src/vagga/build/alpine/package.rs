@@ -1,22 +1,22 @@
-//! Package records: paragraphs of an index, and `.PKGINFO`; pure text.
+//! Parses Alpine package records from index paragraphs and `.PKGINFO` files. This module does no I/O.
 
 use super::digest::Checksum;
 
-/// A package of a repository.
+/// A package listed in the index of an Alpine repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Package {
     pub name: String,
     pub version: String,
-    /// Its identity.
+    /// Checksum of the package's control section, which identifies the package.
     pub checksum: Checksum,
-    /// Bytes of the package file.
+    /// Size of the package file in bytes.
     pub size: u64,
 }
 
 impl Package {
-    /// Reads one paragraph (`K:value` lines) of an index.
+    /// Parses one index paragraph, which consists of `K:value` lines.
     ///
-    /// Errors: no or bad name, version or checksum.
+    /// Fails if the name, version or checksum is missing or invalid.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Package, String> {
         let (mut name, mut version, mut checksum, mut size) = ("", "", "", 0);
         for line in lines {
@@ -41,13 +41,13 @@ impl Package {
         })
     }
 
-    /// `name-version`
+    /// Returns `NAME-VERSION`.
     pub fn full_name(&self) -> String {
         format!("{}-{}", self.name, self.version)
     }
 }
 
-/// Letter and value of a line `K:value`.
+/// Splits a `K:value` line into the field letter and the value.
 fn split_field(line: &str) -> Result<(char, &str), String> {
     let mut chars = line.chars();
     match (chars.next(), chars.next()) {
@@ -59,7 +59,7 @@ fn split_field(line: &str) -> Result<(char, &str), String> {
     }
 }
 
-/// Names become parts of paths and URLs.
+/// Returns whether a package name is safe to use in paths and URLs.
 fn is_name(name: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"+-._".contains(&b);
     !name.is_empty()
@@ -69,13 +69,15 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(plain)
 }
 
-/// Versions that break the rules exist (virtual packages), but none with a slash or the like.
+/// Returns whether a version is safe to use in paths and URLs. The check is lenient because some packages,
+/// such as virtual packages, do not follow apk's version syntax.
 fn is_version(version: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"+-._~".contains(&b);
     !version.is_empty() && version.len() < 128 && version.bytes().all(plain)
 }
 
-/// The first value of a key in the `key = value` lines of a `.PKGINFO`, or nothing.
+/// Returns the first value of `key` in the `key = value` lines of a `.PKGINFO` file, or an empty string if
+/// the key is missing.
 pub fn info<'a>(text: &'a str, key: &str) -> &'a str {
     let assignments = text.lines().filter_map(|line| line.split_once(" = "));
     let mut values = assignments.filter(|(name, _)| name.trim() == key);

@@ -1,8 +1,9 @@
-//! Alpine's own package manager: the static `apk` of the release, run in the root of the build.
+//! Runs the release's own statically linked `apk` in the build's root filesystem.
 //!
-//! It sees neither network nor cache: its repositories are directories in the `/run` of the build, with indexes
-//! and packages that were verified before; it compares their digests once more as it unpacks them. So it does not
-//! matter what the apk of a release can do with proxies, certificates and signatures.
+//! `apk` uses neither the network nor its own cache. Its repositories are directories in the build's `/run`
+//! that contain already verified indexes and packages, and it checks their digests again while unpacking.
+//! Builds therefore do not depend on how well a given `apk` version supports proxies, certificates and
+//! signatures.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -16,23 +17,24 @@ use crate::vagga::build::builder::Builder;
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// The package of the release that has the program.
+/// Name of the Alpine package that contains `apk.static`.
 pub const PACKAGE: &str = "apk-tools-static";
-/// In memory, and gone with the build.
+/// Directory for `apk` and its local repositories. It is held in memory and discarded after the build.
 const DIR: &str = "/run/vagga/apk";
-/// Where the cache of packages is mounted, read-only.
+/// Read-only mount point of the package cache.
 pub const SHELF: &str = "/run/vagga/apk/packages";
-/// The cache that apk would use. What other builds have put there decides nothing here.
+/// The default cache directory of `apk`. It is hidden while `apk` runs, so that files from other builds
+/// cannot affect the result.
 pub const CACHE: &str = "/etc/apk/cache";
 
-/// The unpacked program.
+/// A statically linked `apk` that has been unpacked into the build's root filesystem.
 #[derive(Debug)]
 pub struct Program {
-    /// Options for every command.
+    /// Command-line options passed to every `apk` invocation.
     options: Vec<&'static str>,
 }
 
-/// A package that is going to be installed.
+/// A package that a simulated `apk` run would install.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Planned {
     pub name: String,
@@ -40,7 +42,7 @@ pub struct Planned {
 }
 
 impl Program {
-    /// Unpacks the package with the program, and shows it the cache of packages.
+    /// Unpacks `apk-tools-static` from `apk` and mounts the package cache directory `packages`.
     pub fn unpack(b: &mut Builder, apk: &Apk, packages: &Path) -> Result<Program, Failure> {
         let options = Options::default();
         let failed = |e: String| {
@@ -60,7 +62,7 @@ impl Program {
         unpack_tar(data, writer).map_err(|e| failed(e.to_string()))?;
         let mut options = vec!["--no-progress", "--allow-untrusted", "--repositories-file"];
         options.push("/run/vagga/apk/repositories");
-        // apk 3 has a log, whose times would make every image another one.
+        // apk 3 writes a log file whose timestamps would make the image non-reproducible.
         if !apk.info("pkgver").starts_with("2.") {
             options.push("--no-logfile");
         }
@@ -75,9 +77,9 @@ impl Program {
         command
     }
 
-    /// What a command would install.
+    /// Simulates an `apk` command and returns the packages that it would install.
     ///
-    /// Errors: what apk says when it cannot be done.
+    /// Fails with the error message of `apk` if the simulation fails.
     pub fn plan(&self, b: &mut Builder, words: &[&str]) -> Result<Vec<Planned>, Failure> {
         if !b.root.exists(installed::DATABASE) {
             self.ask(b, &["add", "--initdb"])?;
@@ -101,7 +103,7 @@ impl Program {
         }
     }
 
-    /// Carries out a command that was planned.
+    /// Runs an `apk` command and checks that it installed all `planned` packages without breaking any.
     pub fn run(&self, b: &mut Builder, words: &[&str], planned: &[Planned]) -> Result<(), Failure> {
         let broken = |packages: &[Installed]| -> BTreeSet<String> {
             let broken = packages.iter().filter(|p| p.broken);
@@ -110,7 +112,7 @@ impl Program {
         let before = broken(&installed::packages(&b.root)?);
         let command = self.command(words);
         let result = b.without(Path::new(CACHE), |b| b.run(&command));
-        // The apk of old releases exits with 0 whatever happens.
+        // Check the database, because `apk` in old releases exits with code 0 even if it fails.
         let after = installed::packages(&b.root)?;
         let is_missing = |p: &&Planned| !after.iter().any(|a| a.name == p.name && a.version == p.version);
         let missing = planned
@@ -126,12 +128,12 @@ impl Program {
     }
 }
 
-/// The directory of a repository by its number, for an architecture.
+/// Returns the local directory for architecture `arch` of the repository with the given `index`.
 pub fn repository(nth: usize, arch: &str) -> String {
     format!("{DIR}/{nth}/{arch}")
 }
 
-/// Shows apk the repositories with these numbers and tags.
+/// Writes the repository list for `apk`, given the index and optional tag of each repository.
 pub fn list<'a>(root: &Root, all: impl Iterator<Item = (usize, Option<&'a str>)>) -> Result<(), Failure> {
     let line = |(nth, tag): (usize, Option<&str>)| match tag {
         Some(tag) => format!("@{tag} {DIR}/{nth}\n"),
@@ -141,7 +143,7 @@ pub fn list<'a>(root: &Root, all: impl Iterator<Item = (usize, Option<&'a str>)>
     write(root, &format!("{DIR}/repositories"), text.as_bytes())
 }
 
-/// Writes a file of the root, making its directories.
+/// Writes a file inside `root`, creating its parent directories.
 pub fn write(root: &Root, path: &str, bytes: &[u8]) -> Result<(), Failure> {
     let dir = Path::new(path).parent().unwrap_or(Path::new("/"));
     root.mkdir_all(dir, 0o755).at("create directory", dir)?;
@@ -150,8 +152,8 @@ pub fn write(root: &Root, path: &str, bytes: &[u8]) -> Result<(), Failure> {
         .at("write", path)
 }
 
-/// Reads a line of a simulation: `(2/7) Installing NAME[@TAG] (VERSION)`, with `OLD -> NEW` for others than new
-/// ones.
+/// Parses a line of `apk --simulate` output, such as `(2/7) Installing NAME[@TAG] (VERSION)`. If the package
+/// is already installed, the version has the form `OLD -> NEW`.
 fn planned(line: &str) -> Option<Planned> {
     let (_, action) = line.trim_start().strip_prefix('(')?.split_once(") ")?;
     let (action, versions) = action.strip_suffix(')')?.split_once(" (")?;
@@ -170,7 +172,7 @@ fn planned(line: &str) -> Option<Planned> {
     })
 }
 
-/// The error in what apk says, in one line.
+/// Extracts the error message from the output of `apk` and joins it into a single line.
 fn refusal(text: &str) -> Option<String> {
     let (_, error) = text.split_once("ERROR: ")?;
     let lines: Vec<&str> = error.split_whitespace().collect();

@@ -1,30 +1,30 @@
-//! Where packages come from: mirrors, releases, `/etc/apk/repositories`; pure text.
+//! Handles Alpine mirrors and release names, and parses `/etc/apk/repositories`. This module does no I/O.
 
 use std::collections::BTreeMap;
 
 use super::package::Package;
 
-/// Mirror when neither the setting nor the step names one (documented default).
+/// The documented default mirror, used if neither the settings nor the build step specify one.
 const MIRROR: &str = "https://dl-cdn.alpinelinux.org/alpine/";
-/// Release of containers that need Alpine without saying which.
+/// The Alpine release used for containers that need Alpine but do not specify a version.
 pub const DEFAULT_VERSION: &str = "v3.23";
-/// Longest value of a variable and longest address with variables, in bytes: they may double from line to
-/// line.
+/// Maximum length of a variable value or URL after expansion. Without a limit, the length could double on
+/// every line.
 const MAX_URL: usize = 4096;
-/// Branches that are no releases.
+/// Alpine branches that are not numbered releases.
 const ROLLING: [&str; 2] = ["edge", "latest-stable"];
 
-/// A place that packages come from.
+/// An Alpine package repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repository {
-    /// Without trailing slash.
+    /// Repository URL without a trailing slash.
     pub url: String,
-    /// Packages are taken from it only when they are asked for as `name@tag`.
+    /// If set, packages are installed from this repository only when requested as `name@tag`.
     pub tag: Option<String>,
 }
 
 impl Repository {
-    /// The line for it.
+    /// Formats the repository as a line of `/etc/apk/repositories`.
     pub fn line(&self) -> String {
         match &self.tag {
             Some(tag) => format!("@{tag} {}", self.url),
@@ -32,25 +32,25 @@ impl Repository {
         }
     }
 
-    /// Where a package of it is.
+    /// Returns the download URL of `package` in this repository.
     pub fn url_of(&self, arch: &str, package: &Package) -> String {
         format!("{}/{arch}/{}.apk", self.url, package.full_name())
     }
 }
 
-/// What the files of repositories say (apk-repositories(5)), read one after another: variables go from file
-/// to file.
+/// Parses a sequence of apk repository files (see apk-repositories(5)). Variables set in one file remain
+/// visible in later files.
 #[derive(Debug)]
 pub struct Listing {
     variables: BTreeMap<String, String>,
-    /// In order.
+    /// The parsed repositories, in the order in which they are listed.
     pub repositories: Vec<Repository>,
-    /// Why lines are not used: `FILE, line N: …`.
+    /// One message for each ignored line, in the form `FILE, line N: REASON`.
     pub left_out: Vec<String>,
 }
 
 impl Listing {
-    /// Nothing read yet.
+    /// Creates a parser in which only the `APK_ARCH` variable is set.
     pub fn new(arch: &str) -> Listing {
         Listing {
             variables: BTreeMap::from([("APK_ARCH".to_string(), arch.to_string())]),
@@ -59,7 +59,7 @@ impl Listing {
         }
     }
 
-    /// Reads a file.
+    /// Parses `text`, the contents of a repository file. The name `file` is used in warnings.
     pub fn read(&mut self, file: &str, text: &str) {
         for (nth, line) in text.lines().enumerate() {
             if let Err(why) = self.line(line.trim()) {
@@ -112,7 +112,7 @@ impl Listing {
         Ok(())
     }
 
-    /// `set [-default] key=value`
+    /// Handles a `set [-default] key=value` line.
     fn set(&mut self, words: Vec<&str>) -> Result<(), String> {
         let (assignment, is_default) = match words.as_slice() {
             ["-default", assignment] => (assignment, true),
@@ -127,7 +127,7 @@ impl Listing {
         Ok(())
     }
 
-    /// Puts variables in the place of `${key}`.
+    /// Replaces each `${key}` in `text` with the value of that variable.
     fn expand(&self, text: &str) -> Result<String, String> {
         let mut parts = text.split("${");
         let mut whole = parts.next().unwrap_or_default().to_string();
@@ -149,32 +149,32 @@ impl Listing {
     }
 }
 
-/// The mirror, with a slash at the end.
+/// Returns the configured or default mirror URL, with a trailing slash.
 pub fn mirror(setting: Option<&str>) -> String {
     let url = setting.filter(|s| !s.is_empty()).unwrap_or(MIRROR);
     format!("{}/", url.trim_end_matches('/'))
 }
 
-/// True for `v3.22` and the like, and for the branches that are none.
+/// Returns whether `text` is a release such as `v3.22`, or a rolling branch such as `edge`.
 pub fn is_version(text: &str) -> bool {
     let digits = |s: &str| !s.is_empty() && s.bytes().all(|b| b.is_ascii_digit());
     let release = text.strip_prefix('v').and_then(|rest| rest.split_once('.'));
     ROLLING.contains(&text) || release.is_some_and(|(major, minor)| digits(major) && digits(minor))
 }
 
-/// Major and minor number of a release; `None` for the rolling ones.
+/// Returns the major and minor version of a release, or `None` for a rolling branch.
 pub fn numbers(version: &str) -> Option<(u32, u32)> {
     let (major, minor) = version.strip_prefix('v')?.split_once('.')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
-/// One component of a URL that somebody writes: a branch or the name of a repository.
+/// Returns whether a user-supplied branch or repository name is safe to use as a single URL path component.
 pub fn is_component(text: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"+-._".contains(&b);
     !text.is_empty() && text.bytes().all(plain) && text != "." && text != ".."
 }
 
-/// The machine's architecture as Alpine calls it.
+/// Returns Alpine's name for the host architecture.
 pub fn native_arch() -> &'static str {
     match std::env::consts::ARCH {
         "arm" => "armv7",

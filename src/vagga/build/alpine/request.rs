@@ -1,4 +1,4 @@
-//! What is asked of apk: `name`, `name=1.2-r0`, `name~1.2`, `name<2`, `name@tag`.
+//! Handles apk package requests, such as `name`, `name=1.2-r0`, `name~1.2`, `name<2` and `name@tag`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,21 +6,22 @@ use std::io;
 use crate::sys::path::Root;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// What was asked for and is there, a word for each.
+/// Path of apk's world file, which lists the explicitly requested packages.
 const WORLD: &str = "/etc/apk/world";
 
-/// The package of a request, without version and tag.
+/// Returns the package name in `request`, without the version constraint and tag.
 pub fn bare_name(request: &str) -> &str {
     let end = request.find(['<', '>', '=', '~', '@']).unwrap_or(request.len());
     request.get(..end).unwrap_or(request)
 }
 
-/// A word that apk reads as a package, not as an option or two words.
+/// Returns whether apk would parse `text` as a single package request, and not as an option or as several
+/// words.
 pub fn is_request(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_graphic()) && !bare_name(text).is_empty() && !text.starts_with('-')
 }
 
-/// Names of the packages of an image that were asked for, without those that came with them.
+/// Returns the names of the packages that were explicitly installed in `root`, excluding their dependencies.
 pub fn world(root: &Root) -> Result<BTreeSet<String>, Failure> {
     let text = match root.open_read(WORLD).and_then(io::read_to_string) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),

@@ -1,7 +1,7 @@
-//! Packages and indexes of apk v2 are gzip streams one after another; here they are taken apart within
-//! limits.
+//! Splits apk v2 packages and indexes into segments, with size limits. Each segment is a separate gzip
+//! stream.
 //!
-//! The digests and signatures of the format are over the compressed bytes, so the borders matter to the byte.
+//! Digests and signatures cover the compressed bytes, so segment boundaries must be exact.
 
 use std::io::{self, BufRead, Read};
 
@@ -9,13 +9,13 @@ use flate2::bufread::GzDecoder;
 
 use crate::vagga::archive::Guard;
 
-/// Most content of a signature or control part, in bytes.
+/// Maximum decompressed size of a signature or control segment.
 pub const MAX_CONTROL: u64 = 16 << 20;
 
-/// A reader that knows how far it is.
+/// A reader that counts the bytes consumed from it.
 pub struct Counter<R> {
     inner: R,
-    /// Bytes taken so far.
+    /// Number of bytes consumed so far.
     pub position: u64,
 }
 
@@ -44,9 +44,9 @@ impl<R: BufRead> BufRead for Counter<R> {
     }
 }
 
-/// Decompresses exactly one gzip stream and leaves `input` behind its last byte.
+/// Decompresses exactly one gzip stream and leaves `input` positioned just after it.
 ///
-/// Errors: broken streams, more content than `limit`, the newer package format.
+/// Fails if the stream is corrupt, decompresses to more than `limit` bytes, or uses the apk v3 format.
 pub fn one<R: BufRead>(input: &mut Counter<R>, limit: u64) -> io::Result<Vec<u8>> {
     check_format(input.fill_buf()?)?;
     let mut plain = Vec::new();
@@ -59,7 +59,7 @@ pub fn one<R: BufRead>(input: &mut Counter<R>, limit: u64) -> io::Result<Vec<u8>
     }
 }
 
-/// True when the content of the first gzip stream begins with `prefix`.
+/// Returns whether the decompressed content of the first gzip stream starts with `prefix`.
 pub fn begins(file: &[u8], prefix: &[u8]) -> io::Result<bool> {
     check_format(file)?;
     let mut start = Vec::new();
@@ -78,7 +78,8 @@ fn check_format(start: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Names and contents of the regular files of a small tar archive, with or without end marker.
+/// Returns the names and contents of the regular files in a small tar archive. The end-of-archive marker is
+/// optional.
 pub fn files(tar: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut members = Vec::new();
     for entry in tar::Archive::new(Guard::new(tar)).entries()? {
@@ -87,7 +88,7 @@ pub fn files(tar: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
             continue;
         }
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-        // Not `with_capacity(size)`: a header may promise anything.
+        // Do not preallocate, because the size in the header is untrusted.
         let mut bytes = Vec::new();
         entry.read_to_end(&mut bytes)?;
         members.push((name, bytes));
@@ -95,7 +96,7 @@ pub fn files(tar: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(members)
 }
 
-/// An error about content.
+/// Creates an `InvalidData` error.
 pub fn invalid(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
@@ -105,7 +106,8 @@ pub(super) mod tests {
     use super::*;
     use std::io::Write;
 
-    /// A gzip stream of a tar archive without end marker, as abuild makes signature and control parts.
+    /// Builds a gzipped tar archive without an end-of-archive marker, like the signature and control segments
+    /// that abuild creates.
     pub fn part(files: &[(&str, &[u8])]) -> Vec<u8> {
         let mut tar = Vec::new();
         for (name, bytes) in files {

@@ -1,7 +1,7 @@
-//! Alpine's public keys as shipped by the distribution (see `assets/keyrings/README.md`), with the
-//! architectures whose repositories they sign.
+//! Alpine's official public keys, with the architectures whose repositories each key signs. See
+//! `assets/keyrings/README.md` for their origin.
 
-/// A key: name in the file of the distribution, architectures, PEM text.
+/// An Alpine key that is bundled with vagga: file name, architectures and PEM text.
 pub type Shipped = (&'static str, &'static [&'static str], &'static str);
 
 macro_rules! key {
@@ -18,7 +18,7 @@ macro_rules! key {
     };
 }
 
-/// All of them.
+/// All Alpine keys that are bundled with vagga.
 #[rustfmt::skip]
 pub const KEYS: &[Shipped] = &[
     key!("4a6a0840", ["x86", "x86_64"]),

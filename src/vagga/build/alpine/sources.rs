@@ -1,4 +1,4 @@
-//! The repositories of an image, from the files that apk reads.
+//! Reads the repositories that are configured in an image from apk's configuration files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,12 +7,12 @@ use super::repository::{Listing, Repository};
 use crate::sys::path::Root;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Where our own steps add lines.
+/// Path of the main repository list, to which vagga's build steps append.
 pub const REPOSITORIES: &str = "/etc/apk/repositories";
-/// Directories with more files, for apk v3.
+/// Directories that contain additional repository lists for apk v3.
 const LISTS: [&str; 2] = ["/etc/apk/repositories.d", "/lib/apk/repositories.d"];
 
-/// Those that can be used; what is left out is named in a warning.
+/// Returns the usable repositories that are configured in `root`. Logs a warning for each ignored entry.
 pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure> {
     let mut listing = Listing::new(arch);
     let lists = lists(root)?;
@@ -39,7 +39,8 @@ pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure>
     Ok(usable)
 }
 
-/// The first file of a name counts.
+/// Returns the paths of the additional `*.list` files. If several directories contain the same file name,
+/// only the first file is used.
 fn lists(root: &Root) -> Result<Vec<String>, Failure> {
     let mut names = BTreeSet::new();
     let mut all = Vec::new();

@@ -1,7 +1,7 @@
-//! An active Alpine system: packages by our own reader of repositories, in the root of the build.
+//! Implements package management for builds that use Alpine Linux as their base system.
 //!
-//! The image's `/etc/apk/repositories`, `/etc/apk/keys` and `/etc/apk/world` count as they are at the moment,
-//! so steps may change them, also with apk in the container.
+//! The image's `/etc/apk/repositories`, `/etc/apk/keys` and `/etc/apk/world` are read again for every
+//! operation, so build steps may modify them, including by running `apk` in the container.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -26,31 +26,33 @@ use crate::vagga::failure::{Failure, IoContext};
 
 const KEYS: &str = "/etc/apk/keys";
 const ARCH: &str = "/etc/apk/arch";
-/// What every system begins with.
+/// The metapackage that is installed first in every Alpine system.
 const BASE: &str = "alpine-base";
 
-/// The distribution of a build whose packages are apk's.
+/// The package management state of a build that uses Alpine Linux.
 #[derive(Debug)]
 pub struct AlpineSystem {
     version: String,
     arch: String,
-    /// The caches are mounted and the environment is set.
+    /// Whether the package cache is mounted and the environment variables are set.
     prepared: bool,
-    /// Keys of the setting and of steps.
+    /// Keys added by the `alpine-keys` setting and by build steps.
     keys: Keys,
-    /// Repositories whose signatures do not matter.
+    /// URLs of the repositories whose signatures are not verified.
     trusted: BTreeSet<String>,
-    /// Repositories whose indexes were read in this build; packages refer to them by their place.
+    /// The repositories whose indexes were loaded in this build. Other code refers to them by their position
+    /// in this list.
     known: Vec<(Repository, Vec<Package>)>,
-    /// Names that `!Install` wants to stay.
+    /// Packages requested by `!Install`, which must stay in the image.
     kept: BTreeSet<String>,
-    /// Names to remove at the end.
+    /// Packages to remove at the end of the build.
     build_deps: BTreeSet<String>,
-    /// Unpacked in this build.
+    /// The static `apk`, once it has been unpacked in this build.
     program: Option<Program>,
 }
 
-/// What is kept of a system with a layer. Keys are in the image, indexes are read again.
+/// The state of an `AlpineSystem` that is stored with a cached layer. Keys are omitted because they are in
+/// the image, and indexes are loaded again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SavedAlpine {
     version: String,
@@ -61,7 +63,7 @@ pub struct SavedAlpine {
     build_deps: BTreeSet<String>,
 }
 
-/// `!Alpine`: from nothing to a configured system in the builder's root.
+/// Implements `!Alpine`: installs and configures a base system in the empty root filesystem.
 pub fn bootstrap(b: &mut Builder, version: &str) -> Result<(), Failure> {
     b.state.set_distribution(Box::new(AlpineSystem::new(version)?))?;
     if !b.root.exists(REPOSITORIES) {
@@ -76,11 +78,11 @@ pub fn bootstrap(b: &mut Builder, version: &str) -> Result<(), Failure> {
         Some(system) => system.base(b),
         None => Ok(()),
     })?;
-    // The new system has brought files of its own.
+    // The base system has installed its own name resolution files, so write the host's versions again.
     b.refresh_resolver()
 }
 
-/// For a derived container: the system is there already.
+/// Activates Alpine for a derived container, whose root filesystem already contains the base system.
 pub fn replay(b: &mut Builder, version: &str) -> Result<(), Failure> {
     let mut system = AlpineSystem::new(version)?;
     system.prepare(b)?;
@@ -88,9 +90,8 @@ pub fn replay(b: &mut Builder, version: &str) -> Result<(), Failure> {
 }
 
 impl AlpineSystem {
-    /// The system of a release, nothing done yet.
-    ///
-    /// Errors: no version of Alpine.
+    /// Creates the initial state for Alpine `version` without installing anything. Fails if `version` is
+    /// invalid.
     pub fn new(version: &str) -> Result<AlpineSystem, Failure> {
         if !repository::is_version(version) {
             return Err(Failure::new(format!("invalid Alpine version {version:?}"))
@@ -109,7 +110,7 @@ impl AlpineSystem {
         })
     }
 
-    /// Goes on in a later build behind the step that the system was kept after.
+    /// Restores the state that an earlier build saved with a cached layer.
     pub fn resume(saved: SavedAlpine) -> Result<AlpineSystem, Failure> {
         Ok(AlpineSystem {
             arch: saved.arch,
@@ -123,14 +124,15 @@ impl AlpineSystem {
 
     fn base(&mut self, b: &mut Builder) -> Result<(), Failure> {
         write(&b.root, ARCH, format!("{}\n", self.arch).as_bytes())?;
-        // apk would take what is the host's for configuration that the user has changed.
+        // Remove the copies of the host's files, which apk would treat as user-modified configuration.
         for path in ["/etc/hosts", "/etc/resolv.conf"] {
             b.root.remove_all(path).at("remove", path)?;
         }
         self.add(b, &[BASE.to_string()])
     }
 
-    /// Mounts the cache, sets the environment, reads the keys of the setting; once per build.
+    /// Mounts the package cache, sets environment variables and loads the keys from the `alpine-keys`
+    /// setting. Runs only once per build.
     fn prepare(&mut self, b: &mut Builder) -> Result<(), Failure> {
         if self.prepared {
             return Ok(());
@@ -140,7 +142,7 @@ impl AlpineSystem {
             self.add_keys(b, &[b.project.root.join(path)])?;
         }
         if !b.root.exists(CACHE) {
-            // apk would begin to fill it in the image.
+            // If the directory stayed in the image, apk would start caching packages in it.
             b.state.remove.insert(CACHE.into());
         }
         b.mount_cache(Path::new(CACHE), Path::new("alpine-cache"))?;
@@ -148,7 +150,8 @@ impl AlpineSystem {
         Ok(())
     }
 
-    /// Trusts keys, and lets apk in the container trust them.
+    /// Adds the keys at `paths` to the keyring, and copies them into the image so that `apk` in the container
+    /// trusts them too.
     fn add_keys(&mut self, b: &mut Builder, paths: &[PathBuf]) -> Result<(), Failure> {
         for path in paths {
             let read = self.keys.add_path(path).map_err(Failure::new)?;
@@ -159,7 +162,8 @@ impl AlpineSystem {
         Ok(())
     }
 
-    /// Every key that counts: those of the settings and steps, of the distribution, of the image.
+    /// Returns all trusted keys: the bundled Alpine keys, the keys in the image, and the keys from settings
+    /// and build steps.
     fn all_keys(&self, b: &Builder) -> Result<Keys, Failure> {
         let mut keys = Keys::shipped(&self.arch);
         let entries = match b.root.read_dir(KEYS) {
@@ -189,7 +193,7 @@ impl AlpineSystem {
         Ok(keys)
     }
 
-    /// Reads the indexes that were not read in this build.
+    /// Loads the indexes of `repositories` that have not been loaded yet in this build.
     fn read_indexes(
         &mut self,
         b: &mut Builder,
@@ -223,7 +227,7 @@ impl AlpineSystem {
         Ok(Cache::new(&dir, b.project.settings.proxy_env_vars))
     }
 
-    /// Installs packages, and adds them to what apk calls the world.
+    /// Installs packages and adds them to apk's world file.
     fn add(&mut self, b: &mut Builder, requests: &[String]) -> Result<(), Failure> {
         self.prepare(b)?;
         if let Some(bad) = requests.iter().find(|request| !is_request(request)) {
@@ -234,7 +238,8 @@ impl AlpineSystem {
         self.apk(b, &words.collect::<Vec<_>>(), Age::New)
     }
 
-    /// Runs a command of apk in the root, with the packages that it is going to install.
+    /// Runs an `apk` command in the root filesystem, after downloading the packages that the command will
+    /// install.
     fn apk(&mut self, b: &mut Builder, words: &[&str], age: Age) -> Result<(), Failure> {
         let keys = self.all_keys(b)?;
         let mut cache = self.cache(b)?;
@@ -258,7 +263,8 @@ impl AlpineSystem {
         Ok(())
     }
 
-    /// Brings the apk of the release. Where the container names only other repositories, it is the mirror's.
+    /// Downloads and unpacks the release's static `apk`. Falls back to the mirror's `main` repository if none
+    /// of the container's repositories has the package.
     fn unpack_program(
         &mut self,
         b: &mut Builder,
@@ -298,7 +304,7 @@ impl AlpineSystem {
         Program::unpack(b, apk, &shelf)
     }
 
-    /// Fetches packages, and puts them where apk looks for them.
+    /// Downloads the `planned` packages and links them into the local repositories that `apk` reads.
     fn provide(
         &self,
         b: &mut Builder,
@@ -331,7 +337,7 @@ impl AlpineSystem {
                 }
             }
         }
-        // One package may be in several repositories.
+        // The same package may be listed in several repositories.
         let mut seen = BTreeSet::new();
         wanted.retain(|(package, _)| seen.insert(Cache::name_of(package)));
         let progress = &mut b.progress;
@@ -339,10 +345,10 @@ impl AlpineSystem {
         cache.packages(&wanted, keys, show).map(|_| ())
     }
 
-    /// Removes the build dependencies, and what only they needed.
+    /// Removes the build dependencies and any packages that only they required.
     fn remove_build_deps(&mut self, b: &mut Builder) -> Result<(), Failure> {
         let mut names: Vec<String> = self.build_deps.difference(&self.kept).cloned().collect();
-        // A command of the container may have removed some.
+        // A command in the container may already have removed some of these packages.
         let world = world(&b.root)?;
         names.retain(|name| world.contains(name));
         if names.is_empty() {
@@ -366,11 +372,11 @@ impl AlpineSystem {
         Ok(())
     }
 
-    /// `!AlpineRepo` and `!Repo`: adds a line to `/etc/apk/repositories`.
+    /// Implements `!AlpineRepo` and `!Repo` by appending a line to `/etc/apk/repositories`.
     pub fn add_repository(&mut self, b: &mut Builder, repo: &AlpineRepo) -> Result<(), Failure> {
         let repository = self.repository(b, repo)?;
         self.trust(b, repo)?;
-        // Under their own names, by which signatures name them.
+        // Keep the original file names, because signatures refer to keys by file name.
         let named = |key| b.project.file(key).map(|_| b.project.root.join(key));
         let paths: Vec<PathBuf> = repo
             .keys
@@ -389,7 +395,7 @@ impl AlpineSystem {
         write(&b.root, REPOSITORIES, text.as_bytes())
     }
 
-    /// Remembers that signatures of the repository do not matter.
+    /// Disables signature verification for `repo` if it is marked as `trusted`.
     pub fn trust(&mut self, b: &Builder, repo: &AlpineRepo) -> Result<(), Failure> {
         if repo.trusted {
             self.trusted.insert(self.repository(b, repo)?.url);

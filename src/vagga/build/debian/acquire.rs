@@ -1,4 +1,5 @@
-//! From a mirror's URL to a verified list of packages: releases, indexes, the choice of packages.
+//! Downloads and verifies the release files and package indexes of a mirror, and selects the packages to
+//! install.
 
 use std::fs;
 use std::io;
@@ -19,22 +20,24 @@ use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::{self, digest};
 use crate::vagga::signature::{self, armor, Keyring, Refusal, Verifier};
 
-/// Changes when the rules of resolution change, so that kept results are not used any more.
+/// Version of the dependency resolver. Change it whenever the resolution rules change, to invalidate cached
+/// results.
 const RULES: &str = "1";
 
-/// How signatures are treated.
+/// Settings for verifying the signatures of Debian release files.
 #[derive(Debug, Clone)]
 pub struct Trust {
-    /// Accept anything.
+    /// Whether to skip signature verification.
     pub unverified: bool,
-    /// Keyrings to try in turn; the next one only if the signing key is unknown to the one before.
+    /// Keyrings to try in order. The next keyring is tried only if the previous one lacks the signing key.
     pub keyrings: Vec<Keyring>,
-    /// `None`: neither gpgv nor sqv.
+    /// The verification program, or `None` if neither `gpgv` nor `sqv` is installed.
     pub verifier: Option<Verifier>,
 }
 
 impl Trust {
-    /// The keyring given, else the host's, else the one shipped with us.
+    /// Creates a policy that uses `keyring` if given. Otherwise it uses the host's keyring, then the keyring
+    /// bundled with vagga.
     pub fn new(family: Family, keyring: Option<&Path>, unverified: bool) -> Trust {
         let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
         Trust {
@@ -48,15 +51,15 @@ impl Trust {
     }
 }
 
-/// A suite with its verified release file.
+/// A Debian suite together with its verified release file.
 #[derive(Debug, Clone)]
 pub struct Suite {
     pub archive: Archive,
     pub release: Release,
 }
 
-/// Fetches and verifies the releases of `archives`; those not required may be missing. `None`: a required one
-/// is.
+/// Downloads and verifies the release files of `archives`. Skips missing optional suites, and returns `None`
+/// if a required suite is missing.
 pub fn suites(
     store: &mut Store<'_>,
     family: Family,
@@ -122,8 +125,8 @@ fn suite(
     Ok(Some(release))
 }
 
-/// Fetches `InRelease`, or, where there is none (Ubuntu 14.04, unsigned archives), `Release` with the
-/// signature in `Release.gpg`, if there is one.
+/// Downloads `InRelease`. If it does not exist (Ubuntu 14.04, unsigned archives), downloads `Release` and
+/// appends the signature from `Release.gpg`, if any.
 fn fetch_release(store: &mut Store<'_>, url: &str) -> Result<PathBuf, Fetch> {
     match store.fresh(&format!("{url}/InRelease"), "InRelease") {
         Err(Fetch::NotFound(_)) => {}
@@ -142,7 +145,7 @@ fn fetch_release(store: &mut Store<'_>, url: &str) -> Result<PathBuf, Fetch> {
     Ok(text)
 }
 
-/// Verifies and checks one release file.
+/// Reads a release file and validates its signature, suite name and dates.
 fn read(
     store: &Store<'_>,
     family: Family,
@@ -160,7 +163,7 @@ fn read(
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| d.as_secs() as i64);
-    // Without a signature a date proves nothing.
+    // The expiry date of an unverified file cannot be trusted, so it is not checked.
     let may_be_old = archive.site.frozen || trust.unverified;
     release
         .check_suite(&archive.suite)
@@ -214,17 +217,18 @@ fn verified(store: &Store<'_>, family: Family, trust: &Trust, file: &Path) -> Re
     Err(refuse(&last))
 }
 
-/// What is to be installed.
+/// Specifies which packages to select for a Debian or Ubuntu base system.
 #[derive(Debug, Clone)]
 pub struct Request<'a> {
     pub arch: &'a str,
     pub components: &'a [String],
     pub variant: Variant,
-    /// Further packages by name.
+    /// Names of additional packages to install.
     pub also: &'a [String],
 }
 
-/// Chooses the packages. Indexes are read only if the same question was not answered before.
+/// Resolves the packages to install. If the result for the same request and indexes is cached, the indexes
+/// are not read.
 pub fn choose(
     store: &mut Store<'_>,
     suites: &[Suite],
@@ -262,9 +266,10 @@ pub fn choose(
     Ok(choices)
 }
 
+/// A package index to download: the position of its suite, its path, and its entry in the release file.
 type Listing = (u16, String, release::Listed);
 
-/// The `Packages` files of all suites and components, in their best compression.
+/// Lists the `Packages` files of all suites and components, choosing the best available compression for each.
 fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>, Failure> {
     let mut all = Vec::new();
     for (nth, suite) in (0u16..).zip(suites) {
@@ -299,7 +304,8 @@ fn list_indexes(suites: &[Suite], request: &Request<'_>) -> Result<Vec<Listing>,
     Ok(all)
 }
 
-/// Fetches one index, by its digest where the mirror offers that (an update of the mirror cannot interfere).
+/// Downloads one index. Uses the `by-hash` URL if the mirror supports it, so that a concurrent mirror update
+/// cannot interfere.
 fn fetch_index(
     store: &mut Store<'_>,
     suite: &Suite,
@@ -339,7 +345,7 @@ fn key(indexes: &[Listing], request: &Request<'_>) -> String {
     digest::of_texts::<Sha256>(fixed.into_iter().chain(names).chain(indexes))
 }
 
-/// Fetches the packages; their paths in the order of `choices`. `progress` gets bytes.
+/// Downloads the packages and returns their paths in the order of `choices`. Reports progress in bytes.
 pub fn fetch_packages(
     store: &mut Store<'_>,
     suites: &[Suite],

@@ -1,7 +1,7 @@
-//! The host's apt configuration: the proxy it names for archives, and whether these may be out of date
-//! (apt.conf(5), apt-transport-http(1)).
+//! Reads the proxy settings and `Acquire::Check-Valid-Until` from the host's apt configuration. See
+//! apt.conf(5) and apt-transport-http(1).
 //!
-//! Only read, never executed: `Proxy-Auto-Detect` and the like have no effect here.
+//! Nothing in the configuration is executed, so options such as `Proxy-Auto-Detect` have no effect.
 
 use std::fs;
 use std::io::Read;
@@ -10,22 +10,22 @@ use std::path::{Path, PathBuf};
 use super::sources::is_no;
 use crate::vagga::fetch::Fallback;
 
-/// Largest file read, in bytes.
+/// Maximum number of bytes read from a configuration file.
 const MAX: u64 = 1 << 20;
 
-/// What the host's apt uses to reach archives, from `apt.conf.d` and `apt.conf` below `etc` (normally
-/// `/etc/apt`). Files that cannot be read are skipped: they only serve to find a default.
+/// Returns the proxies configured in `apt.conf.d` and `apt.conf` under `etc` (normally `/etc/apt`).
+/// Unreadable files are skipped, because the result is only a default.
 pub fn proxies(etc: &Path) -> Fallback {
     chosen(&settings(etc))
 }
 
-/// False where `Acquire::Check-Valid-Until` is switched off, as it is on hosts whose packages come from a
-/// snapshot.
+/// Returns `false` if `Acquire::Check-Valid-Until` is disabled, which is common on hosts that use a snapshot
+/// mirror.
 pub fn checks_valid_until(etc: &Path) -> bool {
     !last(&settings(etc), "Acquire::Check-Valid-Until").is_some_and(|(_, value)| is_no(value))
 }
 
-/// The last setting of a name counts.
+/// Returns the last setting named `key`, which overrides earlier ones.
 fn last<'a>(settings: &'a [(String, String)], wanted: &str) -> Option<&'a (String, String)> {
     let mut found = settings.iter().rev();
     found.find(|(name, _)| name.eq_ignore_ascii_case(wanted))
@@ -43,7 +43,8 @@ fn settings(etc: &Path) -> Vec<(String, String)> {
     settings
 }
 
-/// In the order of apt: the parts by name, then the file that wins.
+/// Lists the configuration files in apt's order: the files in `apt.conf.d` sorted by name, then `apt.conf`,
+/// which overrides them.
 fn files(etc: &Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(etc.join("apt.conf.d"))
         .into_iter()
@@ -56,7 +57,7 @@ fn files(etc: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// https goes the way of http unless it has a proxy of its own.
+/// Extracts the proxies from `settings`. HTTPS uses the HTTP proxy unless it has its own.
 fn chosen(settings: &[(String, String)]) -> Fallback {
     let is_direct = |value: &str| value.is_empty() || value.eq_ignore_ascii_case("direct");
     let last = |wanted| last(settings, wanted);
@@ -78,13 +79,14 @@ fn chosen(settings: &[(String, String)]) -> Fallback {
     }
 }
 
-/// An address that can be written into a configuration again.
+/// Returns `value` if it can be safely quoted in a generated apt configuration file.
 fn usable(value: &str) -> Option<String> {
     let plain = value.bytes().all(|b| b.is_ascii_graphic() && b != b'"');
     plain.then(|| value.to_string())
 }
 
-/// Names (`A::B::C`) and values, in their order. What is not a setting (comments, directives) is left out.
+/// Parses an apt configuration file into `(name, value)` pairs in file order. Names have the form `A::B::C`.
+/// Comments and directives are skipped.
 fn parse(text: &str) -> Vec<(String, String)> {
     let mut all = Vec::new();
     let mut scopes: Vec<String> = Vec::new();
@@ -114,7 +116,7 @@ fn parse(text: &str) -> Vec<(String, String)> {
 }
 
 enum Token<'a> {
-    /// A name or a value, without its quotes.
+    /// A name or value, without its surrounding quotes.
     Word(&'a str),
     Open,
     Close,
@@ -132,7 +134,7 @@ impl<'a> Tokens<'a> {
         token
     }
 
-    /// Skips to what follows `end`.
+    /// Advances past the next occurrence of `end`.
     fn skip_past(&mut self, end: &str) {
         self.rest = self.rest.split_once(end).map_or("", |(_, after)| after);
     }

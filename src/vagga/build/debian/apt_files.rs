@@ -1,35 +1,38 @@
-//! Texts of the files that configure apt and dpkg in an image, and of those that are there only while it is
-//! built.
+//! Contents of the apt and dpkg configuration files that vagga writes, either permanently into an image or
+//! only for the duration of a build.
 
 use blake2::Blake2b512;
 
 use super::mirror::Family;
 use crate::vagga::fetch::{digest, Fallback};
 
-/// Keeps services from starting: `invoke-rc.d` and `deb-systemd-invoke` ask this script (policy-rc.d(8)); 101
-/// says no. There during builds only.
+/// A `policy-rc.d` script that prevents services from starting during a build. `invoke-rc.d` and
+/// `deb-systemd-invoke` run it and treat exit code 101 as a denial. See policy-rc.d(8).
 pub const POLICY_RC_D: &str =
     "#!/bin/sh\n# made by vagga: no services start while a container is built\nexit 101\n";
 
-/// `/etc/dpkg/dpkg.cfg.d/02apt-speedup`: an image is thrown away if its build is interrupted.
+/// Contents of `/etc/dpkg/dpkg.cfg.d/02apt-speedup`. Unsafe I/O is acceptable because an interrupted build is
+/// discarded.
 pub const DPKG_SPEEDUP: &str = "force-unsafe-io\n";
 
-/// `/etc/apt/apt.conf.d/01norecommend`.
+/// Contents of `/etc/apt/apt.conf.d/01norecommend`.
 pub const NO_RECOMMENDS: &str = "APT::Install-Recommends \"0\";\nAPT::Install-Suggests \"0\";\n";
 
-/// Keeps the package makedev (part of Ubuntu 14.04 and 16.04) from making devices, which nobody may in a
-/// container: it leaves a `/dev` alone that has this node. Such a node, of no device, everybody may make
-/// since Linux 5.8.
+/// A shell command that stops the `makedev` package (Ubuntu 14.04 and 16.04) from creating device nodes,
+/// which is not permitted in a container. `makedev` skips `/dev` if `/dev/.devfsd` exists. Since Linux 5.8,
+/// unprivileged users may create a device node with number 0:0.
 pub const KEEP_DEVICES: &str = "[ -e /dev/.devfsd ] || mknod /dev/.devfsd c 0 0 2>/dev/null || :";
 
-/// Where the configuration for the time of the build is, in memory.
+/// Path of the build-time apt configuration, which is on an in-memory filesystem.
 pub const BUILD_CONF_PATH: &str = "/run/vagga/apt.conf";
 
-/// Where guests of builds find the host's certificates.
+/// Path at which build commands can read the host's CA certificates.
 const CA_BUNDLE: &str = "/run/vagga/ca-certificates.crt";
 
-/// apt's configuration for the time of the build, named by `APT_CONFIG`. `certificates`: the host's are
-/// there. `proxies`: what the host's apt uses, as far as no variable says otherwise.
+/// Generates the build-time apt configuration that `APT_CONFIG` points to.
+///
+/// `has_host_certificates` indicates that the host's CA bundle is available. `proxies` are the proxies of the
+/// host's apt that no environment variable overrides.
 pub fn build_conf(certificates: bool, skip_locking: bool, proxies: &Fallback) -> String {
     let mut text = String::from(
         "APT::Sandbox::User \"root\";\n\
@@ -61,7 +64,7 @@ pub fn build_conf(certificates: bool, skip_locking: bool, proxies: &Fallback) ->
     text
 }
 
-/// Where the image keeps the archive's own keys.
+/// Returns the path of the distribution's archive keyring inside the image.
 pub fn keyring_in_image(family: Family) -> &'static str {
     match family {
         Family::Debian => "/usr/share/keyrings/debian-archive-keyring.gpg",
@@ -69,8 +72,8 @@ pub fn keyring_in_image(family: Family) -> &'static str {
     }
 }
 
-/// Name of the sources file of `!UbuntuRepo`: `<8 hex>-<suite>.list`, the hex from the step's fields as
-/// hashed.
+/// Returns the name of the sources file for `!UbuntuRepo`, in the form `<8 hex digits>-<suite>.list`. The
+/// digits are a hash of the step's fields.
 pub fn repo_file_name(url: Option<&str>, suite: &str, components: &[String]) -> String {
     let mut fields = Vec::new();
     if let Some(url) = url {
@@ -83,7 +86,8 @@ pub fn repo_file_name(url: Option<&str>, suite: &str, components: &[String]) -> 
     format!("{}-{suite}.list", hex.get(..8).unwrap_or_default())
 }
 
-/// The package of a request like `bc=1.06-1`, `libc6:i386` or `tool/backports`, without version and suite.
+/// Returns the package name in a request such as `bc=1.06-1`, `libc6:i386` or `tool/backports`, without the
+/// version and suite.
 pub fn bare_name(request: &str) -> &str {
     let end = request.find(['=', '/', '<', '>', '~']).unwrap_or(request.len());
     request.get(..end).unwrap_or(request).trim()
@@ -97,7 +101,7 @@ mod tests {
         list.iter().map(ToString::to_string).collect()
     }
 
-    /// Vectors of the original's file names.
+    /// The expected file names come from the original vagga.
     #[test]
     fn repo_files_keep_their_names() {
         let given = repo_file_name(

@@ -1,4 +1,5 @@
-//! `!Debian`, `!Ubuntu` and their detailed forms: from nothing to a configured system in the builder's root.
+//! Implements `!Debian`, `!Ubuntu` and their detailed variants, which install and configure a base system in
+//! an empty root filesystem.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -24,29 +25,29 @@ use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::Proxies;
 use crate::vagga::signature::armor;
 
-/// What a base system step asks for.
+/// The Debian or Ubuntu base system that a build step requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub family: Family,
-    /// `trixie`, `stable`, `noble`…
+    /// Release codename or suite, such as `trixie`, `stable` or `noble`.
     pub codename: String,
-    /// Mirror of the step; it beats the setting.
+    /// Mirror URL specified by the step. It overrides the mirror in the settings.
     pub mirror: Option<String>,
     pub arch: String,
     pub variant: Variant,
     pub components: Vec<String>,
-    /// Keyring file, relative to the project.
+    /// Path of a keyring file, relative to the project directory.
     pub keyring: Option<PathBuf>,
-    /// Accept missing and bad signatures.
+    /// Whether to accept missing and invalid signatures.
     pub trusted: bool,
-    /// Skip `fsync` while packages are installed.
+    /// Whether to skip `fsync` while installing packages.
     pub eatmydata: bool,
-    /// Packages beyond the variant.
+    /// Packages to install in addition to the variant's packages.
     pub also: Vec<String>,
 }
 
 impl Release {
-    /// A release with the defaults of its distribution for this machine.
+    /// Creates a spec with the distribution's defaults and the host's architecture.
     pub fn new(family: Family, codename: &str) -> Release {
         Release {
             family,
@@ -62,7 +63,7 @@ impl Release {
         }
     }
 
-    /// The mirror from the step or the settings; without one those of [`mirror::candidates`].
+    /// Returns the mirror specified by the step or the settings, or else the default candidate mirrors.
     pub fn mirrors(&self, b: &Builder) -> Vec<Mirror> {
         let setting = match self.family {
             Family::Debian => &b.project.settings.debian_mirror,
@@ -72,12 +73,12 @@ impl Release {
         mirror::candidates(self.family, &self.codename, given, &Host::read(), &self.arch)
     }
 
-    /// What sets it apart from today's releases.
+    /// Returns the properties in which this release differs from current releases.
     pub fn traits(&self) -> &'static Traits {
         releases::traits(self.family, &self.codename)
     }
 
-    /// The file of the image that names the archives of the distribution itself.
+    /// Returns the path in the image of the sources file that lists the distribution's own archives.
     pub fn sources_path(&self) -> PathBuf {
         let ending = match self.traits().reads_deb822() {
             true => "sources",
@@ -87,7 +88,7 @@ impl Release {
     }
 }
 
-/// Builds the base system and makes it the active distribution.
+/// Installs the base system and makes it the active distribution.
 pub fn bootstrap(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     b.state
         .set_distribution(Box::new(AptSystem::new(release.clone())))?;
@@ -102,7 +103,8 @@ fn prepare(b: &mut Builder) -> Result<(), Failure> {
     b.with_distribution(|distribution, b| distribution.as_apt().map_or(Ok(()), |system| system.prepare(b)))
 }
 
-/// Makes a system that is in the root already (unpacked from an archive) the active distribution.
+/// Makes an existing system in the root filesystem, such as one unpacked from a tarball, the active
+/// distribution.
 pub fn adopt(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     b.state
         .set_distribution(Box::new(AptSystem::new(release.clone())))?;
@@ -115,7 +117,7 @@ pub fn adopt(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     prepare(b)
 }
 
-/// Those of the first mirror, where nobody has looked which one has the release.
+/// Returns the archives of the first mirror, without checking that the mirror has the release.
 pub(super) fn archives(b: &Builder, release: &Release) -> Vec<Archive> {
     let mirrors = release.mirrors(b);
     let first = mirrors.first();
@@ -140,7 +142,8 @@ fn check(release: &Release) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Tries whether programs of a foreign architecture run, before a script fails in the middle.
+/// Checks that programs of a foreign architecture can run, so that the build does not fail halfway through a
+/// maintainer script.
 fn check_emulation(b: &mut Builder, release: &Release) -> Result<(), Failure> {
     let native = mirror::native_arch();
     if release.arch == native {
@@ -167,7 +170,8 @@ fn example(family: Family) -> &'static str {
     }
 }
 
-/// Fetches, verifies, unpacks and configures the packages; returns the suites that were found.
+/// Downloads, verifies, unpacks and configures the base packages. Returns the suites that the mirror
+/// provides.
 fn unpack(b: &mut Builder, release: &Release) -> Result<Vec<Suite>, Failure> {
     let proxies = match b.project.settings.proxy_env_vars {
         true => Proxies::EnvironmentElse(apt_conf::proxies(Path::new(host::APT))),
@@ -214,7 +218,7 @@ fn unpack(b: &mut Builder, release: &Release) -> Result<Vec<Suite>, Failure> {
     Ok(suites)
 }
 
-/// Makes the system of its packages.
+/// Downloads, unpacks and configures the selected packages.
 fn install(
     b: &mut Builder,
     release: &Release,
@@ -238,7 +242,7 @@ fn install(
     configure(b, release, &install::configure_script(choices, &unpacked))
 }
 
-/// The suites of the release at the first mirror that has it.
+/// Returns the suites of the release from the first mirror that has it.
 fn find(
     store: &mut Store<'_>,
     release: &Release,
@@ -261,7 +265,7 @@ fn find(
     )))
 }
 
-/// Where the output of dpkg goes; shown only if it fails.
+/// Log file for the output of dpkg, which is shown only if dpkg fails.
 const LOG: &str = "/run/vagga/dpkg.log";
 
 /// Runs the maintainer scripts in the container.
@@ -295,7 +299,7 @@ fn configure(b: &mut Builder, release: &Release, script: &str) -> Result<(), Fai
     })
 }
 
-/// Writes apt's configuration into a new system.
+/// Writes the apt sources and configuration into a newly installed system.
 fn configure_apt(b: &mut Builder, release: &Release, archives: &[Archive]) -> Result<(), Failure> {
     let signed_by = keyring_in_image(b, release)?;
     let source = |archive: &Archive| Source {
@@ -312,20 +316,22 @@ fn configure_apt(b: &mut Builder, release: &Release, archives: &[Archive]) -> Re
     write(b, "/etc/apt/apt.conf.d/01norecommend", apt_files::NO_RECOMMENDS)
 }
 
-/// An archive of the distribution as apt in the container is to use it.
+/// Returns the apt source entry for one of the distribution's own archives.
 pub(super) fn own_source(release: &Release, archive: &Archive) -> Source {
     Source {
         url: archive.site.url.clone(),
         suite: archive.suite.clone(),
         components: release.components.clone(),
-        // apt would refuse what was accepted here.
+        // Otherwise apt would reject an expired release file that the bootstrap accepted.
         frozen: archive.site.frozen || release.trusted,
         ..Source::default()
     }
 }
 
-/// The keyring the image's apt shall use for the distribution's archives: the project's (copied), else that
-/// of the distribution's package. `None`: all trusted keys, which is what apt does that knows no `signed-by`.
+/// Returns the `signed-by` keyring for the distribution's archives. This is the project's keyring, which is
+/// copied into the image, or else the keyring from the distribution's package.
+///
+/// Returns `None` if apt should use all trusted keys, as versions without `signed-by` support do.
 fn keyring_in_image(b: &mut Builder, release: &Release) -> Result<Option<String>, Failure> {
     let separate = release.traits().reads_deb822();
     if let Some(keyring) = &release.keyring {
@@ -342,10 +348,10 @@ fn keyring_in_image(b: &mut Builder, release: &Release) -> Result<Option<String>
     Ok(has_own.then(|| own.to_string()))
 }
 
-/// Where apt looks for keys of sources that name none.
+/// Directory of the keys that apt trusts for sources without `signed-by`.
 pub(super) const TRUSTED_KEYS: &str = "/etc/apt/trusted.gpg.d";
 
-/// Writes keys to `dir`, in a form that apt of the release reads; returns the path.
+/// Writes a key file to `dir` in a format that the release's apt can read. Returns the path of the file.
 pub(super) fn write_key(
     b: &mut Builder,
     release: &Release,
@@ -369,12 +375,12 @@ pub(super) fn write_key(
     Ok(path)
 }
 
-/// Writes a file of the root, making its directories.
+/// Writes `text` to a file in the root filesystem, creating its parent directories.
 pub fn write(b: &mut Builder, path: impl AsRef<Path>, text: &str) -> Result<(), Failure> {
     write_bytes(b, path, text.as_bytes())
 }
 
-/// The same for bytes.
+/// Writes `bytes` to a file in the root filesystem, creating its parent directories.
 pub fn write_bytes(b: &mut Builder, path: impl AsRef<Path>, bytes: &[u8]) -> Result<(), Failure> {
     let path = path.as_ref();
     let dir = path.parent().unwrap_or(Path::new("/"));

@@ -1,4 +1,4 @@
-//! Packages that are there for the build only: how they leave the image.
+//! Removes build-only packages from Debian and Ubuntu images.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +10,7 @@ use crate::vagga::failure::{Failure, IoContext};
 
 const STATUS: &str = "/var/lib/dpkg/status";
 
-/// Only what is depended on counts as needed.
+/// apt options that stop `autoremove` from keeping packages that are only recommended or suggested.
 const STRICT: [&str; 4] = [
     "-o",
     "APT::AutoRemove::RecommendsImportant=false",
@@ -19,7 +19,7 @@ const STRICT: [&str; 4] = [
 ];
 
 impl AptSystem {
-    /// Names of installed packages, from dpkg's database.
+    /// Returns the names of the installed packages from dpkg's database.
     pub(super) fn installed(b: &Builder) -> Result<BTreeSet<String>, Failure> {
         let file = b.root.open_read(STATUS).at("read", STATUS)?;
         let mut reader = deb822::Reader::new(io::BufReader::new(file));
@@ -34,11 +34,12 @@ impl AptSystem {
         Ok(names)
     }
 
-    /// Leaves the layers of build dependencies out of the image, and removes what then remains of them.
+    /// Drops the layers that contain build dependencies from the image, then uninstalls any build
+    /// dependencies that remain.
     ///
-    /// apt would keep what is recommended or suggested by anything (dpkg-dev is, by apt itself, and with it
-    /// the compiler); so that is switched off, and packages that were there for such a reason before are
-    /// protected.
+    /// By default, apt keeps packages that another package recommends or suggests. For example, apt itself
+    /// suggests `dpkg-dev`, which pulls in the compiler. This function disables that rule, but protects the
+    /// packages that were not installed as build dependencies.
     pub(super) fn remove_build_deps(&mut self, b: &mut Builder) -> Result<(), Failure> {
         let names: Vec<String> = self.build_deps.difference(&self.kept).cloned().collect();
         if names.is_empty() {
@@ -77,7 +78,8 @@ impl AptSystem {
     }
 }
 
-/// Names in the lines `Remv NAME …` and `Purg NAME …` of a simulation, without architecture.
+/// Returns the package names, without architecture, from the `Remv NAME …` and `Purg NAME …` lines of an apt
+/// simulation.
 fn removals(plan: &str) -> impl Iterator<Item = &str> {
     plan.lines().filter_map(|line| {
         let mut words = line.split_whitespace();

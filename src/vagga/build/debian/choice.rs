@@ -1,23 +1,23 @@
-//! The outcome of a resolution, as it is kept in the cache.
+//! The result of Debian dependency resolution, and its text format in the cache.
 
-/// A package to install.
+/// A Debian package that the resolver selected for installation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
     pub name: String,
     pub version: String,
     pub arch: String,
-    /// Number of the archive (see `Index::read`) and path below its URL.
+    /// Index of the archive that provides the package. `filename` is relative to that archive's URL.
     pub archive: u16,
     pub filename: String,
-    /// Bytes.
+    /// Size of the package file in bytes.
     pub size: u64,
-    /// Lower-case hex.
+    /// SHA-256 digest of the package file in lowercase hex.
     pub sha256: String,
-    /// Chosen only because another package depends on it.
+    /// Whether the package was selected only because another package depends on it.
     pub automatic: bool,
 }
 
-/// The choices as text, one line each, for the cache.
+/// Serializes the selected packages for the cache, one per line.
 pub fn to_text(choices: &[Choice]) -> String {
     choices
         .iter()
@@ -31,7 +31,7 @@ pub fn to_text(choices: &[Choice]) -> String {
         .collect()
 }
 
-/// Reads what [`to_text`] wrote; `None` when it is damaged.
+/// Parses the output of `to_text`. Returns `None` if the text is corrupt.
 pub fn from_text(text: &str) -> Option<Vec<Choice>> {
     text.lines()
         .map(|line| {

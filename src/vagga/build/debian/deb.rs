@@ -1,4 +1,5 @@
-//! The `.deb` container: an `ar` archive of `debian-binary`, `control.tar*` and `data.tar*` (deb(5)).
+//! Reads `.deb` files, which are `ar` archives that contain `debian-binary`, `control.tar*` and `data.tar*`.
+//! See deb(5).
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -6,20 +7,20 @@ use std::path::Path;
 
 use crate::vagga::archive::{self, Guard};
 
-/// Largest control archive and largest file in it; real ones stay below 1 MB.
+/// Maximum size of the control archive and of any file in it. Real control archives are smaller than 1 MB.
 const MAX_CONTROL: u64 = 16 << 20;
 
 const AR_MAGIC: &[u8] = b"!<arch>\n";
 const AR_HEADER: usize = 60;
 
-/// Position of a member in the file.
+/// The offset and size of a member in an `ar` archive.
 #[derive(Debug, Clone, Copy)]
 struct Member {
     offset: u64,
     size: u64,
 }
 
-/// An opened package file.
+/// An open Debian package (`.deb`) file.
 #[derive(Debug)]
 pub struct Deb {
     file: File,
@@ -28,9 +29,9 @@ pub struct Deb {
 }
 
 impl Deb {
-    /// Opens a package and finds its members.
+    /// Opens a package and locates its control and data members.
     ///
-    /// Errors: `InvalidData` with the reason when it is not a package of format 2.
+    /// Fails with `InvalidData` if the file is not a Debian package in format 2.
     pub fn open(path: &Path) -> io::Result<Deb> {
         let mut file = File::open(path)?;
         let mut magic = [0; AR_MAGIC.len()];
@@ -58,7 +59,7 @@ impl Deb {
         }
     }
 
-    /// The files of the control archive: name, mode, contents.
+    /// Returns the name, mode and contents of each file in the control archive.
     pub fn control(&self) -> io::Result<Vec<(String, u32, Vec<u8>)>> {
         let stream = Guard::new(self.stream(self.control)?).take(MAX_CONTROL);
         let mut files = Vec::new();
@@ -81,7 +82,7 @@ impl Deb {
         Ok(files)
     }
 
-    /// The decompressed stream of the data archive.
+    /// Returns the decompressed tar stream of the data archive.
     pub fn data(&self) -> io::Result<Box<dyn Read>> {
         self.stream(self.data)
     }
@@ -140,7 +141,8 @@ pub(super) mod tests {
     use super::*;
     use std::path::PathBuf;
 
-    /// Builds a package file from control files and data entries (name, mode, contents; `None` = directory).
+    /// Builds a `.deb` file for tests. Each `data` entry is `(name, mode, contents)`, where `None` creates a
+    /// directory.
     pub fn build(
         dir: &Path,
         name: &str,
@@ -199,7 +201,7 @@ pub(super) mod tests {
             _ => header.set_entry_type(tar::EntryType::Regular),
         }
         header.set_size(bytes.len() as u64);
-        // Not `append_data`: tests need names that it refuses.
+        // Write the name directly, because `append_data` rejects the unsafe paths that tests need.
         header.as_mut_bytes()[..name.len()].copy_from_slice(name.as_bytes());
         header.set_cksum();
         tar.append(&header, bytes.as_bytes()).unwrap();

@@ -1,21 +1,22 @@
-//! The format of Debian's control files: stanzas of `Field: value` lines (deb-control(5), RFC 822 style).
+//! Parses Debian control files, which consist of stanzas of RFC 822 style `Field: value` lines. See
+//! deb-control(5).
 //!
-//! A `Packages` file is 45 MB, so the reader streams, keeps one line and one stanza in memory, and can be
-//! told which fields are of interest. Nothing here knows what a field means.
+//! A `Packages` file is about 45 MB, so the parser streams its input, holds only one line and one stanza in
+//! memory, and can skip unneeded fields. It does not interpret field values.
 
 use std::io::{self, BufRead, Read};
 use std::ops::Range;
 
-/// Longest line taken; real ones (descriptions, long Provides) stay below 100 kB.
+/// Maximum length of a line. Real lines, such as descriptions and long `Provides` fields, are shorter than
+/// 100 kB.
 const MAX_LINE: usize = 1 << 20;
-/// Largest stanza kept.
 const MAX_STANZA: usize = 8 << 20;
 
-/// Why a control file cannot be read.
+/// An error from reading a Debian control file.
 #[derive(Debug)]
 pub enum Error {
     Io(io::Error),
-    /// Line number (from 1) and what is wrong with it.
+    /// A syntax error, with its 1-based line number and a description.
     Syntax(usize, &'static str),
 }
 
@@ -34,7 +35,7 @@ impl From<io::Error> for Error {
     }
 }
 
-/// One stanza; reused from stanza to stanza so that reading does not allocate.
+/// One stanza of a Debian control file. The same value can be reused for each stanza to avoid allocations.
 #[derive(Debug, Default, Clone)]
 pub struct Stanza {
     text: String,
@@ -42,14 +43,15 @@ pub struct Stanza {
 }
 
 impl Stanza {
-    /// Value of a field (its name in any case), continuation lines joined by `\n` without their first blank.
+    /// Returns the value of the field `name`, ignoring case. Continuation lines are joined with `\n`, without
+    /// their first space.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter()
             .find(|(n, _)| n.eq_ignore_ascii_case(name))
             .map(|(_, v)| v)
     }
 
-    /// Fields in file order.
+    /// Iterates over the `(name, value)` pairs in file order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.fields.iter().map(|(n, v)| {
             let at = |r: &Range<usize>| self.text.get(r.clone()).unwrap_or_default();
@@ -79,14 +81,15 @@ impl Stanza {
     }
 }
 
-/// Reads stanzas from a stream.
+/// A streaming reader of the stanzas in a Debian control file.
 pub struct Reader<R> {
     input: R,
     line: Vec<u8>,
     number: usize,
 }
 
-/// What the last line did to the stanza.
+/// Records whether the previous field of a stanza was stored or skipped, which decides how continuation lines
+/// are handled.
 #[derive(PartialEq, Clone, Copy)]
 enum Last {
     None,
@@ -103,10 +106,11 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// Reads the next stanza into `stanza`; `false` at the end of the file. Only the fields in `wanted` are
-    /// kept, all when it is empty.
+    /// Reads the next stanza into `stanza`, or returns `false` at the end of the input. Stores only the
+    /// fields in `field_filter`, or all fields if it is empty.
     ///
-    /// Errors: a line that is neither a field, a continuation, a comment (`#`) nor blank; absurd sizes.
+    /// Fails if a size limit is exceeded, or if a line is not a field, a continuation, a comment (`#`) or
+    /// blank.
     pub fn next(&mut self, wanted: &[&str], stanza: &mut Stanza) -> Result<bool, Error> {
         stanza.clear();
         let mut last = Last::None;
@@ -150,7 +154,8 @@ impl<R: BufRead> Reader<R> {
         Ok(Last::Kept)
     }
 
-    /// Reads one line without its end; a line of blanks only counts as empty.
+    /// Reads one line and strips trailing whitespace, so a whitespace-only line becomes empty. Returns
+    /// `false` at the end of the input.
     fn read_line(&mut self) -> Result<bool, Error> {
         self.line.clear();
         let limit = MAX_LINE as u64 + 1;
@@ -173,7 +178,7 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Reads all stanzas of a small file.
+/// Parses all stanzas of a small in-memory file.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Stanza>, Error> {
     let mut reader = Reader::new(bytes);
     let mut all = Vec::new();

@@ -1,24 +1,25 @@
-//! What the packages behind the features of language steps are called in Debian and Ubuntu.
+//! Maps the features that language build steps require to Debian and Ubuntu package names.
 
 use super::mirror::Family;
 use super::releases;
 use crate::vagga::build::distro::Feature;
 use crate::vagga::failure::Failure;
 
-/// Packages of a feature.
+/// The Debian or Ubuntu packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Packages {
-    /// To stay in the image.
+    /// Packages that stay in the image.
     pub kept: Vec<String>,
-    /// For the build only.
+    /// Packages that are installed only for the duration of the build.
     pub build: Vec<String>,
 }
 
-/// The last releases with Python 2, pip included.
+/// The last Debian and Ubuntu releases that include Python 2 with pip.
 const PYTHON2: (&str, &str) = ("buster", "eoan");
 
-/// What a package of today was until these releases of Debian and Ubuntu: other packages, or a part of
-/// others.
+/// Packages that had other names in old releases. Each entry has the current name, the old names, and the
+/// last Debian and Ubuntu releases that used them. The list of old names is empty if the package was part of
+/// another one.
 const OLDER: [(&str, &[&str], (&str, &str)); 7] = [
     ("nodejs", &["nodejs", "nodejs-legacy"], ("stretch", "zesty")),
     ("libnode-dev", &["nodejs-dev"], ("stretch", "cosmic")),
@@ -29,7 +30,8 @@ const OLDER: [(&str, &[&str], (&str, &str)); 7] = [
     ("php-dev", &["php5-dev"], ("jessie", "wily")),
 ];
 
-/// The packages of `feature` in a release; an error explains what does not exist any more.
+/// Returns the packages that provide `feature` in a release. Fails if the release no longer supports the
+/// feature.
 pub fn packages(feature: Feature, family: Family, codename: &str) -> Result<Packages, Failure> {
     let (kept, build): (&[&str], &[&str]) = match feature {
         Feature::BuildTools => (&[], &["build-essential", "ca-certificates"]),

@@ -1,12 +1,14 @@
-//! Fingerprints of OpenPGP keys (RFC 9580 §5.5.4), to see that a key server sent the key that was asked for.
+//! Computes OpenPGP key fingerprints (RFC 9580 §5.5.4), to check that a key server returned the requested
+//! key.
 
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
-/// Tags of public key and public subkey packets.
+/// OpenPGP packet tags for public keys and public subkeys.
 const PUBLIC_KEYS: [u8; 2] = [6, 14];
 
-/// Upper-case fingerprints of all keys and subkeys in a binary key file; what cannot be read is left out.
+/// Returns the uppercase fingerprints of all keys and subkeys in a binary key file. Data that cannot be
+/// parsed is skipped.
 pub fn fingerprints(binary: &[u8]) -> Vec<String> {
     let mut all = Vec::new();
     let mut rest = binary;
@@ -19,14 +21,14 @@ pub fn fingerprints(binary: &[u8]) -> Vec<String> {
     all
 }
 
-/// Whether one of `fingerprints` is the key `wanted`: a fingerprint or its end (a key id), with or without
-/// `0x`.
+/// Returns whether any of `fingerprints` matches `key_id`, which is a full fingerprint or a suffix of one,
+/// with an optional `0x` prefix.
 pub fn matches(fingerprints: &[String], wanted: &str) -> bool {
     let wanted = normalize(wanted);
     fingerprints.iter().any(|f| f.ends_with(&wanted))
 }
 
-/// Upper case, without spaces and `0x`.
+/// Converts a key ID or fingerprint to uppercase, and removes whitespace and the `0x` prefix.
 pub fn normalize(key: &str) -> String {
     let hex: String = key.split_whitespace().collect();
     let hex = hex
@@ -36,7 +38,8 @@ pub fn normalize(key: &str) -> String {
     hex.to_ascii_uppercase()
 }
 
-/// One packet: its tag, its body and what follows (RFC 9580 §4.2). `None` at the end or at nonsense.
+/// Parses one OpenPGP packet (RFC 9580 §4.2). Returns its tag, its body and the remaining input, or `None` if
+/// the input is empty or malformed.
 fn packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     if first & 0x80 == 0 {
@@ -67,7 +70,7 @@ fn new_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
             Some((((usize::from(first) - 192) << 8) + second + 192, bytes.get(2..)?))
         }
         255 => Some((big_endian(bytes.get(1..5)?), bytes.get(5..)?)),
-        // Partial lengths are not allowed for keys.
+        // Key packets must not use partial body lengths.
         _ => None,
     }
 }
@@ -95,7 +98,8 @@ fn fingerprint(body: &[u8]) -> Option<String> {
     }
 }
 
-/// SHA-1 (FIPS 180-4), which version 4 fingerprints are defined by. Not for anything else.
+/// Computes a SHA-1 digest (FIPS 180-4). Use this only for version 4 fingerprints, which are defined in terms
+/// of SHA-1.
 fn sha1(message: &[u8]) -> [u8; 20] {
     let mut state: [u32; 5] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476, 0xc3d2_e1f0];
     let mut padded = message.to_vec();

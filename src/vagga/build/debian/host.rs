@@ -1,7 +1,7 @@
-//! Which of the sources of the host's apt is the archive of a distribution.
+//! Identifies the distribution's official archive among the host's apt sources.
 //!
-//! Others imitate its layout (`…/debian`, component `main`), so looks alone decide nothing as long as there
-//! is better evidence, and nothing at all on a machine that runs another distribution.
+//! Third-party repositories often use the same layout (`…/debian`, component `main`). The URL alone is
+//! therefore used only if there is no stronger evidence, and never if the host runs another distribution.
 
 use std::path::Path;
 
@@ -11,32 +11,33 @@ use super::mirror::Family;
 use super::sources::{self, Source};
 use crate::sys::path::Root;
 
-/// Configuration of the host's apt.
+/// The host's apt configuration directory.
 pub const APT: &str = "/etc/apt";
 
-/// What the host says of where its own packages come from.
+/// The apt sources and the distribution ID of the host.
 #[derive(Debug, Clone, Default)]
 pub struct Host {
     pub sources: Vec<Source>,
-    /// `ID` of `/etc/os-release`.
+    /// The `ID` field of `/etc/os-release`.
     pub id: Option<String>,
 }
 
-/// How sure it is that a source is the archive.
+/// The strength of the evidence that an apt source is the distribution's official archive, from weakest to
+/// strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Evidence {
-    /// It looks like one, but somebody else's keys sign it.
+    /// The URL looks like a mirror, but the source is signed with third-party keys.
     Resigned,
-    /// It looks like one.
+    /// The URL looks like a mirror.
     Looks,
-    /// Updates of the same release are there, too.
+    /// The URL looks like a mirror and also serves updates for the same release.
     Updates,
-    /// The distribution's keys sign it.
+    /// The source is signed with the distribution's keys.
     Keys,
 }
 
 impl Host {
-    /// Reads the host's configuration.
+    /// Reads the host's apt sources and `/etc/os-release`.
     pub fn read() -> Host {
         let Ok(root) = Root::open("/") else {
             return Host::default();
@@ -55,7 +56,8 @@ impl Host {
         Host { sources, id }
     }
 
-    /// The source that most surely is the distribution's archive, of those that `wanted` admits.
+    /// Returns the source that is most likely the distribution's official archive, among the sources accepted
+    /// by `predicate`.
     pub fn archive(&self, family: Family, wanted: impl Fn(&Source) -> bool) -> Option<&Source> {
         let runs_it = self.runs(family);
         let evidence = |source| {
@@ -72,7 +74,7 @@ impl Host {
         best.map(|(_, source)| source)
     }
 
-    /// Whether the machine may run this distribution.
+    /// Returns whether the host could be running the distribution `family`.
     fn runs(&self, family: Family) -> bool {
         let other = match family {
             Family::Debian => Family::Ubuntu,
@@ -107,19 +109,19 @@ impl Host {
     }
 }
 
-/// The release of a suite, and whether it is one of updates.
+/// Returns the release name of `suite`, and whether it is an updates or security suite.
 fn split_suite(suite: &str) -> (&str, bool) {
     let mut endings = ["-updates", "-security", "/updates"].into_iter();
     let release = endings.find_map(|ending| suite.strip_suffix(ending));
     (release.unwrap_or(suite), release.is_some())
 }
 
-/// True for suites of security updates.
+/// Returns whether `source` is a security updates suite.
 pub fn is_security(source: &Source) -> bool {
     source.suite.ends_with("-security") || source.suite.ends_with("/updates")
 }
 
-/// Whether mirrors of the distribution have such addresses.
+/// Returns whether `url` has the typical layout of a mirror of the distribution.
 fn looks_like(family: Family, url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once(':') else {
         return false;
@@ -131,7 +133,7 @@ fn looks_like(family: Family, url: &str) -> bool {
         Family::Debian => &["debian", "debian-security"],
         Family::Ubuntu => &["ubuntu", "ubuntu-ports"],
     };
-    // `archive/debian/20250520T000000Z` is a snapshot of the archive.
+    // A path such as `archive/debian/20250520T000000Z` is a snapshot of the archive.
     let known = |name: &&str| {
         prefix.iter().any(|p| {
             let rest = path.strip_prefix(p).and_then(|r| r.strip_prefix(*name));
@@ -145,7 +147,7 @@ fn looks_like(family: Family, url: &str) -> bool {
 pub(super) mod tests {
     use super::*;
 
-    /// A machine of a distribution with these lines in its `sources.list`.
+    /// Creates a host configuration with the distribution `id` and the given `sources.list` contents.
     pub fn host(id: &str, lines: &str) -> Host {
         Host {
             sources: sources::parse_lines(lines),

@@ -1,5 +1,5 @@
-//! A new system from package files: unpack everything in a few processes, write dpkg's database, and the
-//! script that runs the maintainer scripts in the container.
+//! Installs a new system from `.deb` files. Unpacks the packages in parallel worker processes, writes dpkg's
+//! database, and generates the script that runs the maintainer scripts in the container.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,16 +15,17 @@ use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
 use crate::vagga::archive::Guard;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// More processes do not help: they would wait for the disk.
+/// Maximum number of unpacking processes. Additional workers would only wait for disk I/O.
 const MAX_WORKERS: usize = 4;
 
-/// Directories that became links to `/usr/…` (merged /usr; Debian since bookworm demands it).
+/// Directories that are symlinks into `/usr` on a merged-/usr system, which Debian requires since bookworm.
 const MERGED: [&str; 3] = ["bin", "sbin", "lib"];
 
-/// Unpacks `files` (in the order of `choices`) into `root` and writes dpkg's database.
+/// Unpacks the package `files`, given in the order of `choices`, into `root` and writes dpkg's database.
 ///
-/// `merged_usr`: `/bin` and the like are to be links into `/usr`. `owners`: give files their owners.
-/// `scratch`: an existing directory for temporary files. The caller must be single-threaded.
+/// If `merged_usr` is set, `/bin` and similar directories become symlinks into `/usr`. If `preserve_owners`
+/// is set, files get the owners recorded in the package. `temp_dir` must be an existing directory. The
+/// calling process must be single-threaded.
 pub fn unpack(
     root: &Root,
     choices: &[Choice],
@@ -35,8 +36,8 @@ pub fn unpack(
 ) -> Result<Vec<Unpacked>, Failure> {
     prepare(root).map_err(|e| Failure::new(format!("cannot prepare the root file system: {e}")))?;
     let mut queues = share_out(choices, worker_count());
-    // The package with the directories goes first: its modes count, and it may bring the links of merged
-    // /usr.
+    // Unpack `base-files` first, because it defines the modes of the standard directories and may contain the
+    // merged-/usr symlinks.
     let base = choices.iter().position(|c| c.name == "base-files");
     queues.iter_mut().for_each(|q| q.retain(|nth| Some(*nth) != base));
     let mut done = BTreeMap::new();
@@ -65,7 +66,7 @@ fn worker_count() -> usize {
         .clamp(1, MAX_WORKERS)
 }
 
-/// dpkg's directories and empty files.
+/// Creates the directories and initial files of dpkg's database.
 fn prepare(root: &Root) -> io::Result<()> {
     for dir in ["info", "triggers", "updates", "parts", "alternatives"] {
         root.mkdir_all(format!("{ADMIN_DIR}/{dir}"), 0o755)?;
@@ -78,7 +79,8 @@ fn prepare(root: &Root) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes `/bin` and the like links into `/usr`, unless base-files brings them itself.
+/// Creates `/bin` and similar directories as symlinks into `/usr`, unless `base-files` already contains those
+/// symlinks.
 fn merge_usr(root: &Root, base_files: &Path, choices: &[Choice]) -> Result<(), Failure> {
     let bad = |e: io::Error| Failure::new(format!("{}: {e}", base_files.display()));
     let deb = super::deb::Deb::open(base_files).map_err(bad)?;
@@ -109,7 +111,8 @@ fn merge_usr(root: &Root, base_files: &Path, choices: &[Choice]) -> Result<(), F
     Ok(())
 }
 
-/// Deals the packages out, the largest first, always to the queue with the least work.
+/// Distributes the packages among `workers` queues. Each package, largest first, goes to the queue with the
+/// least work.
 fn share_out(choices: &[Choice], workers: usize) -> Vec<Vec<usize>> {
     let mut by_size: Vec<usize> = (0..choices.len()).collect();
     let size = |nth: &usize| choices.get(*nth).map_or(0, |c| c.size);
@@ -117,7 +120,7 @@ fn share_out(choices: &[Choice], workers: usize) -> Vec<Vec<usize>> {
     let mut queues: Vec<(u64, Vec<usize>)> = vec![(0, Vec::new()); workers];
     for nth in by_size {
         if let Some((load, queue)) = queues.iter_mut().min_by_key(|(load, _)| *load) {
-            // A package costs something even if it is tiny.
+            // Add a fixed overhead for each package, regardless of its size.
             *load += size(&nth) + 20_000;
             queue.push(nth);
         }
@@ -125,7 +128,7 @@ fn share_out(choices: &[Choice], workers: usize) -> Vec<Vec<usize>> {
     queues.into_iter().map(|(_, queue)| queue).collect()
 }
 
-/// What a worker writes down for its parent.
+/// The result that an unpacking worker writes to a file for its parent process.
 #[derive(Serialize, Deserialize)]
 enum Report {
     Done(Vec<(usize, Unpacked)>),
@@ -194,7 +197,8 @@ fn collect(
     }
 }
 
-/// The forked child: unpacks its queue, reports, and leaves with an exit code.
+/// Runs in a forked worker. Unpacks the packages in `queue`, writes the result to `report` and returns the
+/// exit code.
 fn worker(root: &Root, queue: &[usize], files: &[PathBuf], owners: bool, mut report: File) -> i32 {
     nix::sys::stat::umask(nix::sys::stat::Mode::empty());
     let _ = process::set_parent_death_signal(libc::SIGKILL);
@@ -212,7 +216,7 @@ fn worker(root: &Root, queue: &[usize], files: &[PathBuf], owners: bool, mut rep
     i32::from(failed || written.is_err())
 }
 
-/// Writes `status`, the triggers and apt's knowledge of what was installed only as a dependency.
+/// Writes dpkg's `status` and trigger files, and apt's list of automatically installed packages.
 fn write_database(root: &Root, choices: &[Choice], unpacked: &[Unpacked]) -> io::Result<()> {
     let mut status = String::new();
     let mut interests: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -258,16 +262,17 @@ fn write_database(root: &Root, choices: &[Choice], unpacked: &[Unpacked]) -> io:
         .write_all(automatic.as_bytes())
 }
 
-/// Does what base-passwd will do.
+/// A shell snippet that creates `/etc/passwd` and `/etc/group` in the same way as `base-passwd`.
 const USERS: &str = "for name in passwd group; do\n\
      [ -e /etc/$name ] || cp /usr/share/base-passwd/$name.master /etc/$name\n\
      done\n";
 
-/// The shell script that finishes the system inside the container: `preinst` of all packages in the order of
-/// `unpacked`, then dpkg's configuration of everything.
+/// Generates the shell script that completes the installation inside the container. The script runs each
+/// package's `preinst` in the order of `unpacked`, then has dpkg configure all packages.
 ///
-/// The files are there already when a `preinst` runs. For a first installation this is no difference: such
-/// scripts look for older versions, create users, and register diversions of files that come later.
+/// Unlike with dpkg, the files are already unpacked when `preinst` runs. This does not matter for a first
+/// installation, where such scripts only check for older versions, create users and register diversions for
+/// files installed later.
 pub fn configure_script(choices: &[Choice], unpacked: &[Unpacked]) -> String {
     let mut script = String::from(
         "set -e\n\
@@ -288,7 +293,7 @@ pub fn configure_script(choices: &[Choice], unpacked: &[Unpacked]) -> String {
                 choice.name, choice.arch, package.info_name
             ));
         }
-        // Until 2020 it made the users that other packages count on only when it was configured.
+        // Before 2020, `base-passwd` created the users that other packages need only when it was configured.
         if choice.name == "base-passwd" {
             script.push_str(USERS);
         }

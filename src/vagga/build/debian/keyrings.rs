@@ -1,4 +1,4 @@
-//! Keys that sign the archives of Debian and Ubuntu: those of the host, and those shipped with us.
+//! Finds the keyrings that sign the Debian and Ubuntu archives, either on the host or bundled with vagga.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,11 +7,11 @@ use super::fingerprint::fingerprints;
 use super::mirror::Family;
 use crate::vagga::signature::{armor, Keyring};
 
-/// See `assets/keyrings/README.md`.
+/// The bundled Debian archive keyring. See `assets/keyrings/README.md` for the origin of the keyrings.
 const DEBIAN: &[u8] = include_bytes!("../../../../assets/keyrings/debian-archive-keyring.gpg");
 const UBUNTU: &[u8] = include_bytes!("../../../../assets/keyrings/ubuntu-archive-keyring.gpg");
 
-/// The keys shipped with us.
+/// Returns the archive keyring that is bundled with vagga.
 pub fn shipped(family: Family) -> &'static [u8] {
     match family {
         Family::Debian => DEBIAN,
@@ -19,7 +19,7 @@ pub fn shipped(family: Family) -> &'static [u8] {
     }
 }
 
-/// The keyrings to try in turn: the host's, which may be newer, then the one shipped with us.
+/// Returns the keyrings to try, in order: the host's keyring, which may be newer, then the bundled one.
 pub fn all(family: Family) -> Vec<Keyring> {
     let in_packages: &[&str] = match family {
         Family::Debian => &[
@@ -36,7 +36,7 @@ pub fn all(family: Family) -> Vec<Keyring> {
         .collect()
 }
 
-/// The distribution's own keys among the host's trusted parts.
+/// Returns the distribution's key files in `dir`, which is the host's `trusted.gpg.d`.
 fn trusted_parts(dir: &Path, family: Family) -> Option<Keyring> {
     let prefix = format!("{}-", family.id());
     let mut files: Vec<PathBuf> = fs::read_dir(dir)
@@ -51,8 +51,8 @@ fn trusted_parts(dir: &Path, family: Family) -> Option<Keyring> {
     (!files.is_empty()).then_some(Keyring::Files(files))
 }
 
-/// Whether what a source of the host names in `signed-by` are keys of the distribution: by the name that its
-/// package gives them, or because one of them is in the file.
+/// Returns whether the `signed-by` value of an apt source refers to the distribution's official keys. A
+/// keyring matches if it has the official file name or contains one of the bundled keys.
 pub fn are_own(family: Family, signed_by: &str) -> bool {
     let name = format!("/{}-archive-", family.id());
     if signed_by.contains(&name) {

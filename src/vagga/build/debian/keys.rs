@@ -1,5 +1,5 @@
-//! Keys of third-party archives: from a key server, a PPA's description, or a file of the project, into the
-//! image's `trusted.gpg.d`. (`apt-key` is gone.)
+//! Installs the signing keys of third-party repositories into the image's `trusted.gpg.d`, without the
+//! obsolete `apt-key`. Keys come from a key server, a PPA's metadata or a project file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,17 @@ use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::{Client, Proxies};
 use crate::vagga::signature::armor;
 
-/// Key server when none is given (documented default).
+/// The documented default key server.
 const SERVER: &str = "hkps://keyserver.ubuntu.com:443";
-/// Where Launchpad says which key signs a PPA.
+/// Base URL of the Launchpad API, which reports the signing key of each PPA.
 const LAUNCHPAD: &str = "https://api.launchpad.net/devel";
-/// Where PPAs are.
+/// Base URL of the PPA repositories.
 const PPA: &str = "https://ppa.launchpadcontent.net";
-/// Largest answer taken, in bytes.
+/// Maximum size of a response from a key server or Launchpad.
 const MAX_ANSWER: u64 = 4 << 20;
 
-/// `!AptTrust`: makes apt trust `keys`: ids, fingerprints, or files of the project (with a `/`).
+/// Implements `!AptTrust`, which makes apt trust `keys`. Each key is a key ID, a fingerprint, or the path of
+/// a project file (recognized by its `/`).
 pub fn trust(
     b: &mut Builder,
     system: &AptSystem,
@@ -45,7 +46,8 @@ pub fn trust(
     Ok(())
 }
 
-/// `!UbuntuPPA`: adds the archive and the key that Launchpad names for it.
+/// Implements `!UbuntuPPA`, which adds the PPA's repository and the signing key that Launchpad reports for
+/// it.
 pub fn add_ppa(b: &mut Builder, system: &mut AptSystem, ppa: &str) -> Result<(), Failure> {
     let bad = || Failure::new(format!("invalid PPA name {ppa:?}")).with_hint("use !UbuntuPPA owner/name");
     let (owner, name) = ppa.split_once('/').ok_or_else(bad)?;
@@ -79,7 +81,8 @@ fn signing_key(answer: &[u8]) -> Option<String> {
     (key.len() >= 40 && key.bytes().all(|b| b.is_ascii_hexdigit())).then(|| key.to_string())
 }
 
-/// A key id in upper case; short ones can be forged by anybody.
+/// Validates a key ID or fingerprint and returns it in uppercase. Warns about short IDs, which are easy to
+/// forge.
 fn check_id(b: &mut Builder, key: &str) -> Result<String, Failure> {
     let id = fingerprint::normalize(key);
     let hex = id.bytes().all(|c| c.is_ascii_hexdigit());
@@ -98,8 +101,8 @@ fn check_id(b: &mut Builder, key: &str) -> Result<String, Failure> {
     }
 }
 
-/// Asks a key server, and checks that the answer is the key that was asked for. Falls back to an earlier
-/// answer.
+/// Downloads a key from a key server and checks that its fingerprint matches `id`. Uses the cached key if the
+/// download fails.
 fn from_server(b: &mut Builder, server: &str, id: &str) -> Result<Vec<u8>, Failure> {
     let url = format!(
         "{}/pks/lookup?op=get&options=mr&search=0x{id}",
@@ -146,7 +149,8 @@ fn keys_dir(b: &Builder) -> Result<PathBuf, Failure> {
     b.cache_dir(Path::new("debian/keys"))
 }
 
-/// `hkps:` is HTTPS, `hkp:` HTTP on port 11371 (draft-gallagher-openpgp-hkp).
+/// Converts a key server address to an HTTP URL. `hkps:` is HTTPS, and `hkp:` is HTTP with the default port
+/// 11371. See draft-gallagher-openpgp-hkp.
 fn server_url(server: &str) -> String {
     let server = server.trim_end_matches('/');
     match server.split_once("://") {
@@ -169,7 +173,7 @@ fn download(b: &Builder, url: &str) -> Result<Vec<u8>, Failure> {
         .and_then(|_| fs::read(&part).at("read", &part))
 }
 
-/// Writes a key where apt looks for keys of sources that name none.
+/// Writes a key to `trusted.gpg.d`, which apt uses for sources without `signed-by`.
 fn install(b: &mut Builder, system: &AptSystem, name: &str, bytes: &[u8]) -> Result<(), Failure> {
     let name: String = name
         .chars()

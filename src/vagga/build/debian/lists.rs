@@ -1,5 +1,5 @@
-//! apt's package lists between builds: kept in the cache for each release, so that only what changed is
-//! fetched.
+//! Caches apt's package lists between builds, separately for each release, so that apt downloads only the
+//! lists that changed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use crate::sys::path::Root;
 use crate::vagga::build::builder::Builder;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Where apt keeps them.
+/// The directory in which apt stores its package lists.
 pub const LISTS: &str = "/var/lib/apt/lists";
 
-/// Copies the lists of an earlier build in.
+/// Copies the cached package lists into the root filesystem.
 pub fn load(b: &mut Builder, codename: &str) -> Result<(), Failure> {
     let cache = dir(b, codename)?;
     let partial = format!("{LISTS}/partial");
@@ -24,7 +24,7 @@ pub fn load(b: &mut Builder, codename: &str) -> Result<(), Failure> {
     copy_lists(&kept, Path::new("/"), &b.root, Path::new(LISTS)).at("copy package lists from", &cache)
 }
 
-/// Copies the lists back for the next build.
+/// Copies the package lists from the root filesystem into the cache for later builds.
 pub fn save(b: &mut Builder, codename: &str) -> Result<(), Failure> {
     let cache = dir(b, codename)?;
     let _lock = lock(&cache)?;
@@ -40,7 +40,7 @@ fn lock(cache: &Path) -> Result<Lock, Failure> {
     lock_waiting(&cache.join("lock"), || {}).at("lock", cache)
 }
 
-/// Copies apt's lists with their times; not the lock and what is half fetched.
+/// Copies apt's list files and preserves their timestamps. Skips the lock file and partial downloads.
 fn copy_lists(from: &Root, source: &Path, to: &Root, target: &Path) -> io::Result<()> {
     for entry in from.read_dir(source)? {
         if entry.kind != Kind::File || entry.name == "lock" {

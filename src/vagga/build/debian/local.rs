@@ -1,5 +1,5 @@
-//! Archives in directories of the host (`file:`): apt in the container sees them during the build, at the
-//! same paths and read-only. The image keeps neither their files nor the directories made for them.
+//! Makes `file:` archives on the host available to apt in the container. They are mounted read-only at the
+//! same paths during the build. Neither their files nor their mount points remain in the image.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::sys::path::Root;
 use crate::vagga::build::builder::Builder;
 use crate::vagga::failure::Failure;
 
-/// Mounts all directories that the image's sources of packages name, as far as `allowed`.
+/// Mounts every host directory that the image's apt sources refer to, if `may_mount` permits it.
 pub fn show(b: &mut Builder) -> Result<(), Failure> {
     let named = sources::read(&b.root);
     let mut dirs: Vec<&Path> = named.iter().filter_map(|s| local_path(&s.url)).collect();
@@ -34,8 +34,8 @@ pub fn show(b: &mut Builder) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Programs of the container read all that is mounted: a directory has to be in the project, or to be an
-/// archive that the settings or the host's own apt name.
+/// Returns whether `dir` may be mounted. Programs in the container can read everything that is mounted, so
+/// `dir` must be inside the project, or be an archive listed in the settings or in the host's apt sources.
 fn allowed(b: &Builder, host: &[Source], dir: &Path) -> bool {
     let inside = dir.canonicalize().is_ok_and(|dir| {
         b.project

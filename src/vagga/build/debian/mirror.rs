@@ -1,4 +1,4 @@
-//! Which archives a release is made of: mirror, suites and default components of Debian and Ubuntu.
+//! Determines the mirrors, suites and default components of a Debian or Ubuntu release.
 
 use std::path::Path;
 
@@ -8,18 +8,18 @@ use super::host::{is_security, Host};
 use super::releases::{traits, Traits};
 use super::sources::Source;
 
-/// Mirror of Debian when neither the settings nor the host name one (documented default).
+/// The documented default Debian mirror, used if neither the settings nor the host specify one.
 const DEBIAN: &str = "http://deb.debian.org/debian";
-/// The same for Ubuntu, amd64 and i386.
+/// The default Ubuntu mirror for amd64 and i386.
 const UBUNTU: &str = "http://archive.ubuntu.com/ubuntu";
-/// Other architectures of Ubuntu.
+/// The default Ubuntu mirror for architectures other than amd64 and i386.
 const UBUNTU_PORTS: &str = "http://ports.ubuntu.com/ubuntu-ports";
-/// Where releases go that have ended; mirrors drop them.
+/// The archive of end-of-life Debian releases, which regular mirrors remove.
 const ENDED_DEBIAN: &str = "http://archive.debian.org/debian";
-/// See [`ENDED_DEBIAN`].
+/// The archive of end-of-life Ubuntu releases, which regular mirrors remove.
 const ENDED_UBUNTU: &str = "http://old-releases.ubuntu.com/ubuntu";
 
-/// The distributions this room knows.
+/// A supported distribution that uses apt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Family {
     Debian,
@@ -27,7 +27,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// Name for messages.
+    /// Returns the distribution's display name.
     pub fn name(self) -> &'static str {
         match self {
             Family::Debian => "Debian",
@@ -35,7 +35,7 @@ impl Family {
         }
     }
 
-    /// Lower-case name for file names.
+    /// Returns the distribution's lowercase name, for use in file names.
     pub fn id(self) -> &'static str {
         match self {
             Family::Debian => "debian",
@@ -43,7 +43,7 @@ impl Family {
         }
     }
 
-    /// Components when none are given.
+    /// Returns the components to use if the build step specifies none.
     pub fn components(self) -> Vec<String> {
         let names: &[&str] = match self {
             Family::Debian => &["main"],
@@ -52,7 +52,7 @@ impl Family {
         names.iter().map(ToString::to_string).collect()
     }
 
-    /// Name of the setting that chooses the mirror.
+    /// Returns the name of the setting that selects the distribution's mirror.
     pub fn setting(self) -> &'static str {
         match self {
             Family::Debian => "debian-mirror",
@@ -60,7 +60,7 @@ impl Family {
         }
     }
 
-    /// Package that brings the keys to a host.
+    /// Returns the name of the package that installs the archive keyring on a host.
     pub fn keyring_package(self) -> &'static str {
         match self {
             Family::Debian => "debian-archive-keyring",
@@ -69,29 +69,30 @@ impl Family {
     }
 }
 
-/// One suite at one place.
+/// One suite of an apt repository, such as `trixie-updates` on a given mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Archive {
     pub site: Site,
     pub suite: String,
-    /// Without it there is no system; others are left out with a warning when the mirror lacks them.
+    /// Whether the base system needs this suite. An optional suite is skipped with a warning if the mirror
+    /// lacks it.
     pub required: bool,
 }
 
-/// An archive, whichever suites it has.
+/// The location of an apt repository, independent of its suites.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Site {
-    /// Base URL without trailing slash.
+    /// Base URL without a trailing slash.
     pub url: String,
-    /// What it has does not change any more, so that its Release files may be out of date.
+    /// Whether the repository is no longer updated, so that expired `Release` files are acceptable.
     pub frozen: bool,
 }
 
-/// The archives of a release.
+/// The main and security repositories that together serve a Debian or Ubuntu release.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mirror {
     pub main: Site,
-    /// The security archive, if there is (or may be) one.
+    /// The repository with security updates. It may not exist on the server.
     pub security: Site,
 }
 
@@ -109,8 +110,9 @@ impl Mirror {
     }
 }
 
-/// Where to look for a release, in turn: only at the mirror given (by the step or the setting); without one
-/// at the host's, the default one, and where releases go that have ended.
+/// Returns the mirrors to try for a release, in order. If the step or the settings specify a mirror, only
+/// that one is returned. Otherwise the order is the host's mirror, the default mirror, and the archive of
+/// end-of-life releases.
 pub fn candidates(
     family: Family,
     codename: &str,
@@ -147,7 +149,7 @@ pub fn candidates(
     all
 }
 
-/// Snapshots have the time they were taken at in their address: `…/20250520T000000Z`.
+/// Returns whether `url` points to a snapshot, which has a timestamp in its path, as in `…/20250520T000000Z`.
 fn is_snapshot(url: &str) -> bool {
     let is_time = |part: &str| {
         let digits = |text: &str, count| text.len() == count && text.bytes().all(|b| b.is_ascii_digit());
@@ -157,7 +159,8 @@ fn is_snapshot(url: &str) -> bool {
     url.split('/').any(is_time)
 }
 
-/// Debian keeps security updates in an archive of its own, `…/debian-security` beside `…/debian`.
+/// Derives the URL of the security repository from `url`. Debian serves security updates from
+/// `…/debian-security`, next to `…/debian`.
 fn security_beside(family: Family, url: &str) -> String {
     let parts = match is_snapshot(url) {
         true => url
@@ -171,7 +174,7 @@ fn security_beside(family: Family, url: &str) -> String {
     }
 }
 
-/// The suites of `codename` at `mirror`, the release itself first.
+/// Returns the suites of `codename` on `mirror`, starting with the release's main suite.
 pub fn archives(family: Family, codename: &str, mirror: &Mirror) -> Vec<Archive> {
     let archive = |site: &Site, suite: String, required| Archive {
         site: site.clone(),
@@ -189,7 +192,8 @@ pub fn archives(family: Family, codename: &str, mirror: &Mirror) -> Vec<Archive>
     all
 }
 
-/// Ubuntu splits its architectures over two archives.
+/// Returns whether the mirror at `url` has packages for `arch`. Ubuntu splits its architectures between the
+/// main and ports archives.
 fn serves(family: Family, release: &Traits, url: &str, arch: &str) -> bool {
     match url.ends_with("ubuntu-ports") {
         _ if family != Family::Ubuntu => true,
@@ -198,8 +202,8 @@ fn serves(family: Family, release: &Traits, url: &str, arch: &str) -> bool {
     }
 }
 
-/// Name for a file of an archive in a cache directory, and apt's name for its lists: scheme dropped, `/` →
-/// `_`.
+/// Converts a repository URL and suite to a file name, in the same way as apt names its list files. The
+/// scheme is removed and `/` becomes `_`.
 pub fn flat_name(url: &str, suite: &str) -> String {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let rest = rest.split_once('@').map_or(rest, |(_, rest)| rest);
@@ -209,7 +213,7 @@ pub fn flat_name(url: &str, suite: &str) -> String {
         .replace('/', "_")
 }
 
-/// The machine's Debian architecture.
+/// Returns Debian's name for the host architecture.
 pub fn native_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -222,7 +226,7 @@ pub fn native_arch() -> &'static str {
     }
 }
 
-/// The path of a `file:` URL.
+/// Returns the path of a `file:` URL, or `None` for other URLs.
 pub fn local_path(url: &str) -> Option<&Path> {
     let rest = url.strip_prefix("file:")?;
     let rest = rest
@@ -268,7 +272,7 @@ mod tests {
         assert_eq!(urls(&ubuntu("arm64")), [UBUNTU_PORTS, ENDED_UBUNTU]);
     }
 
-    /// Its main archive has packages for arm64 since 25.10.
+    /// Ubuntu's main archive has arm64 packages since 25.10.
     #[test]
     fn arm64_of_ubuntu_is_in_two_archives() {
         let main = host(

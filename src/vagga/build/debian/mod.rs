@@ -1,12 +1,16 @@
-//! Debian and Ubuntu archives: signatures, indexes, dependency resolution, bootstrap.
+//! Bootstraps Debian and Ubuntu systems, including signature verification, index parsing and dependency
+//! resolution.
 //!
-//! A release is bootstrapped without debootstrap and without root: `InRelease` is fetched and verified,
-//! `Packages` read, the packages of a variant chosen, fetched, unpacked by our own confined writer and
-//! configured by dpkg in the container. From the pure to the practical: [`deb822`], [`version`],
-//! [`relation`], [`release`], [`packages`], [`resolve`], [`sources`], [`host`], [`releases`] (what sets older
-//! ones apart), [`mirror`], [`keyrings`], [`store`], [`acquire`], [`deb`], [`unpack`], [`install`].
-//! What follows is done by apt in the container; [`apt_files`] has its configuration, [`fingerprint`] checks
-//! keys.
+//! Bootstrapping needs neither debootstrap nor root privileges. vagga downloads and verifies `InRelease`,
+//! reads `Packages`, selects and downloads the packages of a variant, and unpacks them with its own confined
+//! writer. dpkg then configures them in the container.
+//!
+//! * Parsing and resolution: `deb822`, `version`, `relation`, `release`, `packages`, `resolve` and `sources`.
+//! * Mirrors and downloads: `host`, `releases`, `mirror`, `keyrings`, `store` and `acquire`.
+//! * Installation: `deb`, `unpack` and `install`.
+//!
+//! Later packages are installed by apt in the container. `apt_files` contains its configuration, and
+//! `fingerprint` checks downloaded keys.
 
 pub mod acquire;
 pub mod apt_conf;

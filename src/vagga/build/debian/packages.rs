@@ -1,5 +1,5 @@
-//! `Packages` indexes: the binary packages of one component and architecture, reduced to what a bootstrap
-//! needs.
+//! Parses `Packages` indexes, which list the binary packages of one component and architecture. Only the
+//! fields needed for bootstrapping are stored.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -9,7 +9,7 @@ use std::path::Path;
 use super::deb822;
 use crate::vagga::archive;
 
-/// Fields kept, in the order of [`Field`].
+/// The index fields that the parser stores. All other fields are skipped.
 const FIELDS: [&str; 13] = [
     "Package",
     "Version",
@@ -26,7 +26,7 @@ const FIELDS: [&str; 13] = [
     "SHA256",
 ];
 
-/// How much a package belongs to every system.
+/// The `Priority` field of a Debian package, from most to least important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
     Required,
@@ -35,7 +35,7 @@ pub enum Priority {
     Optional,
 }
 
-/// One package; texts are ranges of the index's arena.
+/// The stored data of one Debian package. Strings are byte ranges in the index's shared text buffer.
 #[derive(Debug, Clone)]
 struct Record {
     text: [Range<u32>; 9],
@@ -43,11 +43,11 @@ struct Record {
     size: u64,
     priority: Priority,
     essential: bool,
-    /// Which archive (see [`Index::read`]).
+    /// Caller-assigned number of the archive that lists the package.
     archive: u16,
 }
 
-/// Positions in [`Record::text`].
+/// The position of each string field in `PackageIndexRecord::text`.
 #[derive(Clone, Copy)]
 enum Field {
     Name,
@@ -61,14 +61,14 @@ enum Field {
     Filename,
 }
 
-/// Packages of any number of indexes.
+/// The combined packages from one or more Debian `Packages` files.
 #[derive(Debug, Default)]
 pub struct Index {
     text: String,
     records: Vec<Record>,
 }
 
-/// A view of one package of an [`Index`].
+/// A borrowed view of one package in a `DebianPackageIndex`.
 #[derive(Clone, Copy)]
 pub struct Package<'a> {
     index: &'a Index,
@@ -76,10 +76,11 @@ pub struct Package<'a> {
 }
 
 impl Index {
-    /// Adds the packages of one uncompressed stream. `archive` is the caller's number of the archive it is
-    /// from.
+    /// Adds the packages from an uncompressed `Packages` stream. `archive` is a number that the caller
+    /// assigns to identify the source archive.
     ///
-    /// Errors: malformed text, a package without name, version, file name, size or SHA-256.
+    /// Fails if the text is malformed, or if a package lacks a name, version, file name, size or SHA-256
+    /// digest.
     pub fn read(&mut self, input: impl BufRead, archive: u16) -> Result<(), String> {
         let mut reader = deb822::Reader::new(input);
         let mut stanza = deb822::Stanza::default();
@@ -89,12 +90,12 @@ impl Index {
         Ok(())
     }
 
-    /// Number of packages.
+    /// Returns the number of packages.
     pub fn count(&self) -> usize {
         self.records.len()
     }
 
-    /// All packages in file order.
+    /// Iterates over all packages in the order in which they were read.
     pub fn iter(&self) -> impl Iterator<Item = Package<'_>> {
         self.records.iter().map(|record| Package { index: self, record })
     }
@@ -198,15 +199,15 @@ impl<'a> Package<'a> {
     pub fn breaks(&self) -> &'a str {
         self.field(Field::Breaks)
     }
-    /// Path below the archive's base URL.
+    /// Returns the path of the package file, relative to the archive's base URL.
     pub fn filename(&self) -> &'a str {
         self.field(Field::Filename)
     }
-    /// Lower or upper case hex.
+    /// Returns the SHA-256 digest of the package file as hex, in either case.
     pub fn sha256(&self) -> &'a str {
         self.at(&self.record.sha256)
     }
-    /// Bytes of the `.deb`.
+    /// Returns the size of the `.deb` file in bytes.
     pub fn size(&self) -> u64 {
         self.record.size
     }
@@ -221,7 +222,8 @@ impl<'a> Package<'a> {
     }
 }
 
-/// Opens an index file, decompressing by its magic bytes (xz, gzip, zstd or none).
+/// Opens and decompresses an index file. The compression (xz, gzip, zstd or none) is detected from the magic
+/// bytes.
 pub fn open(path: &Path) -> io::Result<impl BufRead> {
     let stream = archive::decompress(File::open(path)?)?;
     Ok(BufReader::with_capacity(1 << 16, stream))
@@ -231,7 +233,7 @@ pub fn open(path: &Path) -> io::Result<impl BufRead> {
 pub(super) mod tests {
     use super::*;
 
-    /// An index from `name version` plus extra lines; used by the resolver's tests too.
+    /// Builds an index from `(name, version, extra lines)` tuples. The resolver's tests also use this helper.
     pub fn index(packages: &[(&str, &str, &str)]) -> Index {
         let mut text = String::new();
         for (name, version, extra) in packages {

@@ -1,10 +1,11 @@
-//! Relations between packages: `Depends: a (>= 1.2) [amd64] <!nocheck> | b:any, c` (Debian policy §7.1).
+//! Parses package relationship fields such as `Depends: a (>= 1.2) [amd64] <!nocheck> | b:any, c`. See Debian
+//! Policy §7.1.
 
 use std::cmp::Ordering;
 
 use super::version;
 
-/// Comparison of a version constraint.
+/// The comparison operator in a Debian version constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
     Earlier,
@@ -14,7 +15,7 @@ pub enum Operator {
     Later,
 }
 
-/// One package name with its constraint; borrows from the field it was parsed from.
+/// A package name with an optional version constraint, borrowed from a field such as `Depends`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Relation<'a> {
     pub name: &'a str,
@@ -22,7 +23,7 @@ pub struct Relation<'a> {
 }
 
 impl Relation<'_> {
-    /// Whether `version` satisfies the constraint.
+    /// Returns whether `version` satisfies the constraint.
     pub fn admits(&self, version: &str) -> bool {
         let Some((operator, wanted)) = self.constraint else {
             return true;
@@ -54,8 +55,8 @@ impl std::fmt::Display for Relation<'_> {
     }
 }
 
-/// The groups of a relation field, each with its alternatives that apply to `arch`. Groups of which nothing
-/// applies are left out. Malformed alternatives are dropped, so a group of only such ones disappears too.
+/// Parses a relationship field into groups of alternatives. Alternatives that are malformed or do not apply
+/// to `arch` are dropped, and groups that become empty are omitted.
 pub fn groups<'a>(field: &'a str, arch: &'a str) -> impl Iterator<Item = Vec<Relation<'a>>> + 'a {
     field.split(',').filter_map(move |group| {
         let alternatives: Vec<Relation<'a>> = group.split('|').filter_map(|a| parse(a, arch)).collect();
@@ -63,7 +64,7 @@ pub fn groups<'a>(field: &'a str, arch: &'a str) -> impl Iterator<Item = Vec<Rel
     })
 }
 
-/// One alternative; `None` when it does not apply to `arch` or is malformed.
+/// Parses one alternative. Returns `None` if it is malformed or does not apply to `arch`.
 fn parse<'a>(text: &'a str, arch: &str) -> Option<Relation<'a>> {
     let text = text.trim();
     let end = text
@@ -91,7 +92,7 @@ fn parse<'a>(text: &'a str, arch: &str) -> Option<Relation<'a>> {
                 }
                 rest = after;
             }
-            // Build profiles: none is active, so a list of only positive ones does not apply.
+            // No build profile is active, so a restriction that requires a profile never matches.
             Some('<') => {
                 let (inner, after) = rest.get(1..)?.split_once('>')?;
                 if inner.split_whitespace().any(|p| !p.starts_with('!')) {
@@ -122,7 +123,7 @@ fn parse_constraint(text: &str) -> Option<(Operator, &str)> {
     (!version.is_empty()).then_some((operator, version))
 }
 
-/// Architecture list `amd64 arm64` or `!i386 !hurd-any`.
+/// Returns whether an architecture list such as `amd64 arm64` or `!i386 !hurd-any` includes `arch`.
 fn applies(list: &str, arch: &str) -> bool {
     let matches = |pattern: &str| {
         pattern == arch || pattern == "any" || pattern == "linux-any" || pattern == format!("any-{arch}")

@@ -1,43 +1,45 @@
-//! `Release` files: what an archive says about a suite (Debian repository format, "Release" files).
+//! Parses and validates `Release` files, which describe one suite of an archive. See "Release files" in the
+//! Debian repository format.
 
 use std::collections::HashMap;
 
 use super::deb822;
 use crate::sys::calendar::{parse_mail_date as parse_date, Date};
 
-/// Tolerance for clocks that disagree, in seconds.
+/// Tolerated difference between the local clock and the dates in a `Release` file.
 const CLOCK_SKEW: i64 = 24 * 3600;
 
-/// One index file listed in a `Release` file.
+/// The checksum and size of an index file listed in a `Release` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Lower-case hex, 64 digits.
+    /// SHA-256 digest as 64 lowercase hex digits.
     pub sha256: String,
-    /// Bytes.
+    /// File size in bytes.
     pub size: u64,
 }
 
-/// A parsed `Release` file.
+/// A parsed Debian `Release` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Release {
     pub origin: String,
     pub suite: String,
     pub codename: String,
-    /// Seconds since the epoch.
+    /// Creation time of the file, in seconds since the Unix epoch.
     pub date: Option<i64>,
-    /// Seconds since the epoch.
+    /// Expiry time of the file, in seconds since the Unix epoch.
     pub valid_until: Option<i64>,
     pub architectures: Vec<String>,
     pub components: Vec<String>,
-    /// Index files are also offered under their digest, so that an update of the mirror cannot mix them up.
+    /// Whether index files can also be downloaded by digest, which avoids inconsistent downloads during a
+    /// mirror update.
     pub by_hash: bool,
-    /// Index files by path relative to the directory of the `Release` file.
+    /// The index files, keyed by their path relative to the directory of the `Release` file.
     pub files: HashMap<String, Listed>,
 }
 
-/// Parses the text of a `Release` file, which must already be the *verified* text.
+/// Parses a `Release` file. The caller must already have verified the signature of `text`.
 ///
-/// Errors: what is wrong with it, in words.
+/// Returns a user-facing error message if the file is malformed.
 pub fn parse(text: &[u8]) -> Result<Release, String> {
     let stanzas = deb822::parse(text).map_err(|e| {
         format!(
@@ -109,11 +111,12 @@ fn parse_files(list: &str) -> Result<HashMap<String, Listed>, String> {
 }
 
 impl Release {
-    /// Whether this is the suite that was asked for and not some other signed file of the same archive.
+    /// Checks that this file describes the `requested` suite, and is not another signed file from the same
+    /// archive.
     ///
-    /// `stable` and the codename both name a release; `bookworm-security` is also called `stable-security`,
-    /// and Ubuntu's pockets are suites (`noble-updates`) of one codename. Of a path such as `buster/updates`
-    /// the file only has what is before the last slash, as apt knows.
+    /// Either the suite or the codename may match. For example, `bookworm-security` is also called
+    /// `stable-security`, and Ubuntu pockets such as `noble-updates` share one codename. For a path such as
+    /// `buster/updates`, the part before the last slash also matches, as it does in apt.
     pub fn check_suite(&self, wanted: &str) -> Result<(), String> {
         let name = wanted.rsplit_once('/').map_or(wanted, |(name, _)| name);
         if [wanted, name]
@@ -129,8 +132,8 @@ impl Release {
         ))
     }
 
-    /// Whether the file is within its time of validity at `now` (seconds since the epoch). `may_be_old`: only
-    /// whether it is not from the future.
+    /// Checks that the file is neither expired nor dated in the future at `now`, in seconds since the Unix
+    /// epoch. Skips the expiry check if `allow_expired` is set.
     pub fn check_time(&self, now: i64, may_be_old: bool) -> Result<(), String> {
         if let Some(until) = self.valid_until.filter(|u| !may_be_old && *u + CLOCK_SKEW < now) {
             return Err(format!(
@@ -150,8 +153,8 @@ impl Release {
         Ok(())
     }
 
-    /// Whether the file is not older than the one seen earlier from the same place (an old one may be a
-    /// replay that hides security updates).
+    /// Checks that this file is not older than `previous`, the last file downloaded from the same URL. An
+    /// older file could be a replay attack that hides security updates.
     pub fn check_not_older(&self, seen: &Release) -> Result<(), String> {
         match (self.date, seen.date) {
             (Some(new), Some(old)) if new < old => Err(format!(
@@ -165,7 +168,7 @@ impl Release {
     }
 }
 
-/// `2026-09-12 07:55 UTC`.
+/// Formats a Unix timestamp, for example as `2026-09-12 07:55 UTC`.
 pub fn show_date(seconds: i64) -> String {
     let Date {
         year,

@@ -1,26 +1,27 @@
-//! What sets older releases of Debian and Ubuntu apart, as data: one line for each. Those that are not here,
-//! newer ones and names like `stable` or `sid`, are like today's.
+//! A table of the ways in which older Debian and Ubuntu releases differ from current ones. Releases that are
+//! not listed, including names such as `stable` and `sid`, are treated as current.
 
 use super::mirror::Family;
 
-/// A release that is not quite like today's.
+/// Properties that vary between Debian or Ubuntu releases and affect bootstrapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Traits {
     version: &'static str,
     codename: &'static str,
-    /// Version of its apt, which what it reads depends on.
+    /// Major and minor version of the release's apt, which determines the formats that it supports.
     apt: (u8, u8),
-    /// Whether `/bin`, `/sbin` and `/lib` are links into `/usr`.
+    /// Whether `/bin`, `/sbin` and `/lib` are symlinks into `/usr`.
     usr: Usr,
-    /// What the name of its security updates ends with.
+    /// Suffix that is appended to the codename to name the security suite.
     security: &'static str,
-    /// Architectures of Ubuntu's main archive; the others are in the one of ports.
+    /// Architectures in Ubuntu's main archive. All others are in the ports archive.
     main_archive: &'static [&'static str],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Usr {
-    /// Packages may have different files, or links to each other, in `/bin` and `/usr/bin`.
+    /// `/bin` and `/usr/bin` are separate directories, in which packages may install different files or
+    /// symlinks to each other.
     Split,
     Merged,
 }
@@ -101,13 +102,13 @@ fn table(family: Family) -> &'static [Traits] {
     }
 }
 
-/// What is known of a release.
+/// Returns the quirks of a release, or the current defaults if `codename` is not in the table.
 pub fn traits(family: Family, codename: &str) -> &'static Traits {
     let mut known = table(family).iter();
     known.find(|r| r.codename == codename).unwrap_or(&TODAY)
 }
 
-/// Whether a release is this old: `last` is the last one of Debian and the last one of Ubuntu of that kind.
+/// Returns whether `codename` is no newer than `last`, which is a pair of a Debian and an Ubuntu codename.
 pub fn is_until(family: Family, codename: &str, last: (&str, &str)) -> bool {
     let place = |name| table(family).iter().position(|r| r.codename == name);
     let last = match family {
@@ -117,26 +118,26 @@ pub fn is_until(family: Family, codename: &str, last: (&str, &str)) -> bool {
     place(codename).is_some_and(|at| Some(at) <= place(last))
 }
 
-/// The codename of Ubuntu's release `version`, e.g. `16.04` or `16.04.7`.
+/// Returns the codename of an Ubuntu `version` such as `16.04` or `16.04.7`.
 pub fn ubuntu_codename(version: &str) -> Option<&'static str> {
     let rest_of = |r: &Traits| version.strip_prefix(r.version).map(str::to_string);
     let is_it = |r: &&Traits| rest_of(r).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
     UBUNTU.iter().find(is_it).map(|r| r.codename)
 }
 
-/// Which capability came with which apt: sources.list(5), apt-key(8), apt-transport-https(1).
+/// The apt versions in these checks come from sources.list(5), apt-key(8) and apt-transport-https(1).
 impl Traits {
-    /// apt reads `*.sources`, and knows the option `signed-by`.
+    /// Returns whether apt supports `*.sources` files and the `signed-by` option.
     pub fn reads_deb822(&self) -> bool {
         self.apt >= (1, 1)
     }
 
-    /// apt reads keys in the text form.
+    /// Returns whether apt supports ASCII-armored keys.
     pub fn reads_armored_keys(&self) -> bool {
         self.apt >= (1, 4)
     }
 
-    /// Packages that apt needs to fetch from https addresses.
+    /// Returns the extra packages that apt needs for HTTPS repositories.
     pub fn packages_for_https(&self) -> &'static [&'static str] {
         match self.apt >= (1, 5) {
             true => &[],
@@ -144,17 +145,17 @@ impl Traits {
         }
     }
 
-    /// `/bin`, `/sbin` and `/lib` are to be links into `/usr`.
+    /// Returns whether `/bin`, `/sbin` and `/lib` should be symlinks into `/usr`.
     pub fn has_merged_usr(&self) -> bool {
         self.usr == Merged
     }
 
-    /// The suite with the security updates of `codename`.
+    /// Returns the name of the security updates suite for `codename`.
     pub fn security_suite(&self, codename: &str) -> String {
         format!("{codename}{}", self.security)
     }
 
-    /// Whether Ubuntu's main archive has packages for `arch`.
+    /// Returns whether Ubuntu's main archive has packages for `arch`.
     pub fn in_main_archive(&self, arch: &str) -> bool {
         self.main_archive.contains(&arch)
     }
@@ -183,7 +184,7 @@ mod tests {
         for (family, new) in [(Family::Debian, "stable"), (Family::Ubuntu, "a-later-one")] {
             assert_eq!(of(family, new), (true, true, true, true));
         }
-        // The same name may mean something else elsewhere.
+        // A codename of one distribution must not match in the other distribution.
         assert_eq!(traits(Family::Debian, "xenial"), &TODAY);
     }
 

@@ -1,9 +1,9 @@
-//! Choosing the packages of a new system: roots of a variant, then the closure over (Pre-)Depends.
+//! Selects the packages of a new system. Starts from the variant's root packages and adds their transitive
+//! `Depends` and `Pre-Depends`. This module does no I/O.
 //!
-//! Pure: an [`Index`] in, a list of [`Choice`]s or one clear sentence out. Like apt it takes
-//! the first alternative that can be had unless another one is chosen already, and never follows Recommends.
-//! There is no backtracking: in a fresh system of one release the first choice is right, and a conflict is
-//! reported with both names.
+//! Like apt, the resolver picks the first available alternative unless another one is already selected. It
+//! never follows `Recommends`. It does not backtrack, because the first choice is sufficient for a fresh
+//! system from a single release. A conflict is reported with both package names.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -13,10 +13,10 @@ use super::relation::{self, Relation};
 use super::variant::Variant;
 use super::version;
 
-/// Chooses the packages of `variant` and those named in `also`, in an order in which their `preinst` scripts
-/// may run (what is pre-depended on comes first).
+/// Selects the packages of `variant` and `extra_packages`, with their dependencies. The result is ordered so
+/// that `preinst` scripts can run in sequence, with pre-dependencies first.
 ///
-/// Errors: a package or dependency that cannot be had, a conflict.
+/// Fails if a package or dependency is unavailable, or if packages conflict.
 pub fn resolve(index: &Index, arch: &str, variant: Variant, also: &[String]) -> Result<Vec<Choice>, String> {
     let universe = Universe::new(index, arch);
     let mut chosen = Chosen::new(&universe);
@@ -54,7 +54,7 @@ pub fn resolve(index: &Index, arch: &str, variant: Variant, also: &[String]) -> 
     Ok(chosen.install_order())
 }
 
-/// The candidates (highest version of each name) and who provides what.
+/// The highest version of each available package, and the providers of each virtual package.
 struct Universe<'a> {
     arch: &'a str,
     by_name: HashMap<&'a str, Package<'a>>,
@@ -92,14 +92,15 @@ impl<'a> Universe<'a> {
         universe
     }
 
-    /// All candidates, by name.
+    /// Returns all candidate packages, sorted by name.
     fn candidates(&self) -> Vec<Package<'a>> {
         let mut all: Vec<_> = self.by_name.values().copied().collect();
         all.sort_unstable_by_key(Package::name);
         all
     }
 
-    /// Everything that satisfies `relation`: the package of that name, then providers by priority and name.
+    /// Returns all packages that satisfy `relation`. The package with the exact name comes first, followed by
+    /// providers sorted by priority and name.
     fn satisfying(&self, relation: &Relation<'_>) -> Vec<Package<'a>> {
         let real = self
             .by_name
@@ -120,7 +121,7 @@ impl<'a> Universe<'a> {
     }
 }
 
-/// The choice in the making.
+/// The packages that the resolver has selected so far.
 struct Chosen<'u, 'a> {
     universe: &'u Universe<'a>,
     order: Vec<(Package<'a>, bool)>,
@@ -145,7 +146,7 @@ impl<'u, 'a> Chosen<'u, 'a> {
         }
     }
 
-    /// Adds what the chosen packages depend on until nothing is missing.
+    /// Adds the transitive dependencies of the selected packages.
     fn close(&mut self) -> Result<(), String> {
         while let Some(package) = self.queue.pop_front() {
             for field in [package.pre_depends(), package.depends()] {
@@ -169,7 +170,7 @@ impl<'u, 'a> Chosen<'u, 'a> {
             .find(|p| self.names.contains(p.name()))
     }
 
-    /// The preferred package for `relation` that does not conflict with what is chosen already.
+    /// Returns the preferred package for `relation` that does not conflict with the selected packages.
     fn best(&self, relation: &Relation<'_>) -> Option<Package<'a>> {
         self.universe.satisfying(relation).into_iter().find(|p| {
             self.names.contains(p.name()) || self.order.iter().all(|(c, _)| self.conflict(*c, *p).is_none())
@@ -194,7 +195,7 @@ impl<'u, 'a> Chosen<'u, 'a> {
         )
     }
 
-    /// Why `a` and `b` cannot be installed together.
+    /// Returns the reason why `a` and `b` cannot be installed together, or `None` if they can.
     fn conflict(&self, a: Package<'_>, b: Package<'_>) -> Option<String> {
         let against = |by: Package<'_>, on: Package<'_>| {
             [("conflicts with", by.conflicts()), ("breaks", by.breaks())]
@@ -253,7 +254,8 @@ impl<'u, 'a> Chosen<'u, 'a> {
         Ok(())
     }
 
-    /// Depth first: pre-dependencies, dependencies, the package. Users and directories come first of all.
+    /// Sorts the packages depth first, so that pre-dependencies and dependencies precede each package.
+    /// `base-passwd` and `base-files` come first, because they create the system users and directories.
     fn install_order(&self) -> Vec<Choice> {
         let position: HashMap<&str, usize> = self
             .order
@@ -269,8 +271,8 @@ impl<'u, 'a> Chosen<'u, 'a> {
             .filter_map(|n| position.get(n).copied())
             .chain(0..self.order.len());
         for (nth, start) in starts.enumerate() {
-            // The first ones go alone: in a fresh system their scripts only need what essential packages
-            // have.
+            // Add the two base packages without their dependencies. In a fresh system, their scripts need
+            // only files from essential packages.
             if nth < first.len() && position.contains_key("base-passwd") {
                 if let Some(flag) = done.get_mut(start).filter(|f| !**f) {
                     *flag = true;
@@ -454,7 +456,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is chosen satisfies all dependencies of what is chosen.
+        /// Every dependency of a selected package must also be selected.
         #[test]
         fn closure_is_complete(edges in proptest::collection::vec((0usize..12, 0usize..12, 0usize..12), 0..40)) {
             let mut depends: Vec<Vec<String>> = vec![Vec::new(); 12];

@@ -1,5 +1,4 @@
-//! Sources of packages that apt is configured for, the host's or an image's: reading and writing both formats
-//! of sources.list(5).
+//! Reads and writes apt source lists, of the host or of an image, in both formats of sources.list(5).
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -7,26 +6,28 @@ use std::path::{Path, PathBuf};
 use super::deb822;
 use crate::sys::path::Root;
 
-/// Largest file read, in bytes.
+/// Maximum number of bytes read from a sources file.
 const MAX: u64 = 1 << 20;
 
-/// One suite of an archive of binary packages, and how apt is to check it.
+/// An apt source for one suite of binary packages, with its verification options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Source {
-    /// Base URL without trailing slash.
+    /// Base URL without a trailing slash.
     pub url: String,
     pub suite: String,
     pub components: Vec<String>,
-    /// Keyring named for it, or keys given in place; otherwise all keys in `trusted.gpg.d` count.
+    /// The `signed-by` value, which is a keyring path or inline keys. If it is `None`, apt accepts all keys
+    /// in `trusted.gpg.d`.
     pub signed_by: Option<String>,
-    /// Signatures do not matter.
+    /// Whether signature verification is disabled.
     pub trusted: bool,
-    /// Its Release files may be out of date, as those of snapshots are by nature.
+    /// Whether expired `Release` files are accepted, as snapshot mirrors require.
     pub frozen: bool,
 }
 
-/// Reads `/etc/apt/sources.list` and `sources.list.d` in a root, be it the host's or an image's. Files that
-/// are missing, unreadable, broken or huge are skipped: they only serve to find a default.
+/// Reads `/etc/apt/sources.list` and `sources.list.d` under `root`, which may be the host or an image.
+/// Missing, unreadable, malformed or oversized files are skipped, because the result is only used to find
+/// defaults.
 pub fn read(root: &Root) -> Vec<Source> {
     let parts = Path::new("/etc/apt/sources.list.d");
     let mut files: Vec<_> = root
@@ -40,7 +41,8 @@ pub fn read(root: &Root) -> Vec<Source> {
     files.iter().flat_map(|file| read_file(root, file)).collect()
 }
 
-/// Reads one file, see [`read`]; its ending says in which format it is.
+/// Reads one sources file, choosing the format by its extension. Returns an empty list if the file cannot be
+/// read.
 pub fn read_file(root: &Root, file: &Path) -> Vec<Source> {
     let mut bytes = Vec::new();
     let open = root.open_read(file);
@@ -54,7 +56,7 @@ pub fn read_file(root: &Root, file: &Path) -> Vec<Source> {
     }
 }
 
-/// The one-line format: `deb [option=value …] URI suite component…`.
+/// Parses the one-line format: `deb [option=value …] URI suite component…`.
 pub fn parse_lines(text: &str) -> Vec<Source> {
     text.lines().filter_map(parse_line).collect()
 }
@@ -82,7 +84,7 @@ fn parse_line(line: &str) -> Option<Source> {
     })
 }
 
-/// The deb822 format.
+/// Parses sources in the deb822 format.
 pub fn parse_deb822(bytes: &[u8]) -> Vec<Source> {
     let mut all = Vec::new();
     for stanza in deb822::parse(bytes).unwrap_or_default() {
@@ -107,13 +109,13 @@ pub fn parse_deb822(bytes: &[u8]) -> Vec<Source> {
     all
 }
 
-/// Words that apt takes for yes.
+/// Returns whether apt interprets `value` as true.
 fn is_yes(value: &str) -> bool {
     let value = value.trim().to_ascii_lowercase();
     matches!(value.as_str(), "yes" | "true" | "with" | "on" | "enable" | "1")
 }
 
-/// Words that apt takes for no.
+/// Returns whether apt interprets `value` as false.
 pub(super) fn is_no(value: &str) -> bool {
     let value = value.trim().to_ascii_lowercase();
     matches!(
@@ -122,7 +124,7 @@ pub(super) fn is_no(value: &str) -> bool {
     )
 }
 
-/// A source in one line, without its end.
+/// Formats a source in the one-line format, without a trailing newline.
 pub fn line(source: &Source) -> String {
     let mut options = Vec::new();
     if source.trusted {
@@ -142,12 +144,13 @@ pub fn line(source: &Source) -> String {
         .to_string()
 }
 
-/// The text of a `*.list` file.
+/// Formats `sources` as the contents of a `*.list` file.
 pub fn lines(sources: &[Source]) -> String {
     sources.iter().map(|source| line(source) + "\n").collect()
 }
 
-/// The text of a `*.sources` file. Suites that differ in nothing else become one paragraph.
+/// Formats `sources` as the contents of a `*.sources` file. Sources that differ only in their suite share one
+/// paragraph.
 pub fn paragraphs(sources: &[Source]) -> String {
     let mut groups: Vec<(Source, Vec<&str>)> = Vec::new();
     for source in sources {

@@ -1,13 +1,14 @@
-//! The cache of archive files, `<cache>/debian/`: by digest, shared by all builds and projects.
+//! A content-addressed cache of files from Debian archives. It is stored in `<cache>/debian/` and shared by
+//! all builds and projects.
 //!
 //! ```text
-//! sha256/ab/abcd…      package files and indexes, named by their digest, verified before they get the name
-//! releases/NAME        the newest InRelease seen of each suite (still signed, verified again on every use)
+//! sha256/ab/abcd…      packages and indexes, named by digest after verification
+//! releases/NAME        the newest InRelease of each suite (signed, verified on every use)
 //! plans/KEY            results of dependency resolution, keyed by the digests of the indexes
-//! systems/KEY          finished base systems, see `systems`
-//! lock                 held shared by builds, alone by `_clean --cache`
-//! tmp/                 downloads in progress (resumed when interrupted)
-//! tmp/build.RANDOM/    scratch space of a build, removed by the next one if the build was killed
+//! systems/KEY          archives of installed base systems
+//! lock                 shared lock for builds, exclusive lock for `_clean --cache`
+//! tmp/                 partial downloads, which are resumed after an interruption
+//! tmp/build.RANDOM/    temporary files of one build; the next build removes leftovers
 //! ```
 
 use std::fs;
@@ -20,17 +21,18 @@ use crate::vagga::failure::Failure;
 use crate::vagga::fetch::{self, digest, Client, FetchError, Proxies};
 use crate::vagga::storage::lock::archive_lock;
 
-/// Largest file taken without a known size, in bytes: `InRelease` has some 150 kB.
+/// Maximum size of a download whose size is not known in advance. `InRelease` is about 150 kB.
 const MAX_FRESH: u64 = 64 << 20;
 
-/// How files come from a mirror; the store does naming, digests, locking and `file:` itself.
+/// Downloads files from a package mirror. The cache itself handles file names, digests, locking and `file:`
+/// URLs.
 pub trait Transport {
-    /// Fetches `url` into `part`, continuing after what the file already holds if the server can. `size` is
+    /// Downloads `url` to `partial_path`, resuming a partial download if the server supports it. `size` is
     /// the expected size in bytes, if known.
     fn get(&mut self, url: &str, part: &Path, size: Option<u64>) -> Result<(), TransportError>;
 
-    /// Fetches many files of known digest to their places, checking the digests.
-    /// `scratch` is a directory of the caller alone.
+    /// Downloads `files` to their target paths and verifies their digests. `scratch` must be a directory that
+    /// only the caller uses.
     fn get_all(
         &mut self,
         files: &[fetch::Wanted],
@@ -39,14 +41,14 @@ pub trait Transport {
     ) -> Result<(), TransportError>;
 }
 
-/// HTTP by vagga's client, several files at once.
+/// Downloads from package mirrors with vagga's HTTP client, which fetches several files in parallel.
 pub struct Http {
     proxies: Proxies,
     client: Option<Client>,
 }
 
 impl Http {
-    /// `proxies`: see the setting `proxy-env-vars`.
+    /// Creates a transport that uses `proxies`, as determined by the `proxy-env-vars` setting.
     pub fn new(proxies: Proxies) -> Http {
         Http {
             proxies,
@@ -81,7 +83,7 @@ impl Transport for Http {
     }
 }
 
-/// Some servers answer 403 for files they do not have.
+/// Distinguishes missing files from other download errors. Some servers return HTTP 403 for a missing file.
 fn classify(error: FetchError) -> TransportError {
     let missing = ["returned HTTP 404", "returned HTTP 403", "returned HTTP 410"];
     match missing.iter().any(|m| error.0.contains(m)) {
@@ -90,12 +92,12 @@ fn classify(error: FetchError) -> TransportError {
     }
 }
 
-/// Why a file did not come.
+/// An error from downloading a file from a package mirror.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransportError {
-    /// The server has no such file (HTTP 404, 403 of some mirrors, 410).
+    /// The server does not have the file (HTTP 404, 410, or 403 on some mirrors).
     NotFound,
-    /// Anything else, in words.
+    /// Any other error, with its message.
     Failed(String),
 }
 
@@ -108,18 +110,18 @@ impl std::fmt::Display for TransportError {
     }
 }
 
-/// A file known by its content.
+/// The expected digest and size of a file in the Debian download cache.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// Hex.
+    /// SHA-256 digest as hex.
     pub sha256: &'a str,
-    /// Bytes.
+    /// File size in bytes.
     pub size: u64,
 }
 
-/// The cache and the way to the mirrors.
+/// Downloads files from Debian mirrors and caches them by digest.
 pub struct Store<'t> {
-    /// Shared with other builds; `_clean --cache` takes it alone.
+    /// A shared lock on the cache. `_clean --cache` takes the same lock exclusively.
     _lock: Lock,
     scratch: Scratch,
     dir: PathBuf,
@@ -127,7 +129,7 @@ pub struct Store<'t> {
 }
 
 impl<'t> Store<'t> {
-    /// Opens (and creates) the store in `dir`.
+    /// Opens the cache in `dir`, creating it if necessary.
     pub fn open(dir: &Path, transport: &'t mut dyn Transport) -> io::Result<Store<'t>> {
         for sub in ["sha256", "releases", "plans", "systems", "tmp"] {
             fs::create_dir_all(dir.join(sub))?;
@@ -142,27 +144,27 @@ impl<'t> Store<'t> {
         })
     }
 
-    /// Scratch space on the same file system, of this process alone.
+    /// Returns this process's private temporary directory, which is on the same filesystem as the cache.
     pub fn tmp(&self) -> &Path {
         self.scratch.path()
     }
 
-    /// Where the newest `InRelease` of a suite is kept.
+    /// Returns the cache path of the newest `InRelease` file of a suite.
     pub fn release_path(&self, url: &str, suite: &str) -> PathBuf {
         self.dir.join("releases").join(mirror::flat_name(url, suite))
     }
 
-    /// Where the result of a resolution is kept.
+    /// Returns the cache path of a dependency resolution result.
     pub fn plan_path(&self, key: &str) -> PathBuf {
         self.dir.join("plans").join(key)
     }
 
-    /// Where a finished system is kept.
+    /// Returns the cache path of an archived base system.
     pub fn system_path(&self, key: &str) -> PathBuf {
         self.dir.join("systems").join(key)
     }
 
-    /// Where a file of this digest is, or would be.
+    /// Returns the cache path for a file with the given digest. The file may not exist.
     pub fn path_of(&self, sha256: &str) -> PathBuf {
         let hex = sha256.to_ascii_lowercase();
         self.dir
@@ -171,12 +173,14 @@ impl<'t> Store<'t> {
             .join(hex)
     }
 
-    /// Whether the file is here with the right size; its digest was checked when it came.
+    /// Returns whether the file is cached with the expected size. Its digest was verified when it was
+    /// downloaded.
     pub fn has(&self, wanted: Wanted<'_>) -> bool {
         fs::metadata(self.path_of(wanted.sha256)).is_ok_and(|m| m.is_file() && m.len() == wanted.size)
     }
 
-    /// The path of a file by its digest, fetched from `url` unless it is here. `what` is for messages.
+    /// Returns the cache path of the `expected` file, downloading it from `url` if necessary. `description`
+    /// names the file in error messages.
     pub fn by_digest(&mut self, url: &str, wanted: Wanted<'_>, what: &str) -> Result<PathBuf, Fetch> {
         let path = self.path_of(wanted.sha256);
         if self.has(wanted) {
@@ -206,7 +210,7 @@ impl<'t> Store<'t> {
         Ok(path)
     }
 
-    /// Makes sure that all of these files (URL, content) are here.
+    /// Downloads each of `files` that is not cached yet. Each file is given by its URL and expected digest.
     pub fn all_by_digest(
         &mut self,
         files: &[(String, Wanted<'_>)],
@@ -236,7 +240,7 @@ impl<'t> Store<'t> {
             })
     }
 
-    /// Fetches a file that has no known digest into the scratch space.
+    /// Downloads a file whose digest is unknown into the temporary directory.
     pub fn fresh(&mut self, url: &str, name: &str) -> Result<PathBuf, Fetch> {
         let path = self.tmp().join(name);
         remove(&path);
@@ -249,7 +253,7 @@ impl<'t> Store<'t> {
     }
 }
 
-/// Fetches `url`, which may be a `file:` one, into `part`; see [`Transport::get`].
+/// Downloads `url` to `partial_path` through `transport`, or copies the file if `url` is a `file:` URL.
 pub fn get(transport: &mut dyn Transport, url: &str, part: &Path, size: Option<u64>) -> Result<(), Fetch> {
     let Some(local) = mirror::local_path(url) else {
         return transport.get(url, part, size).map_err(|e| match e {
@@ -264,12 +268,12 @@ pub fn get(transport: &mut dyn Transport, url: &str, part: &Path, size: Option<u
     }
 }
 
-/// Why the store has not got a file.
+/// An error from fetching a file into the Debian download cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fetch {
-    /// The mirror lacks it; the URL.
+    /// The mirror does not have the file at this URL.
     NotFound(String),
-    /// In words.
+    /// Any other error, with its message.
     Failed(String),
 }
 
@@ -285,7 +289,7 @@ impl From<Fetch> for Failure {
     }
 }
 
-/// Compares a file with what was wanted.
+/// Checks that the file at `path` has the expected size and digest.
 fn check(path: &Path, wanted: Wanted<'_>) -> Result<(), String> {
     let size = fs::metadata(path).map_err(|e| e.to_string())?.len();
     if size != wanted.size {
@@ -298,7 +302,7 @@ fn check(path: &Path, wanted: Wanted<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes a file of ours that may not exist.
+/// Removes a file if it exists. Logs a warning if that fails.
 pub fn remove(path: &Path) {
     match fs::remove_file(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!("cannot remove {}: {e}", path.display()),

@@ -1,8 +1,8 @@
-//! An active Debian or Ubuntu system: packages by `apt-get` in the container, with caches shared between
-//! builds.
+//! Implements package management for Debian and Ubuntu builds by running `apt-get` in the container.
 //!
-//! apt's archives directory is mounted from the cache, its package lists are copied from and to the cache.
-//! While the container is built no service starts, and nothing of this set-up stays in the image.
+//! Builds share apt's caches. The archives directory is mounted from the cache, and the package lists are
+//! copied in and out. Services are prevented from starting during the build. None of this setup remains in
+//! the image.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,12 +29,12 @@ use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::fetch::Fallback;
 
 const POLICY: &str = "/usr/sbin/policy-rc.d";
-/// Component universe of Ubuntu, if it was added.
+/// Path of the sources file that enables Ubuntu's `universe` component.
 pub(super) const UNIVERSE: &str = "/etc/apt/sources.list.d/universe.list";
 const APT_GET: &str = "/usr/bin/apt-get";
 const ARCHIVES: &str = "/var/cache/apt";
 
-/// Left by package management, of no use in an image.
+/// Logs and backup files from package management that are removed from the image.
 const LEFTOVERS: [&str; 12] = [
     "/var/log/alternatives.log",
     "/var/log/bootstrap.log",
@@ -50,29 +50,29 @@ const LEFTOVERS: [&str; 12] = [
     "/var/cache/debconf/templates.dat-old",
 ];
 
-/// The distribution of a build whose package manager is apt.
+/// The package management state of a build that uses Debian or Ubuntu.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct AptSystem {
     pub(super) release: Release,
-    /// This build has mounted the caches and written the configuration for the time of the build.
+    /// Whether this build has mounted the caches and written the build-time apt configuration.
     prepared: bool,
-    /// Sources changed since the last `apt-get update`.
+    /// Whether the sources have changed since the last `apt-get update`.
     stale: bool,
-    /// Lists were fetched, so that they are worth keeping.
+    /// Whether this build has downloaded package lists that should be saved to the cache.
     updated: bool,
-    /// Component universe is on.
+    /// Whether Ubuntu's `universe` component is enabled.
     universe: bool,
-    /// Names that `!Install` wants to stay.
+    /// Packages requested by `!Install`, which must stay in the image.
     pub(super) kept: BTreeSet<String>,
-    /// Names to remove at the end.
+    /// Packages to remove at the end of the build.
     pub(super) build_deps: BTreeSet<String>,
-    /// Everything that came with build dependencies.
+    /// All packages that were installed for build dependencies, including transitive dependencies.
     pub(super) introduced: BTreeSet<String>,
     eatmydata_said: bool,
 }
 
 impl AptSystem {
-    /// The system of a release, nothing done yet.
+    /// Creates the initial state for `release` without installing anything.
     pub fn new(release: Release) -> AptSystem {
         let universe = release.components.iter().any(|c| c == "universe");
         AptSystem {
@@ -88,8 +88,8 @@ impl AptSystem {
         }
     }
 
-    /// Goes on in a later build behind the step that the system was kept after. The lists are as old as the
-    /// layer.
+    /// Resumes from the state that an earlier build saved with a cached layer. The package lists in that
+    /// layer are treated as stale.
     pub fn resume(mut self, b: &mut Builder) -> Result<AptSystem, Failure> {
         self.stale = true;
         self.updated = false;
@@ -100,17 +100,16 @@ impl AptSystem {
         Ok(self)
     }
 
-    /// Debian or Ubuntu.
     pub fn family(&self) -> Family {
         self.release.family
     }
 
-    /// Codename, or the suite name that was given for it.
+    /// Returns the release's codename, or its suite name if the step specified one instead.
     pub fn codename(&self) -> &str {
         &self.release.codename
     }
 
-    /// Makes the root ready for apt and dpkg, once per build.
+    /// Prepares the root filesystem for apt and dpkg. Runs only once per build.
     pub(super) fn prepare(&mut self, b: &mut Builder) -> Result<(), Failure> {
         if self.prepared {
             return Ok(());
@@ -143,12 +142,12 @@ impl AptSystem {
         Ok(())
     }
 
-    /// Mounts apt's cache, brings its lists, shows it the archives of the host.
+    /// Mounts apt's cache and the host's local archives, and restores the cached package lists.
     fn prepare_apt(&self, b: &mut Builder) -> Result<(), Failure> {
         let cache = b.cache_dir(Path::new("apt-cache"))?;
         let partial = cache.join("archives/partial");
         fs::create_dir_all(&partial).at("create directory", &partial)?;
-        // Not `mount_cache`: the image keeps its (empty) directories below.
+        // `mount_cache` would delete the empty subdirectories that the image must keep.
         b.mount_dir(Path::new(ARCHIVES), &cache, false)?;
         lists::load(b, self.codename())?;
         local::show(b)
@@ -187,7 +186,7 @@ impl AptSystem {
         command
     }
 
-    /// `apt-get install`, alone among the builds that share the cache.
+    /// Runs `apt-get install` while holding a lock that excludes other builds that share the cache.
     pub(super) fn apt_install(&mut self, b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
         if packages.is_empty() {
             return Ok(());
@@ -223,7 +222,7 @@ impl AptSystem {
         lock_waiting(&path, say).map(Some).at("lock", &path)
     }
 
-    /// Switches component universe of Ubuntu on.
+    /// Enables Ubuntu's `universe` component.
     pub fn enable_universe(&mut self, b: &mut Builder) -> Result<(), Failure> {
         if self.universe || self.family() != Family::Ubuntu {
             return Ok(());
@@ -239,12 +238,12 @@ impl AptSystem {
         Ok(())
     }
 
-    /// For a derived container: universe was enabled in the base.
+    /// Records that the base image of a derived container already has `universe` enabled.
     pub fn replay_universe(&mut self) {
         self.universe = true;
     }
 
-    /// The archives of the distribution itself, as the image names them.
+    /// Returns the distribution's own apt sources, as configured in the image.
     fn own_sources(&self, b: &Builder) -> Vec<Source> {
         let named = sources::read_file(&b.root, &self.release.sources_path());
         if !named.is_empty() {
@@ -255,7 +254,7 @@ impl AptSystem {
         archives.iter().map(source).collect()
     }
 
-    /// `!UbuntuRepo` and `!Repo`: adds a source.
+    /// Implements `!UbuntuRepo` and `!Repo` by adding an apt source.
     pub fn add_source(
         &mut self,
         b: &mut Builder,
@@ -268,7 +267,7 @@ impl AptSystem {
         let name = apt_files::repo_file_name(url, &own_suite, components);
         let own = self.own_sources(b).into_iter().next().unwrap_or_default();
         let url = url.unwrap_or(&own.url);
-        // apt wants one archive to be checked in one way, whichever line names it.
+        // apt requires all entries for the same archive to have the same verification options.
         let like = match url.trim_end_matches('/') == own.url {
             true => own.clone(),
             false => Source {
@@ -291,7 +290,8 @@ impl AptSystem {
         Ok(())
     }
 
-    /// Installs what apt lacks for https, to stay: without it apt fails as long as there is such a source.
+    /// Installs the packages that apt needs for HTTPS sources. They stay in the image, because apt fails
+    /// without them while such a source is configured.
     fn install_https(&mut self, b: &mut Builder) -> Result<(), Failure> {
         let packages = self.release.traits().packages_for_https().iter();
         let missing: Vec<String> = packages
@@ -389,7 +389,7 @@ impl Distribution for AptSystem {
     }
 
     fn finish(&mut self, b: &mut Builder) -> Result<(), Failure> {
-        // They may be in a layer that is left out.
+        // Save the package lists first, because they may be in a layer that is about to be dropped.
         if self.updated {
             lists::save(b, self.codename())?;
         }
@@ -411,7 +411,8 @@ impl Distribution for AptSystem {
     }
 
     fn save(&self) -> Option<Saved> {
-        // What is of this build alone is left out: two that stand at the same step are alike.
+        // Reset the fields that are specific to this run, so that two builds at the same step save identical
+        // state.
         Some(Saved::Apt(AptSystem {
             stale: true,
             updated: false,
@@ -425,8 +426,8 @@ impl Distribution for AptSystem {
     }
 }
 
-/// The proxies of the host's apt for schemes that no variable of the build has one for; apt would prefer
-/// them.
+/// Returns the host's apt proxies for the schemes that have no proxy environment variable in the build. The
+/// others are omitted because apt would prefer its configuration over the variables.
 fn proxies_of_host(b: &Builder) -> Fallback {
     if !b.project.settings.proxy_env_vars {
         return Fallback::default();

@@ -1,8 +1,8 @@
-//! Finished base systems in the cache, as archives: the same packages make the same system, so that the next project
-//! only unpacks it.
+//! Caches installed base systems as archives. The same packages always produce the same system, so another
+//! project only needs to unpack the archive.
 //!
-//! What is kept here is used by all projects of the user. So it is made of packages alone, whose digests are in its
-//! name, and never of what a project had done before.
+//! All of a user's projects share this cache. A cached system is therefore built only from packages whose
+//! digests are part of its key, and never includes changes made by a project.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,13 +17,14 @@ use crate::vagga::build::builder::Builder;
 use crate::vagga::fetch::digest;
 use crate::vagga::image::pack;
 
-/// To be raised when the same packages lead to another system.
+/// Increment this whenever the same packages would produce a different system.
 const REVISION: &str = "1";
 
-/// Quick rather than small.
+/// zstd compression level, chosen for speed over size.
 const LEVEL: i32 = 1;
 
-/// The name of the system that these packages make; `None` where something else could have a part in it.
+/// Returns the cache key of the system that the given packages produce. Returns `None` if earlier steps could
+/// affect the result.
 pub(super) fn place(b: &Builder, release: &Release, choices: &[Choice]) -> Option<String> {
     let is_bare = b.stack.as_ref()?.is_bare().unwrap_or(false);
     if !is_bare || b.environ != b.initial_environ || !b.mounted.is_empty() {
@@ -43,7 +44,8 @@ pub(super) fn place(b: &Builder, release: &Release, choices: &[Choice]) -> Optio
     Some(digest::of_texts::<Sha256>(texts.iter().map(String::as_str)))
 }
 
-/// Unpacks a kept system into the root; false when there is none.
+/// Unpacks the cached system at `path` into the root filesystem. Returns `false` if the archive is missing or
+/// corrupt.
 pub(super) fn unpack(b: &mut Builder, path: &Path) -> bool {
     let Ok(file) = File::open(path) else {
         return false;
@@ -73,7 +75,7 @@ pub(super) fn unpack(b: &mut Builder, path: &Path) -> bool {
     false
 }
 
-/// Keeps the system that has just been made. A build does not fail because of that.
+/// Saves the newly installed system to the cache. Errors are logged and do not fail the build.
 pub(super) fn keep(b: &Builder, path: &Path, scratch: &Path) {
     let temporary = scratch.join("system");
     if let Err(e) = write(b, &temporary).and_then(|()| fs::rename(&temporary, path)) {

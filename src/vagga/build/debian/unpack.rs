@@ -1,8 +1,9 @@
-//! Unpacking one package into a new root as dpkg would: files, `info/` files, its paragraph of `status`.
+//! Unpacks one package into a new root filesystem as dpkg would, producing its files, its `info/` files and
+//! its `status` paragraph.
 //!
-//! The files go through the confined writer of archives with dpkg's rules for a fresh system: a directory of
-//! the package may be a symbolic link to a directory already (merged /usr), existing files are replaced,
-//! conffiles get the suffix `.dpkg-new` and are moved in place by `dpkg --configure`.
+//! The confined archive writer applies dpkg's rules for a fresh system. A directory in the package may
+//! already exist as a symlink to a directory (merged /usr). Existing files are replaced. Conffiles get the
+//! suffix `.dpkg-new`, and `dpkg --configure` moves them into place.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -15,30 +16,31 @@ use crate::sys::path::Root;
 use crate::vagga::archive::{self, ArchiveError, Options, Owners, Package, Writer};
 use crate::vagga::failure::Failure;
 
-/// dpkg's database inside the root.
+/// Path of dpkg's database, relative to the root filesystem.
 pub const ADMIN_DIR: &str = "var/lib/dpkg";
 
-/// What dpkg's database has to know of an unpacked package.
+/// The data that dpkg's database records about an unpacked package.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unpacked {
-    /// Its paragraph of the status file, without the blank line after it.
+    /// The package's paragraph in dpkg's `status` file, without the trailing blank line.
     pub status: String,
-    /// Name in `info/`: `name`, or `name:arch` for packages that are co-installable.
+    /// Base name of the package's files in `info/`: `name`, or `name:arch` for co-installable packages.
     pub info_name: String,
-    /// Triggers it is interested in and whether it is to be awaited.
+    /// The dpkg triggers that the package is interested in, each with whether it is an `await` trigger.
     pub interests: Vec<(String, bool)>,
-    /// It has a `preinst` script.
+    /// Whether the package has a `preinst` script.
     pub preinst: bool,
 }
 
-/// Writes packages into one root.
+/// Unpacks `.deb` files into a root filesystem.
 pub struct Unpacker<'a> {
     root: &'a Root,
     owners: Owners,
 }
 
 impl<'a> Unpacker<'a> {
-    /// `owners`: give files the owners of the archive. The caller has set the umask to 0.
+    /// Creates an unpacker. If `preserve_owners` is set, files get the owners recorded in the package. The
+    /// caller must have set the umask to 0.
     pub fn new(root: &'a Root, owners: bool) -> Unpacker<'a> {
         Unpacker {
             root,
@@ -46,7 +48,7 @@ impl<'a> Unpacker<'a> {
         }
     }
 
-    /// Unpacks the package file `path`.
+    /// Unpacks the `.deb` file at `path`.
     pub fn unpack(&self, path: &Path) -> Result<Unpacked, Failure> {
         let invalid_package = |why: &str| {
             Failure::new(format!(
@@ -100,7 +102,7 @@ impl<'a> Unpacker<'a> {
         write("list", 0o644, list.as_bytes())
     }
 
-    /// Unpacks the files; returns the contents of the `.list` file.
+    /// Unpacks the package's data archive and returns the contents of its `.list` file.
     fn data(&self, deb: &Deb, conffiles: &[String]) -> Result<String, ArchiveError> {
         let package = Package {
             conffiles: conffiles.iter().map(PathBuf::from).collect(),
@@ -115,7 +117,8 @@ impl<'a> Unpacker<'a> {
     }
 }
 
-/// The conffiles as paths relative to the root. Entries with flags (`remove-on-upgrade`) do not matter here.
+/// Parses a `conffiles` list into paths relative to the root. Entries with flags such as `remove-on-upgrade`
+/// are ignored.
 fn parse_conffiles(text: &str) -> Vec<String> {
     text.lines()
         .filter_map(|l| l.trim().strip_prefix('/'))
@@ -123,7 +126,7 @@ fn parse_conffiles(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Makes the status paragraph (`install ok unpacked`) and reads what else the database needs.
+/// Builds the package's database record, with the status `install ok unpacked`, from its control files.
 fn describe(control: &str, conffiles: &[String], triggers: &str) -> Result<Unpacked, String> {
     let stanzas = deb822::parse(control.as_bytes()).map_err(|e| format!("invalid control file: {e}"))?;
     let [stanza] = stanzas.as_slice() else {

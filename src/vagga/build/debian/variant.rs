@@ -1,26 +1,27 @@
-//! Variants of a new system: which packages it starts from.
+//! Defines the bootstrap variants, each of which selects the initial packages of a new Debian or Ubuntu
+//! system.
 
 use serde_derive::{Deserialize, Serialize};
 
 use super::packages::{Package, Priority};
 
-/// What a new system consists of.
+/// The set of packages that a new Debian or Ubuntu system starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Variant {
     /// Packages marked `Essential: yes`.
     Essential,
-    /// The same and apt.
+    /// Essential packages and apt.
     Apt,
-    /// Priority required and apt.
+    /// Packages with priority `required`, and apt.
     Minbase,
-    /// The same and build-essential.
+    /// The `Minbase` packages and `build-essential`.
     Buildd,
-    /// Priority required, important and standard, and apt.
+    /// Packages with priority `required`, `important` or `standard`, and apt.
     Standard,
 }
 
 impl Variant {
-    /// By its name in `vagga.yaml`.
+    /// Parses a variant name as written in `vagga.yaml`.
     pub fn parse(name: &str) -> Option<Variant> {
         Some(match name {
             "essential" => Variant::Essential,
@@ -32,7 +33,7 @@ impl Variant {
         })
     }
 
-    /// Name in `vagga.yaml`.
+    /// Returns the variant's name as written in `vagga.yaml`.
     pub fn name(self) -> &'static str {
         match self {
             Variant::Essential => "essential",
@@ -43,7 +44,8 @@ impl Variant {
         }
     }
 
-    /// Whether `package` belongs to it for its own sake.
+    /// Returns whether the variant includes `package` because of its priority or `Essential` flag, regardless
+    /// of dependencies.
     pub fn wants(self, package: Package<'_>) -> bool {
         let lowest = match self {
             Variant::Essential | Variant::Apt => return package.essential(),
@@ -53,7 +55,7 @@ impl Variant {
         package.essential() || package.priority() <= lowest
     }
 
-    /// Packages it has besides, by name.
+    /// Returns the names of the packages that the variant adds regardless of their priority.
     pub fn extra(self) -> &'static [&'static str] {
         match self {
             Variant::Essential => &[],

@@ -1,8 +1,8 @@
-//! Comparison of Debian version numbers (Debian policy §5.6.12, deb-version(7)).
+//! Compares Debian version numbers. See Debian Policy §5.6.12 and deb-version(7).
 
 use std::cmp::Ordering;
 
-/// Orders two versions `[epoch:]upstream[-revision]` as dpkg does.
+/// Compares two versions of the form `[epoch:]upstream[-revision]` in the same way as dpkg.
 pub fn compare(a: &str, b: &str) -> Ordering {
     let (epoch_a, upstream_a, revision_a) = split(a);
     let (epoch_b, upstream_b, revision_b) = split(b);
@@ -11,7 +11,8 @@ pub fn compare(a: &str, b: &str) -> Ordering {
         .then_with(|| compare_part(revision_a.as_bytes(), revision_b.as_bytes()))
 }
 
-/// Epoch, upstream version and revision; missing ones are empty, which compares equal to `0`.
+/// Splits a version into epoch, upstream version and revision. A missing part is empty, which compares equal
+/// to `0`.
 fn split(version: &str) -> (&str, &str, &str) {
     let version = version.trim();
     let (epoch, rest) = version.split_once(':').unwrap_or(("", version));
@@ -44,7 +45,8 @@ fn split_run(bytes: &[u8], inside: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     bytes.split_at(end)
 }
 
-/// `~` sorts before everything, even the end; letters before other characters.
+/// Compares two runs of non-digits. `~` sorts before everything, including the end of the string, and letters
+/// sort before other characters.
 fn compare_text(a: &[u8], b: &[u8]) -> Ordering {
     let weight = |c: Option<&u8>| match c {
         Some(b'~') => -1,
@@ -58,7 +60,7 @@ fn compare_text(a: &[u8], b: &[u8]) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-/// Numbers of any length.
+/// Compares two decimal numbers of arbitrary length.
 fn compare_numbers(a: &[u8], b: &[u8]) -> Ordering {
     let strip = |n: &[u8]| n.iter().position(|c| *c != b'0').unwrap_or(n.len());
     let a = a.get(strip(a)..).unwrap_or(&[]);

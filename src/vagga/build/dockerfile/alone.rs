@@ -1,5 +1,5 @@
-//! The root of a build without the project and without vagga's `/run`, as Docker has it: what images and
-//! commands keep there stays in the image.
+//! Temporarily unmounts the project and vagga's `/run` from the root filesystem. As in Docker, files that
+//! images and commands write to those paths then stay in the image.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::vagga::build::finish::ensure_dir;
 use crate::vagga::build::mounts;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Does a piece of work while neither is mounted.
+/// Runs `work` while `/work` and `/run` are unmounted.
 pub fn alone<T>(
     b: &mut Builder,
     work: impl FnOnce(&mut Builder) -> Result<T, Failure>,

@@ -1,4 +1,4 @@
-//! The directory whose files `COPY` takes, and what the words of an instruction mean in it.
+//! Implements the Dockerfile build context, and resolves the source paths of `COPY` and `ADD` within it.
 
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
@@ -7,31 +7,31 @@ use crate::sys::fs::Kind;
 use crate::sys::path::{leads_out, Root};
 use crate::vagga::selection::{whole_path, IgnoreFile, Selection};
 
-/// Largest Dockerfile or `.dockerignore`, bytes.
+/// Maximum size of a Dockerfile or `.dockerignore` file.
 const MAX: u64 = 1 << 20;
 
-/// Links followed to find a file, as by the kernel.
+/// Maximum number of symlinks to follow, which matches the kernel's limit.
 const MAX_LINKS: u32 = 40;
 
-/// A directory of the project, and what is left out of it.
+/// A Dockerfile build context: a project directory and its ignore rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Context {
-    /// Relative to the project.
+    /// The context directory, relative to the project.
     pub dir: PathBuf,
-    /// Its `.dockerignore`.
+    /// The rules from the context's `.dockerignore`.
     pub ignored: IgnoreFile,
 }
 
-/// What a `COPY` takes: a path of the context, and the file or directory of the project behind it.
+/// A file or directory that a `COPY` source pattern matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    /// Relative to the context.
+    /// The path relative to the build context.
     pub name: PathBuf,
-    /// Relative to the project, without links.
+    /// The path relative to the project, with symlinks resolved.
     pub place: PathBuf,
 }
 
-/// A small text of the project. Errors name nothing.
+/// Reads a small text file from the project. Error messages do not include the path.
 pub fn read(project: &Root, path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = project.read_inside(path)?;
@@ -44,7 +44,8 @@ pub fn read(project: &Root, path: &Path) -> io::Result<String> {
 }
 
 impl Context {
-    /// The context of a Dockerfile: a file `NAME.dockerignore` beside it comes before `.dockerignore`.
+    /// Opens the build context `dir`. A `NAME.dockerignore` file next to the Dockerfile takes precedence over
+    /// `.dockerignore`.
     pub fn open(project: &Root, dir: &Path, dockerfile: &Path) -> Result<Context, String> {
         let unreadable = |path: &Path, e: &io::Error| match leads_out(e) {
             true => format!(
@@ -85,15 +86,17 @@ impl Context {
         Ok(Context { dir, ignored })
     }
 
-    /// What is taken of a source.
+    /// Returns the filter for the files under `source`, which combines `.dockerignore` with the `exclude`
+    /// patterns.
     pub fn selection(&self, source: &Source, exclude: &[String]) -> Result<Selection, String> {
         let below = source.name.to_string_lossy();
-        // Those of an instruction are relative to its source.
+        // An instruction's exclude patterns are relative to its source.
         let extra: Vec<String> = exclude.iter().map(|line| format!("{below}/{line}")).collect();
         Selection::unless_ignored(&self.ignored, &extra, &below)
     }
 
-    /// What a word means, which may have wildcards. Errors: nothing, or something outside of the project.
+    /// Returns the context paths that match `source_pattern`, which may contain wildcards. Fails if nothing
+    /// matches or a match is outside the project.
     pub fn find(&self, project: &Root, word: &str) -> Result<Vec<Source>, String> {
         let mut names = vec![PathBuf::new()];
         for component in Path::new(word).components() {
@@ -160,7 +163,7 @@ impl Context {
         Ok(place.strip_prefix(top).map(Path::to_path_buf).unwrap_or_default())
     }
 
-    /// Goes one part of the word further.
+    /// Extends each of `names` by the path component `part`, expanding wildcards.
     fn next(
         &self,
         project: &Root,
@@ -195,7 +198,7 @@ impl Context {
     }
 }
 
-/// What a word means in an image, which has a `/` of its own.
+/// Returns the paths in `image` that match `source_pattern`, which is relative to the image's root.
 pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
     let mut names = vec![PathBuf::from("/")];
     for component in Path::new(word).components() {
@@ -232,7 +235,7 @@ pub fn in_image(image: &Root, word: &str) -> Result<Vec<Source>, String> {
     }
 }
 
-/// A path of an image whose last part is no link.
+/// Follows symlinks in the last component of `name` inside `image`.
 fn followed(image: &Root, name: PathBuf) -> Option<Source> {
     let mut place = name.clone();
     for _ in 0..MAX_LINKS {

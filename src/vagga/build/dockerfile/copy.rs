@@ -1,4 +1,4 @@
-//! `COPY` and `ADD`.
+//! Implements the Dockerfile instructions `COPY`, `ADD` and `WORKDIR`.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -19,14 +19,15 @@ use crate::vagga::version::{Encoder, VersionError};
 use super::context::{in_image, Context, Source};
 use super::instruction::Copy;
 
-/// Permissions that files of the project do not get: those of a checkout depend on who made it.
+/// Permission bits that are cleared on files copied from the project, because their values depend on who made
+/// the checkout.
 const UMASK: u32 = 0o022;
-/// Ends of names of archives that `ADD` unpacks.
+/// File extensions of the archives that `ADD` unpacks.
 const ARCHIVES: [&str; 8] = [
     ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst",
 ];
 
-/// Encodes the files that an instruction reads: their names, contents, and whether they can be executed.
+/// Adds the names, contents and executable bits of the files that `copy` reads to the version hash.
 pub fn hash(e: &mut Encoder, copy: &Copy, context: &Context) -> Result<(), VersionError> {
     if let Some(container) = &copy.from {
         return e.steps_of(container);
@@ -37,7 +38,7 @@ pub fn hash(e: &mut Encoder, copy: &Copy, context: &Context) -> Result<(), Versi
     Ok(())
 }
 
-/// The files that one word means.
+/// Adds the files that match one source pattern to the version hash.
 pub fn hash_word(
     e: &mut Encoder,
     word: &str,
@@ -70,17 +71,17 @@ fn is_address(word: &str) -> bool {
         .any(|scheme| word.starts_with(scheme))
 }
 
-/// Where an instruction writes.
+/// The destination path and owner of a `COPY` or `ADD` instruction.
 struct Target {
     path: PathBuf,
-    /// It is a directory, whatever is there.
+    /// Whether the instruction requires `path` to be a directory, regardless of what exists there.
     is_dir: bool,
     uid: u32,
     gid: u32,
 }
 
 impl Target {
-    /// Where a source of this name goes.
+    /// Returns the destination path for a source file called `name`.
     fn of(&self, root: &Root, name: &OsString) -> PathBuf {
         let is_dir = || root.stat(&self.path).is_ok_and(|stat| stat.kind() == Kind::Dir);
         match self.is_dir || is_dir() {
@@ -89,13 +90,13 @@ impl Target {
         }
     }
 
-    /// Makes missing directories; they belong to the owner of the copies.
+    /// Creates `dir` and its missing parents, owned by the owner of the copied files.
     fn make_dir(&self, root: &Root, dir: &Path) -> Result<(), Failure> {
         make_dir(root, dir, self.uid, self.gid)
     }
 }
 
-/// Makes a directory and those above it that are missing.
+/// Creates `dir` and its missing parents, owned by `uid` and `gid`.
 pub fn make_dir(root: &Root, dir: &Path, uid: u32, gid: u32) -> Result<(), Failure> {
     let all: Vec<&Path> = dir.ancestors().collect();
     let missing: Vec<&Path> = all
@@ -110,7 +111,7 @@ pub fn make_dir(root: &Root, dir: &Path, uid: u32, gid: u32) -> Result<(), Failu
     Ok(())
 }
 
-/// `WORKDIR`: later instructions and the program of the image are there.
+/// Implements `WORKDIR`, which sets the working directory of later instructions and of the image's command.
 pub fn enter(b: &mut Builder, dir: &str) -> Result<(), Failure> {
     let path = absolute(&b.state.startup.work_dir, dir)?;
     let account = Account::find(&b.root, &b.state.startup.user).map_err(Failure::new)?;
@@ -119,7 +120,8 @@ pub fn enter(b: &mut Builder, dir: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// An absolute path as Dockerfiles write it, relative to a directory. Errors: where vagga has the project.
+/// Resolves the Dockerfile path `text` against `dir` to a normalized absolute path. Fails for paths under
+/// `/work`, where vagga mounts the project.
 pub fn absolute(dir: &str, text: &str) -> Result<PathBuf, Failure> {
     let mut path = PathBuf::from("/");
     for component in Path::new("/").join(dir).join(text).components() {
@@ -136,7 +138,8 @@ pub fn absolute(dir: &str, text: &str) -> Result<PathBuf, Failure> {
     }
 }
 
-/// Carries the instruction out; words with variables go through `word`.
+/// Executes a `COPY` or `ADD` instruction. `expand_word` and `expand_heredoc` substitute variables in
+/// arguments and here-documents.
 pub fn copy(
     b: &mut Builder,
     copy: &Copy,
@@ -176,7 +179,7 @@ pub fn copy(
 
 fn owner_of(root: &Root, text: &str) -> Result<(u32, u32), Failure> {
     let account = Account::find(root, text).map_err(|why| Failure::new(format!("--chown={text}: {why}")))?;
-    // A number alone is that of the group, too.
+    // A numeric user ID without a group is also used as the group ID.
     let gid = match text.parse() {
         Ok(uid) => uid,
         Err(_) => account.gid,
@@ -270,7 +273,7 @@ fn from_context(
     Ok(())
 }
 
-/// Copies one source: a file to its place, of a directory what is in it.
+/// Copies one source to the destination. For a directory, copies its contents.
 fn place(
     b: &mut Builder,
     copy: &Copy,

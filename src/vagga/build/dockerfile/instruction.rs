@@ -1,5 +1,5 @@
-//! Instructions as values. Words with variables stay as they are written: what they stand for is known when
-//! the instruction is carried out, since images bring variables.
+//! Parses Dockerfile instructions. Variables are left unexpanded until the instruction runs, because base
+//! images can define variables too.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -7,84 +7,87 @@ use super::text::{begins_document, Document, Fault, Line};
 use super::words;
 use crate::vagga::expansion::Budget;
 
-/// What one instruction does. What tells nothing about files and programs (`EXPOSE`, `LABEL`…) is left out.
+/// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `EXPOSE` and
+/// `LABEL`, are not represented.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
-    /// `FROM`
+    /// A `FROM` instruction.
     From {
-        /// Image, or an earlier stage.
+        /// The base image, or the name of an earlier stage.
         image: String,
-        /// `--platform`
+        /// The value of `--platform`.
         platform: Option<String>,
-        /// `AS`
+        /// The stage name that follows `AS`.
         name: Option<String>,
     },
-    /// `ARG`
+    /// An `ARG` instruction.
     Arg {
-        /// The variable.
+        /// Name of the build argument.
         name: String,
-        /// Its default, as it is written.
+        /// The default value, with variables unexpanded.
         default: Option<String>,
-        /// What was given from outside, or the value of the same `ARG` before the first `FROM`.
+        /// The value supplied by the build step, or inherited from an `ARG` of the same name before the first
+        /// `FROM`.
         given: Option<String>,
     },
-    /// `ENV`
+    /// An `ENV` instruction, with its name and value pairs.
     Env(Vec<(String, String)>),
-    /// `RUN`
+    /// A `RUN` instruction.
     Run(Run),
-    /// `COPY`, `ADD`
+    /// A `COPY` or `ADD` instruction.
     Copy(Copy),
-    /// `WORKDIR`
+    /// A `WORKDIR` instruction.
     WorkDir(String),
-    /// `USER`
+    /// A `USER` instruction.
     User(String),
-    /// `VOLUME`
+    /// A `VOLUME` instruction.
     Volume(Vec<String>),
-    /// `SHELL`
+    /// A `SHELL` instruction.
     Shell(Vec<String>),
-    /// `ENTRYPOINT`
+    /// An `ENTRYPOINT` instruction.
     Entrypoint(Program),
-    /// `CMD`
+    /// A `CMD` instruction.
     Cmd(Program),
-    /// `ONBUILD`: for those who begin with this stage.
+    /// An `ONBUILD` trigger, which runs in stages that are based on this stage.
     OnBuild(Box<Op>),
-    /// Nothing but that the container has to be there, for a `RUN` that mounts files of several.
+    /// A no-op that only declares a dependency on the named container. It precedes a `RUN` that mounts files
+    /// from several containers.
     Need(String),
-    /// A stage that begins with another one of the file: variables of `ARG` are forgotten.
+    /// The start of a stage that is based on another stage of the same file. It clears the `ARG` variables.
     Stage,
 }
 
-/// What is run.
+/// The command of a `RUN`, `CMD` or `ENTRYPOINT` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Program {
-    /// Text for the shell.
+    /// The shell form, which is a script passed to the shell.
     Text(String),
-    /// A program and its arguments.
+    /// The exec form, which is a program and its arguments.
     Words(Vec<String>),
 }
 
-/// `RUN`
+/// A parsed Dockerfile `RUN` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// What.
+    /// The command to run.
     pub program: Program,
-    /// `--mount`, in their order.
+    /// The `--mount` flags, in the order written.
     pub mounts: Vec<Mount>,
-    /// `--network=none`
+    /// Whether `--network=none` was specified.
     pub isolated: bool,
 }
 
-/// `--mount` of a `RUN`.
+/// A `--mount` flag of a Dockerfile `RUN` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
-    /// What is mounted.
+    /// The type and source of the mount.
     pub kind: MountKind,
-    /// Where.
+    /// The mount point, with variables unexpanded.
     pub target: String,
 }
 
 impl Mount {
-    /// The container whose files are mounted.
+    /// Returns the name of the container that a bind mount takes its files from, if any.
     pub fn container(&self) -> Option<&str> {
         match &self.kind {
             MountKind::Bind { from, .. } => from.as_deref(),
@@ -93,73 +96,72 @@ impl Mount {
     }
 }
 
-/// Kinds of mounts.
+/// The type of a `RUN --mount` flag, with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountKind {
-    /// A directory that stays from build to build.
+    /// A directory that persists between builds.
     Cache(Cache),
-    /// Files of the context, or of a stage or image.
+    /// A bind mount of files from the build context, a stage or an image.
     Bind {
-        /// Stage or image; `None`: the context.
+        /// The source stage or image, or `None` for the build context.
         from: Option<String>,
-        /// Path there.
+        /// The path within the source stage, image or build context.
         source: String,
     },
-    /// An empty directory.
+    /// An empty temporary directory.
     Tmpfs,
 }
 
-/// `type=cache`
+/// The options of `RUN --mount=type=cache`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cache {
-    /// Its name.
+    /// Name of the cache. Defaults to the mount point.
     pub id: String,
-    /// Whom it belongs to.
+    /// UID of the cache directory's owner.
     pub uid: u32,
-    /// And the group.
+    /// GID of the cache directory.
     pub gid: u32,
 }
 
-/// `COPY`, `ADD`
+/// A parsed Dockerfile `COPY` or `ADD` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copy {
-    /// What.
+    /// Source paths, patterns or URLs.
     pub sources: Vec<String>,
-    /// Files whose content is in the Dockerfile.
+    /// Source files that are given inline as here-documents.
     pub documents: Vec<Inline>,
-    /// Where to.
+    /// The destination path.
     pub target: String,
-    /// Stage or image; `None`: the context.
+    /// The source stage or image, or `None` for the build context.
     pub from: Option<String>,
-    /// `--chown`
+    /// The value of `--chown`.
     pub owner: Option<String>,
-    /// `--chmod`
+    /// The value of `--chmod`.
     pub mode: Option<u32>,
-    /// `--exclude`
+    /// The patterns of all `--exclude` flags.
     pub exclude: Vec<String>,
-    /// `--parents`
+    /// Whether `--parents` was specified.
     pub parents: bool,
-    /// `ADD`: archives are unpacked, addresses are fetched.
+    /// Whether this is an `ADD` instruction, which also unpacks archives and downloads URLs.
     pub adds: bool,
-    /// `--checksum` of an address.
+    /// The SHA-256 digest from `--checksum`, for a URL source.
     pub sha256: Option<String>,
 }
 
-/// A file whose content is in the Dockerfile.
+/// A file whose content is given as a here-document in a `COPY` or `ADD` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inline {
-    /// Its name, if it goes to a directory.
+    /// The file name to use if the destination is a directory.
     pub name: String,
-    /// What is in it.
     pub content: String,
-    /// Variables in it are replaced.
+    /// Whether variables in `content` are expanded.
     pub expands: bool,
 }
 
-/// Instructions without a meaning for files and programs.
+/// Instructions that are ignored because they affect neither files nor commands.
 const SILENT: [&str; 5] = ["EXPOSE", "LABEL", "MAINTAINER", "HEALTHCHECK", "STOPSIGNAL"];
 
-/// Reads an instruction; `None` if it means nothing here.
+/// Parses one instruction. Returns `None` for an instruction that vagga ignores.
 pub fn parse(line: &Line, escape: char) -> Result<Option<Op>, Fault> {
     let fail = |text: String| Fault::new(line.number, format!("{}: {text}", line.keyword));
     let rest = line.rest.trim();
@@ -259,7 +261,7 @@ fn arg(rest: &str, escape: char) -> Result<Op, String> {
     })
 }
 
-/// `A=1 B="2 3"`, or the older `A 1 2`.
+/// Parses the arguments of `ENV`, either as `A=1 B="2 3"` or in the legacy form `A 1 2`.
 fn variables(rest: &str) -> Result<Vec<(String, String)>, String> {
     let words = words::split(rest);
     if words.first().is_some_and(|word| !word.contains('=')) {
@@ -275,7 +277,7 @@ fn variables(rest: &str) -> Result<Vec<(String, String)>, String> {
     words.iter().map(pair).collect()
 }
 
-/// A list in JSON, or text.
+/// Parses a command in exec form (a JSON array), falling back to shell form.
 fn program(rest: &str) -> Program {
     match serde_json::from_str(rest) {
         Ok(words) if rest.starts_with('[') => Program::Words(words),
@@ -283,7 +285,8 @@ fn program(rest: &str) -> Program {
     }
 }
 
-/// The flags before the rest: names without dashes, with their values.
+/// Splits the leading `--name=value` flags from an instruction's arguments. Returns the flags without their
+/// dashes, and the remaining text.
 fn flags(rest: &str) -> (Vec<(String, String)>, &str) {
     let mut all = Vec::new();
     let mut rest = rest.trim_start();
@@ -326,7 +329,8 @@ fn run(rest: &str, documents: &[Document]) -> Result<Run, String> {
     Ok(run)
 }
 
-/// Here-documents go to the shell with the command; alone they are the script.
+/// Builds the command of a `RUN` instruction. A here-document without a command is the script itself.
+/// Otherwise here-documents are passed to the shell with the command.
 fn script(rest: &str, documents: &[Document]) -> Program {
     let alone = || begins_document(rest).is_some() && words::split(rest).len() == 1;
     match documents {
@@ -342,7 +346,8 @@ fn script(rest: &str, documents: &[Document]) -> Program {
     }
 }
 
-/// `type=cache,target=/x,…`; `None`: it is not there, as Docker has it for secrets that were not given.
+/// Parses a `--mount` value such as `type=cache,target=/x`. Returns `None` for an optional secret or SSH
+/// mount, which Docker also omits if it is not provided.
 fn mount(text: &str) -> Result<Option<Mount>, String> {
     let (mut kind, mut target, mut id, mut source, mut from) = ("bind", None, None, None, None);
     let mut required = false;
@@ -431,7 +436,7 @@ fn copy(rest: &str, documents: &[Document], adds: bool) -> Result<Copy, String> 
             }
             "exclude" => copy.exclude.push(value),
             "parents" => copy.parents = value != "false",
-            // How layers are put together is vagga's business.
+            // `--link` only affects how layers are composed, which vagga decides itself.
             "link" => {}
             "checksum" if adds => {
                 let digest = value.strip_prefix("sha256:");

@@ -1,11 +1,12 @@
-//! `!Dockerfile`: builds from the file as it stands, so that it stays the only truth.
+//! Implements `!Dockerfile`, which builds directly from an unmodified Dockerfile so that the file remains the
+//! single source of truth.
 //!
-//! When a project is loaded, the step becomes the instructions of its target, each a step (`instruction`) with
-//! its own layer; stages and images of which files are taken become containers of their own, `FILE@STAGE`.
-//! Nothing but what the instructions say and the files that they read is part of the version.
+//! Loading a project replaces the step with the instructions of its target stage. Each instruction becomes a
+//! step with its own layer. Stages and images that files are copied from become separate containers named
+//! `FILE@STAGE`. The image version depends only on the instructions and the files that they read.
 //!
-//! A Dockerfile is a program of strangers: its commands do not even see the project, and what it copies lies
-//! in it.
+//! A Dockerfile is treated as untrusted code. Its commands cannot see the project directory, and it can copy
+//! only files inside the project.
 
 mod alone;
 mod context;
@@ -35,11 +36,13 @@ pub use run::{hash as hash_mounts, run};
 use stage::{Placed, Plan, Request};
 pub use words::{expand, expand_document};
 
-/// Between the names of a file and of a stage.
+/// Separates the file name from the stage name in the name of a generated container.
 const OF_STAGE: char = '@';
 
-/// Replaces the step by its instructions in all containers. Where that cannot be done it stays, and tells why
-/// when its version is asked for: other containers are of use without it.
+/// Replaces the `!Dockerfile` step of every container with the Dockerfile's instructions.
+///
+/// If expansion fails, the step is left in place and reports the error when its version is computed. This
+/// keeps the other containers usable.
 pub fn expand_all(config: &mut Config, project: &Path) {
     let is_dockerfile = |container: &Container| {
         let mut steps = container.setup.iter();
@@ -60,7 +63,7 @@ pub fn expand_all(config: &mut Config, project: &Path) {
             continue;
         };
         let file = step.path.to_string_lossy().replace('/', "_");
-        // Containers of one file share its stages, unless they mean other things by them.
+        // Containers built from the same file share its stages, unless they resolve a stage differently.
         let mut prefixes = (1..).map(|n| {
             if n == 1 {
                 file.clone()
@@ -94,7 +97,8 @@ pub fn expand_all(config: &mut Config, project: &Path) {
     }
 }
 
-/// A container that exists for its files: the same ids, nothing else.
+/// Creates a helper container that only provides files. It inherits the ID mappings of `template`, but none
+/// of its runtime configuration.
 fn only(like: &Container, setup: Vec<Step>) -> Container {
     Container {
         setup,
@@ -110,13 +114,13 @@ fn only(like: &Container, setup: Vec<Step>) -> Container {
     }
 }
 
-/// The steps of a target, and of the containers that it needs.
+/// The build steps of a Dockerfile's target stage, and of the helper containers that it depends on.
 struct Found {
     steps: Vec<Step>,
     others: Vec<(String, Vec<Step>)>,
 }
 
-/// Why a Dockerfile cannot be built, as one line with the place in the file.
+/// Returns a one-line error message with the file position if the Dockerfile cannot be built.
 pub fn fault(step: &Dockerfile, project: &Path) -> Option<String> {
     read(step, "", project).err()
 }
@@ -173,7 +177,8 @@ fn read(step: &Dockerfile, prefix: &str, project: &Path) -> Result<Found, String
     })
 }
 
-/// A step names one container: that of the first mount. The others are named before it.
+/// Returns a dependency step for each additional container that a `RUN` instruction mounts. A step can depend
+/// on only one container, and the `RUN` step itself covers the first mount.
 fn needs(placed: &Placed) -> Vec<Placed> {
     let Op::Run(run) = &placed.op else {
         return Vec::new();
@@ -187,7 +192,7 @@ fn needs(placed: &Placed) -> Vec<Placed> {
     names.iter().skip(1).map(need).collect()
 }
 
-/// Files of stages come from containers.
+/// Replaces the stage keys in `op` with the names of the containers that build those stages.
 fn with_containers(mut op: Op, named: &dyn Fn(&str) -> String) -> Op {
     match &mut op {
         Op::Need(key) => *key = named(key),

@@ -1,4 +1,5 @@
-//! `RUN`: a command that sees the image alone, and what its `--mount` flags name.
+//! Implements the Dockerfile `RUN` instruction. The command sees only the image and the mounts from its
+//! `--mount` flags.
 
 use std::fs::File;
 use std::io;
@@ -19,10 +20,10 @@ use super::context::{in_image, Context, Source};
 use super::copy::{absolute, hash_word};
 use super::instruction::{Mount, MountKind, Run};
 
-/// Directory of the cache with those of `--mount=type=cache`.
+/// Subdirectory of the cache that holds the `--mount=type=cache` directories.
 const CACHES: &str = "dockerfile";
 
-/// Encodes the files that are mounted.
+/// Adds the files of the instruction's bind mounts to the version hash.
 pub fn hash(e: &mut Encoder, run: &Run, context: &Context) -> Result<(), VersionError> {
     for mount in &run.mounts {
         match &mount.kind {
@@ -37,8 +38,7 @@ pub fn hash(e: &mut Encoder, run: &Run, context: &Context) -> Result<(), Version
     Ok(())
 }
 
-/// Runs a command line in the directory and as the user of the image so far; `arguments` are the variables of
-/// `ARG`.
+/// Runs `argv` with the image's current working directory and user. `build_args` are the `ARG` variables.
 pub fn run(
     b: &mut Builder,
     run: &Run,
@@ -82,13 +82,13 @@ pub fn run(
     done.and(mounted.remove(b))
 }
 
-/// What is mounted for one command.
+/// The mounts of one `RUN` instruction, tracked so that they can be removed afterwards.
 #[derive(Default)]
 struct Mounted {
     targets: Vec<PathBuf>,
-    /// Made to be mounted on, the outer ones first.
+    /// Mount points that had to be created, with parents before their children.
     made: Vec<PathBuf>,
-    /// Copies of parts of the context.
+    /// Temporary copies of the bind-mounted parts of the build context.
     copies: Vec<Scratch>,
 }
 
@@ -108,7 +108,7 @@ impl Mounted {
             MountKind::Cache(cache) => {
                 let dir = b.cache_dir(&Path::new(CACHES).join(file_name(&cache.id)))?;
                 let top = Root::open(&dir).at("open", &dir)?;
-                // What the next command keeps there may be another user's.
+                // Set the owner every time, because commands may use the same cache as different users.
                 top.chown("/", cache.uid, cache.gid)
                     .at("change the owner of", &dir)?;
                 self.make_dir(b, target)?;
@@ -138,7 +138,7 @@ impl Mounted {
         Ok(())
     }
 
-    /// Mounts a file or a directory of a tree.
+    /// Bind-mounts the file or directory `source` from the tree `from` at `target`.
     fn bind(
         &mut self,
         b: &Builder,
@@ -177,7 +177,8 @@ impl Mounted {
         crate::vagga::build::finish::ensure_dir(&b.root, dir)
     }
 
-    /// The command may have put something beside what was mounted: that stays.
+    /// Unmounts everything and removes the created mount points. Files that the command wrote next to a mount
+    /// are preserved.
     fn remove(mut self, b: &Builder) -> Result<(), Failure> {
         for target in self.targets.drain(..).rev() {
             mount::umount(&b.root, &target).at("unmount", &target)?;
@@ -192,8 +193,8 @@ impl Mounted {
     }
 }
 
-/// A part of the context by itself, as `it`: a command that writes there must not change the project, nor see
-/// what `.dockerignore` leaves out.
+/// Copies `source` from the build context into a temporary directory, under the name `it`. Mounting a copy
+/// keeps the command from modifying the project or seeing files that `.dockerignore` excludes.
 fn copied(b: &Builder, project: &Root, context: &Context, source: &Source) -> Result<Scratch, Failure> {
     let dir = &b.image_dir;
     let scratch = Scratch::new(dir, "context").at("create a temporary directory in", dir)?;
@@ -218,7 +219,7 @@ fn copied(b: &Builder, project: &Root, context: &Context, source: &Source) -> Re
     Ok(scratch)
 }
 
-/// The name of a cache as that of a directory.
+/// Converts a cache ID to a safe directory name.
 fn file_name(id: &str) -> String {
     let plain = id.trim_matches('/').replace(['/', '\0'], "_");
     match plain.trim_start_matches('.') {

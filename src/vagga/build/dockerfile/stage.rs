@@ -1,8 +1,8 @@
-//! From the instructions of a file to those of one target: its stages one after another, what they take from
-//! other stages and images by name.
+//! Computes the sequence of instructions that builds one target stage of a Dockerfile, and the other stages
+//! and images that it copies from.
 //!
-//! A stage that begins with another one has its instructions, too. They are done once all the same, since the
-//! same steps have the same layers.
+//! A stage that is based on another stage includes that stage's instructions. They still run only once,
+//! because identical steps share their layers.
 
 use std::collections::BTreeMap;
 
@@ -14,43 +14,46 @@ use crate::vagga::expansion::Budget;
 /// Maximum number of stages in a file. Stages that copy from one another are planned recursively.
 const MAX_STAGES: usize = 256;
 
-/// What is to be built of a file.
+/// Selects the target stage, build arguments and platform of a Dockerfile build.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
-    /// The stage, by name or number; the last one without it.
+    /// The name or number of the stage to build. Defaults to the last stage.
     pub target: Option<&'a str>,
-    /// Values for `ARG`.
+    /// Values for the `ARG` instructions.
     pub args: &'a BTreeMap<String, String>,
-    /// System and processor, `linux/amd64`.
+    /// The operating system and CPU architecture, such as `linux/amd64`.
     pub platform: &'a str,
 }
 
-/// An instruction in its place.
+/// A parsed Dockerfile instruction with its line number and original text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placed {
-    /// Its line, from 1.
+    /// The 1-based line number in the Dockerfile.
     pub line: usize,
-    /// What it does.
+    /// The parsed instruction.
     pub op: Op,
-    /// As it is written, on one line.
+    /// The original text of the instruction, joined into one line.
     pub title: String,
 }
 
-/// What a target consists of. Other stages and images that it takes files of are named by their keys.
+/// The instructions that build a Dockerfile target. They refer to other stages and images by their key in
+/// `dependencies`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The instructions of the target.
+    /// The instructions of the target stage, including its base stages.
     pub steps: Vec<Placed>,
-    /// Those of everything that it takes files of, by key: the name of a stage, or of an image.
+    /// The instructions of each stage or image that the target takes files from, keyed by stage or image
+    /// name.
     pub others: BTreeMap<String, Vec<Placed>>,
-    /// What makes a sign lose its meaning.
+    /// The Dockerfile's escape character.
     pub escape: char,
 }
 
-/// Variables whose values the builder knows.
+/// Suffixes of the predefined `TARGET*` and `BUILD*` arguments, each with the 1-based component of the
+/// platform string that it selects. 0 selects the whole string.
 const PLATFORM: [(&str, usize); 4] = [("PLATFORM", 0), ("OS", 1), ("ARCH", 2), ("VARIANT", 3)];
 
-/// Reads a file and finds what has to be done for a target.
+/// Parses a Dockerfile and computes the build plan for the requested target.
 pub fn plan(text: &str, request: Request<'_>) -> Result<Plan, Fault> {
     let text = text::read(text)?;
     let mut file = File {
@@ -79,11 +82,11 @@ pub fn plan(text: &str, request: Request<'_>) -> Result<Plan, Fault> {
     Ok(plan)
 }
 
-/// One stage as it is written.
+/// One stage of a Dockerfile, without the instructions of its base stages.
 #[derive(Debug)]
 struct Stage {
     name: Option<String>,
-    /// `FROM` with its variables replaced.
+    /// The stage's `FROM` instruction, with variables expanded.
     from: Placed,
     ops: Vec<Placed>,
 }
@@ -91,7 +94,7 @@ struct Stage {
 #[derive(Debug)]
 struct File<'a> {
     stages: Vec<Stage>,
-    /// `ARG` before the first `FROM`.
+    /// Values of the `ARG` instructions before the first `FROM`.
     global: BTreeMap<String, String>,
     request: Request<'a>,
     escape: char,
@@ -149,7 +152,7 @@ impl File<'_> {
             (Op::Arg { name, default, given }, Some(_)) => {
                 let outside = self.given(name);
                 *given = match default {
-                    // Without a default it is the one before the first FROM.
+                    // An `ARG` without a default inherits the global value from before the first `FROM`.
                     None => outside.or_else(|| self.global.get(name.as_str()).cloned()),
                     Some(_) => outside,
                 };
@@ -171,7 +174,7 @@ impl File<'_> {
         }
     }
 
-    /// Of the request, or what the builder knows.
+    /// Returns the value of a build argument from the request, or else the predefined platform value.
     fn given(&self, name: &str) -> Option<String> {
         let of_platform = || {
             let rest = name
@@ -192,13 +195,13 @@ impl File<'_> {
         self.request.args.get(name).cloned().or_else(of_platform)
     }
 
-    /// A word of a `FROM`, or before it.
+    /// Expands `text` using the global build arguments, as is done in and before `FROM` instructions.
     fn globally(&self, text: &str, line: usize) -> Result<String, Fault> {
         let mut lookup = |name: &str| self.global.get(name).cloned().or_else(|| self.given(name));
         words::expand(text, self.escape, &self.budget, &mut lookup).map_err(|why| Fault::new(line, why))
     }
 
-    /// The number of the stage that is wanted.
+    /// Returns the index of the target stage.
     fn target(&self) -> Result<usize, Fault> {
         let last = self.stages.len().checked_sub(1);
         let last = last.ok_or_else(|| Fault::new(1, "the Dockerfile has no FROM instruction"))?;
@@ -215,14 +218,15 @@ impl File<'_> {
         })
     }
 
-    /// A stage before another one, by name or number. Of two with one name the later one counts.
+    /// Finds a stage by name or number among the stages before index `before`. If several have the same name,
+    /// the last one wins.
     fn find(&self, name: &str, before: usize) -> Option<usize> {
         let lower = name.to_ascii_lowercase();
         self.named(&lower, before)
             .or_else(|| name.parse().ok().filter(|number| *number < before))
     }
 
-    /// Everything that leads to the end of a stage.
+    /// Returns all instructions that build stage `number`, starting with its base stages.
     fn steps(&self, number: usize, others: &mut BTreeMap<String, Vec<Placed>>) -> Result<Vec<Placed>, Fault> {
         let mut chain = vec![number];
         let mut known = Known {
@@ -269,7 +273,7 @@ impl File<'_> {
         Ok(steps)
     }
 
-    /// The stage of this file that another one begins with.
+    /// Returns the index of the stage that stage `number` is based on, or `None` if it is based on an image.
     fn base(&self, number: usize) -> Option<usize> {
         match &self.stages.get(number)?.from.op {
             Op::From { image, .. } => self.named(&image.to_ascii_lowercase(), number),
@@ -283,8 +287,8 @@ impl File<'_> {
         with_name.map(|(number, _)| number).next_back()
     }
 
-    /// Replaces names of stages and images by their keys, and variables in names of files by their values:
-    /// the version of a container covers these files, so that they have to be known before it is built.
+    /// Replaces stage and image names with their dependency keys, and expands the variables in source paths.
+    /// The paths must be known before the build, because the container's version depends on those files.
     fn name_sources(
         &self,
         placed: &mut Placed,
@@ -331,7 +335,7 @@ impl File<'_> {
         Ok(())
     }
 
-    /// The key of a stage or image that files are taken of.
+    /// Adds the stage or image `name` to `dependencies` and returns its key.
     fn other(
         &self,
         name: &str,
@@ -363,7 +367,8 @@ impl File<'_> {
     }
 }
 
-/// Values of variables as far as the file says them; those of images are not known yet.
+/// The variable values that can be determined from the Dockerfile alone. Variables defined by base images are
+/// not known yet.
 #[derive(Debug)]
 struct Known<'a> {
     args: BTreeMap<String, Option<String>>,
@@ -394,7 +399,7 @@ impl Known<'_> {
         Ok(())
     }
 
-    /// `None`: it depends on a variable of the image.
+    /// Expands `text`. Returns `None` if the result depends on a variable from the base image.
     fn try_value(&self, text: &str, escape: char) -> Result<Option<String>, String> {
         let mut unknown = None;
         let value = self.look(text, escape, &mut unknown)?;

@@ -1,51 +1,52 @@
-//! The text of a Dockerfile as instructions: lines that go on, comments, here-documents, line ends of Windows.
+//! Splits a Dockerfile into instructions. Handles line continuations, comments, here-documents and CRLF line
+//! endings.
 
 use super::words;
 
-/// One instruction with what belongs to it.
+/// One logical line of a Dockerfile: an instruction with its continuation lines and here-documents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// Where it begins, from 1.
+    /// The 1-based number of the line on which the instruction starts.
     pub number: usize,
-    /// In capitals.
+    /// The instruction keyword in uppercase.
     pub keyword: String,
-    /// What follows the keyword.
+    /// The text after the keyword.
     pub rest: String,
-    /// Its here-documents.
+    /// The here-documents that follow the instruction.
     pub documents: Vec<Document>,
 }
 
-/// A here-document.
+/// A here-document in a Dockerfile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Document {
-    /// The word that ends it.
+    /// The delimiter that terminates the here-document.
     pub name: String,
-    /// Its lines.
+    /// The body of the here-document.
     pub content: String,
-    /// Variables in it are replaced; not if the word was quoted.
+    /// Whether variables in the body are expanded. This is false if the delimiter was quoted.
     pub expands: bool,
 }
 
-/// A whole file.
+/// A Dockerfile that has been split into logical lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Text {
-    /// Its instructions.
+    /// The instructions in file order.
     pub lines: Vec<Line>,
-    /// What makes a line go on and a sign lose its meaning; `\` unless the file says otherwise.
+    /// The character for escapes and line continuations. It is `\` unless an `# escape=` directive changes
+    /// it.
     pub escape: char,
 }
 
-/// What is wrong with a file, and on which line.
+/// An error in a Dockerfile, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// From 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// What, and what to do.
+    /// A description of the problem and how to fix it.
     pub text: String,
 }
 
 impl Fault {
-    /// A fault of a line.
     pub fn new(line: usize, text: impl Into<String>) -> Fault {
         Fault {
             line,
@@ -54,10 +55,10 @@ impl Fault {
     }
 }
 
-/// Instructions that may have here-documents.
+/// Instructions that support here-documents.
 const WITH_DOCUMENTS: [&str; 3] = ["RUN", "COPY", "ADD"];
 
-/// Reads a file.
+/// Splits the text of a Dockerfile into logical lines.
 pub fn read(text: &str) -> Result<Text, Fault> {
     let text = text.trim_start_matches('\u{feff}');
     let mut lines = text
@@ -75,7 +76,7 @@ pub fn read(text: &str) -> Result<Text, Fault> {
         let mut whole = first.trim_start().to_string();
         while let Some(cut) = goes_on(&whole, escape) {
             whole.truncate(cut);
-            // Comments and empty lines within an instruction do not end it.
+            // Comments and blank lines inside a continued instruction do not end it.
             let next = lines
                 .by_ref()
                 .inspect(|_| number += 1)
@@ -102,7 +103,7 @@ pub fn read(text: &str) -> Result<Text, Fault> {
     Ok(Text { lines: all, escape })
 }
 
-/// The directive `# escape=`, which has to stand before anything else.
+/// Returns the escape character, honouring an `# escape=` parser directive at the top of the file.
 fn escape(text: &str) -> Result<char, Fault> {
     for (n, line) in text.lines().enumerate() {
         let Some((name, value)) = line.trim().strip_prefix('#').and_then(|l| l.split_once('=')) else {
@@ -123,13 +124,14 @@ fn escape(text: &str) -> Result<char, Fault> {
     Ok('\\')
 }
 
-/// Nothing, or a comment.
+/// Returns whether `line` is blank or a comment.
 fn is_blank(line: &str) -> bool {
     let line = line.trim_start();
     line.is_empty() || line.starts_with('#')
 }
 
-/// Where a line ends that goes on on the next one. Two signs are one that has lost its meaning.
+/// Returns the offset of the trailing escape character if `line` continues on the next line. A doubled escape
+/// character is not a continuation.
 fn goes_on(line: &str, escape: char) -> Option<usize> {
     let line = line.trim_end_matches([' ', '\t']);
     let rest = line.strip_suffix(escape)?;
@@ -171,8 +173,9 @@ fn documents<'a>(
     Ok(all)
 }
 
-/// `<<WORD`, `<<-WORD`, `<<"WORD"`, also with the number of a descriptor before it: the word, whether variables
-/// are replaced, whether tabs at the beginning of lines are left out.
+/// Parses a here-document marker such as `<<WORD`, `<<-WORD` or `<<"WORD"`, optionally preceded by a file
+/// descriptor number. Returns the delimiter, whether variables are expanded, and whether leading tabs are
+/// stripped.
 pub fn begins_document(word: &str) -> Option<(String, bool, bool)> {
     let rest = word.trim_start_matches(|c: char| c.is_ascii_digit());
     let rest = rest.strip_prefix("<<")?;

@@ -1,14 +1,14 @@
-//! Words of instructions: quotes, and `$NAME` with what may stand behind a name. The rules are those of the
-//! shell, as far as Dockerfiles have them.
+//! Splits Dockerfile arguments into words, and expands quotes and variables. Implements the subset of shell
+//! syntax that Dockerfiles support.
 
 use regex::Regex;
 
 use crate::vagga::expansion::{nest, Budget};
 
-/// Looks up a variable; `None`: not set.
+/// A callback that returns the value of a variable, or `None` if it is not set.
 pub type Lookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
 
-/// The words of a text as they are written, quotes included.
+/// Splits `text` into words at unquoted whitespace. Quotes and escapes are preserved.
 pub fn split(text: &str) -> Vec<String> {
     let mut all = Vec::new();
     let mut word = String::new();
@@ -39,9 +39,9 @@ pub fn split(text: &str) -> Vec<String> {
     all
 }
 
-/// A word as the instruction means it: without its quotes, with the values of variables.
+/// Removes the quotes from `text` and substitutes its variables.
 ///
-/// Errors: say what is wrong with the word.
+/// Returns a user-facing error message if the syntax is invalid.
 pub fn expand(text: &str, escape: char, budget: &Budget, lookup: Lookup<'_>) -> Result<String, String> {
     let mut reader = Reader {
         chars: text.chars().collect(),
@@ -54,7 +54,7 @@ pub fn expand(text: &str, escape: char, budget: &Budget, lookup: Lookup<'_>) -> 
     reader.until(None)
 }
 
-/// The same for the text of a here-document, in which quotes mean nothing.
+/// Substitutes the variables in the body of a here-document, where quotes have no special meaning.
 pub fn expand_document(
     text: &str,
     escape: char,
@@ -87,7 +87,7 @@ pub fn expand_document(
 struct Reader<'a, 'b> {
     chars: Vec<char>,
     at: usize,
-    /// Number of `${` that are open.
+    /// Current nesting depth of `${…}` expressions.
     depth: u32,
     escape: char,
     budget: &'b Budget,
@@ -111,7 +111,7 @@ impl Reader<'_, '_> {
         found
     }
 
-    /// The text up to a sign that is left where it is, or to the end.
+    /// Expands the input up to the character `end`, which is not consumed, or to the end of the input.
     fn until(&mut self, end: Option<char>) -> Result<String, String> {
         let mut out = String::new();
         while let Some(c) = self.peek() {
@@ -136,7 +136,7 @@ impl Reader<'_, '_> {
         Ok(out)
     }
 
-    /// Up to the second of two double quotes.
+    /// Expands a double-quoted string up to and including its closing quote.
     fn quoted(&mut self, out: &mut String) -> Result<(), String> {
         loop {
             match self.next() {
@@ -153,7 +153,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    /// What stands for a variable, whose `$` has been read.
+    /// Expands a variable reference whose `$` has already been consumed.
     fn variable(&mut self) -> Result<String, String> {
         if !self.takes('{') {
             let name = self.name();
@@ -198,7 +198,8 @@ impl Reader<'_, '_> {
         name
     }
 
-    /// `:-`, `:+`, `:?` and the like behind a name, up to the closing brace.
+    /// Applies the modifier that follows a variable name, such as `:-`, `:+` or `:?`. Stops before the
+    /// closing brace.
     fn modified(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
         let colon = self.takes(':');
         let is_set = value.as_ref().is_some_and(|value| !colon || !value.is_empty());
@@ -251,7 +252,7 @@ impl Reader<'_, '_> {
     }
 }
 
-/// Cuts the shortest or longest part that matches off the beginning or the end.
+/// Removes the shortest or `longest` prefix or suffix of `value` that matches the glob `pattern`.
 fn without(value: &str, pattern: &str, start: bool, longest: bool) -> Result<String, String> {
     let body = pattern.chars().map(|c| match c {
         '*' => ".*".to_string(),

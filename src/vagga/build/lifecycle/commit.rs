@@ -1,4 +1,5 @@
-//! The end of a build: the image in its place, the link to it, what it replaces.
+//! Commits a finished build: moves the image into place, updates its symlink, and removes the image that it
+//! replaces.
 
 use std::fs;
 use std::io;
@@ -15,7 +16,8 @@ use crate::vagga::storage::{Image, Storage};
 use crate::vagga::version::Version;
 
 impl Lifecycle<'_> {
-    /// Links files to those of other images, if the settings say so, and moves the build into its place.
+    /// Hard-links identical files with other images if the settings enable that, then moves the build to its
+    /// final directory.
     pub(super) fn share_and_commit(
         &self,
         name: &str,
@@ -27,7 +29,8 @@ impl Lifecycle<'_> {
         commit(self.storage, name, version, dir)
     }
 
-    /// Points the link to the image; with `auto-clean` the version it pointed to before is removed.
+    /// Points the container's symlink to `image`. With `auto-clean`, also removes the previously linked
+    /// image.
     pub(super) fn settle(&self, image: &Image, config: &Container) -> Result<(), Failure> {
         let clean = config.auto_clean && !self.project.settings.disable_auto_clean;
         let previous = if clean {
@@ -63,18 +66,18 @@ impl Lifecycle<'_> {
     }
 }
 
-/// A finished build in its final place.
+/// A finished image that has been moved to its final directory.
 pub(super) struct Committed {
     pub image: Image,
-    /// The previous image of the same version, out of the way.
+    /// Temporary path of the replaced image of the same version, which still has to be deleted.
     replaced: Option<PathBuf>,
 }
 
-/// Moves the finished build into its final place; a previous image of the same version makes room.
+/// Moves a finished build to its final directory. An existing image of the same version is renamed first.
 ///
-/// Nothing waits for the disk here. The renames are what a kill can interrupt, and after a power failure a
-/// journal replays them in their order; an image whose small files did not arrive has no id maps, which makes
-/// it unusable, and is built again.
+/// This function does not sync to disk. A kill can only interrupt it between renames, and after a power
+/// failure a journaling filesystem replays the renames in order. An image whose small files were lost has no
+/// ID maps, so it is considered unusable and is rebuilt.
 fn commit(storage: &Storage, name: &str, version: &Version, dir: &Path) -> Result<Committed, Failure> {
     let target = storage.image_dir(name, &version.short());
     let old = storage.roots().join(format!(".tmp.{name}.old"));
@@ -94,12 +97,12 @@ fn commit(storage: &Storage, name: &str, version: &Version, dir: &Path) -> Resul
 }
 
 impl Committed {
-    /// Deletes the replaced image, under the lock of the build, after the new one has been reported and
-    /// linked: it may have a hundred thousand files.
+    /// Deletes the replaced image. Call this while holding the build lock, but after the new image has been
+    /// reported and linked, because deleting a hundred thousand files is slow.
     pub fn finish(self, storage: &Storage) -> Result<Image, Failure> {
         if let Some(old) = &self.replaced {
-            // The new name must survive a power failure before the old image goes away, also where file
-            // systems keep no order.
+            // Make the rename durable before deleting the old image, because some filesystems do not order
+            // these operations.
             fs::File::open(storage.roots())
                 .and_then(|roots| roots.sync_all())
                 .map_err(|e| fail(format!("cannot sync {:?}: {e}", storage.roots())))?;
@@ -109,14 +112,15 @@ impl Committed {
     }
 }
 
-/// Renames out of the way, then deletes: a half-deleted image must not look like an image.
+/// Renames `dir` to `temporary` before deleting it, so that a partly deleted image is never mistaken for a
+/// valid one.
 fn discard(dir: &Path, temporary: &Path) -> Result<(), Failure> {
     discard_leftover(temporary)?;
     rename(dir, temporary)?;
     discard_leftover(temporary)
 }
 
-/// Deletes a directory with files of any id that the caller has.
+/// Deletes a directory whose files may belong to any of the user's subordinate IDs.
 pub(super) fn discard_leftover(dir: &Path) -> Result<(), Failure> {
     if dir.symlink_metadata().is_err() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! When a container is built: versions, dependencies, locks, commit, links.
+//! Decides whether a container must be built, and coordinates its versions, dependencies, locking, commit and
+//! symlink.
 
 mod commit;
 mod versions;
@@ -26,10 +27,11 @@ use crate::vagga::options::BuildMode;
 use crate::vagga::storage::{Image, Storage};
 use crate::vagga::version::{Digest, Memory, Version};
 
-/// Makes sure that the current version of `container` (and of everything it is built from) exists and that
-/// `.vagga/NAME` points to it. Prints nothing when it is up to date.
+/// Builds or downloads the current version of `container` if necessary, including its dependencies, and
+/// points `.vagga/NAME` to the image. Prints nothing if the image is up to date.
 ///
-/// Errors: exit 121 when the container is unknown or the build fails, 29 when `mode` forbids the build.
+/// Fails with exit code 121 if the container is unknown or the build fails, and with exit code 29 if `mode`
+/// forbids the build.
 pub fn ensure(
     project: &Project,
     storage: &Storage,
@@ -40,7 +42,7 @@ pub fn ensure(
     Lifecycle::new(project, storage, mode, force).bring_up(container)
 }
 
-/// The same for commands that need the containers, in this order: they wait when somebody else builds one.
+/// Brings `containers` up to date in order, like `ensure`. Waits if another process is building one of them.
 pub fn ensure_for_commands(
     project: &Project,
     storage: &Storage,
@@ -54,27 +56,27 @@ pub fn ensure_for_commands(
         .try_for_each(|name| lifecycle.bring_up(name).map(drop))
 }
 
-/// One invocation's view: what is already known to be up to date.
+/// Brings containers up to date during one vagga invocation, and remembers which ones are done.
 struct Lifecycle<'a> {
     project: &'a Project,
     storage: &'a Storage,
-    /// The same for builds: asked for when the first one begins, since it asks git.
+    /// The storage to use for builds. It is initialized when the first build starts, because that requires
+    /// running git.
     for_builds: OnceCell<Storage>,
     mode: BuildMode,
     force: bool,
-    /// A build of another vagga is waited for rather than an error.
+    /// Whether to wait for a concurrent build by another vagga process instead of failing.
     waits: bool,
-    /// What is known of the files of containers, until something is built.
+    /// Cached information about the containers' input files. It is cleared after each build.
     memory: Memory,
-    /// Digests of what containers are made of beside their versions, by container.
+    /// For each container, the digest of the inputs that are not part of its version, such as local archives.
     others: RefCell<BTreeMap<String, Option<String>>>,
     done: BTreeMap<String, Image>,
-    /// Containers being brought up, the outermost first; a cycle would be endless.
+    /// The containers currently being updated, outermost first. Used to detect dependency cycles.
     active: Vec<String>,
-    /// How the digests of versions stood before and after the steps, by container, see
-    /// [`version::version_by_steps`].
+    /// For each container, the version digest before each step and after the last one.
     boundaries: RefCell<BTreeMap<String, Vec<Digest>>>,
-    /// Containers whose image, just built, is made of other files than are there now.
+    /// Containers whose input files changed during their build, so that the new image is already outdated.
     outdated: RefCell<BTreeSet<String>>,
 }
 
@@ -96,7 +98,8 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Brings one container up to date, and what it is built from only if it has to be built.
+    /// Brings one container up to date. Its dependencies are updated only if the container itself must be
+    /// built.
     fn bring_up(&mut self, name: &str) -> Result<Image, Failure> {
         if let Some(image) = self.done.get(name) {
             return Ok(image.clone());
@@ -126,7 +129,8 @@ impl<'a> Lifecycle<'a> {
         Ok(image)
     }
 
-    /// With `--no-version-check` (or `version-check: false` and a link) whatever the link points to.
+    /// Returns the currently linked image if version checks are disabled, either by `--no-version-check` or
+    /// by the setting `version-check: false`.
     fn linked(&self, name: &str) -> Result<Option<Image>, Failure> {
         let asked = self.mode == BuildMode::NoVersionCheck;
         let by_setting =
@@ -189,8 +193,8 @@ impl<'a> Lifecycle<'a> {
         self.build(name, config, &ids, version, images)
     }
 
-    /// From now on nothing in the cache is believed that a repository has brought. True when that makes a
-    /// difference.
+    /// Switches to a cache that is not tracked by git, because files from a repository are untrusted. Returns
+    /// whether the cache directory changed.
     fn begin_builds(&self) -> Result<bool, Failure> {
         if self.for_builds.get().is_some() {
             return Ok(false);
@@ -203,12 +207,13 @@ impl<'a> Lifecycle<'a> {
         Ok(differs)
     }
 
-    /// The storage with the cache for now.
+    /// Returns the build storage once a build has started, and the default storage before that.
     fn with_cache(&self) -> &Storage {
         self.for_builds.get().unwrap_or(self.storage)
     }
 
-    /// Brings up everything the steps refer to, in their order, looking into `!SubConfig` too.
+    /// Brings all containers that `steps` refer to up to date, in order, including the references inside
+    /// `!SubConfig` steps.
     fn dependencies(&mut self, steps: &[Step]) -> Result<BTreeMap<String, Image>, Failure> {
         let mut images = BTreeMap::new();
         self.add_dependencies(steps, &mut images, 0)?;
@@ -236,8 +241,8 @@ impl<'a> Lifecycle<'a> {
         Ok(())
     }
 
-    /// The repository of a `!SubConfig`, if it comes from one; what is there already stays as it is unless
-    /// `refresh`.
+    /// Fetches the git repository of a `!SubConfig` step, if it has one. An existing checkout is updated only
+    /// if `refresh` is set.
     fn fetch(&self, step: &Step, refresh: bool) -> Result<(), Failure> {
         let Step::SubConfig(SubConfig {
             source: SubConfigSource::Git(git),
@@ -250,7 +255,8 @@ impl<'a> Lifecycle<'a> {
         kept.map(drop).map_err(|e| e.about("!SubConfig"))
     }
 
-    /// The steps behind a `!SubConfig`; none when it cannot be read, which the build will report.
+    /// Returns the steps that a `!SubConfig` includes. Returns an empty list if the file cannot be read,
+    /// because the build reports that error later.
     fn included(&self, s: &SubConfig, images: &BTreeMap<String, Image>) -> Vec<Step> {
         let root = match &s.source {
             SubConfigSource::Directory => Some(self.project.root.clone()),
@@ -262,7 +268,7 @@ impl<'a> Lifecycle<'a> {
             .unwrap_or_default()
     }
 
-    /// Takes the build lock; returns the build directory with it.
+    /// Takes the build lock, and returns the build directory together with the lock.
     fn lock(&self, name: &str, version: Option<Version>) -> Result<(PathBuf, Lock), Failure> {
         let (settings, storage) = (&self.project.settings, self.with_cache());
         storage.create_dir(&storage.roots())?;
@@ -277,8 +283,8 @@ impl<'a> Lifecycle<'a> {
         Ok((dir, held))
     }
 
-    /// Tries `image-cache-url` when the version is known and nothing forbids it. A failure only means a
-    /// build.
+    /// Tries to download a prebuilt image from `image-cache-url`, if the version is known and downloads are
+    /// allowed. Returns `None` if the container must be built instead.
     fn pull(
         &self,
         name: &str,
@@ -333,7 +339,7 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Builds under the lock and commits.
+    /// Builds the container while holding the build lock, and commits the image.
     fn build(
         &self,
         name: &str,
@@ -359,7 +365,7 @@ impl<'a> Lifecycle<'a> {
         let version = self.final_version(name, ids, wanted, basis, &from)?;
         let other = wanted.is_some_and(|wanted| wanted != version);
         if let Some(image) = self.usable(name, Some(version).filter(|_| other), ids) {
-            // Built before, on the other branch, and perhaps in use.
+            // An image of this version already exists, for example from another branch, and may be in use.
             discard_leftover(&dir)?;
             self.settle(&image, config)?;
             return Ok(image);

@@ -1,4 +1,4 @@
-//! Which version a container has, and whether there is an image of it.
+//! Computes container versions and finds existing images for them.
 
 use std::fs;
 use std::io;
@@ -12,18 +12,19 @@ use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::{metadata, Image};
 use crate::vagga::version::{self, Digest, Known, Version, VersionError};
 
-/// File beside the root of an image with the digest of what it was made of beside its version, see
-/// [`Digest::others`]. Images without the file are taken as they are.
+/// Name of the file, next to an image's root directory, that holds the digest of the inputs that are not part
+/// of the version. Images without this file are assumed to match.
 const OTHERS: &str = "inputs";
 
-/// Writes the file.
+/// Writes the digest of the inputs that are not part of the version to the image directory `dir`.
 pub(super) fn write_others(dir: &Path, others: &str) -> Result<(), Failure> {
     let path = dir.join(OTHERS);
     fs::write(&path, others).at("write", &path)
 }
 
 impl Lifecycle<'_> {
-    /// The image, if an earlier run has computed its version from the same files: they need not be read.
+    /// Returns the image for a cached version, if an earlier run computed that version from the same files.
+    /// This avoids reading the files again.
     pub(super) fn recalled(&self, name: &str, ids: &IdMaps) -> Option<Image> {
         if self.force {
             return None;
@@ -33,7 +34,7 @@ impl Lifecycle<'_> {
         self.usable(name, Some(known.version), ids)
     }
 
-    /// The version; `None` when it can be known only after the build.
+    /// Computes the container's version. Returns `None` if it can be determined only after the build.
     pub(super) fn version(&self, name: &str, ids: &IdMaps) -> Result<Option<Version>, Failure> {
         let (version, boundaries) =
             version::version_by_steps(&self.memory, self.project, self.with_cache(), ids, name);
@@ -56,7 +57,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// The image of a version if it exists and was built with the same id maps.
+    /// Returns the image of `version` if it exists and was built with the same ID maps and inputs.
     pub(super) fn usable(&self, name: &str, version: Option<Version>, ids: &IdMaps) -> Option<Image> {
         let dir = self
             .storage
@@ -79,7 +80,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// Says why an image that exists is built again although nothing in the configuration has changed.
+    /// Prints the reason why an existing image is rebuilt even though the configuration has not changed.
     pub(super) fn explain_other_ids(&self, name: &str, version: Option<Version>, ids: &IdMaps) {
         let Some(dir) = version.map(|v| self.storage.image_dir(name, &v.short())) else {
             return;
@@ -101,7 +102,8 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// Whether an image is made of the files that are there now, as far as its version does not tell.
+    /// Returns whether the image in `dir` was built from the current contents of the inputs that are not part
+    /// of its version.
     fn has_same_files(&self, name: &str, dir: &Path) -> bool {
         let now = self.others.borrow().get(name).cloned().flatten();
         match fs::read_to_string(dir.join(OTHERS)) {
@@ -110,13 +112,14 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// The image of this version is there and made of other files: a ready one could be, too.
+    /// Returns whether a local image of `version` exists but was built from different extra inputs. A
+    /// prebuilt image could then be stale too.
     pub(super) fn has_other_files(&self, name: &str, version: Version) -> bool {
         !self.has_same_files(name, &self.storage.image_dir(name, &version.short()))
     }
 
-    /// The version for the name of the image that has just been built `from` others: that of the files it was
-    /// made of.
+    /// Returns the version under which to store a newly built image, based on the files that the build
+    /// actually read. `dependencies` names the containers that it was built from.
     pub(super) fn final_version(
         &self,
         name: &str,

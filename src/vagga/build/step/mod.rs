@@ -1,11 +1,11 @@
-//! The build steps: a file per step, named after its tag, with its keys, its part of the version, its build
-//! and its checks.
+//! The build steps. Each step has a file named after its YAML tag, which defines its keys, version hash,
+//! build action and checks.
 //!
-//! To add a step, write its file in the folder of its kind, and name it twice here: as a module and in the
-//! list of `steps!`. Beside the steps, a folder holds what several of them share.
+//! To add a step, create its file in the directory for its category. Then declare the module here and add the
+//! type to the `steps!` list. The category directories also contain helper modules that several steps share.
 
 pub mod archives {
-    //! Archives and downloads.
+    //! Steps that download files and unpack archives.
     pub mod download;
     pub mod tar;
     pub mod tar_install;
@@ -13,7 +13,7 @@ pub mod archives {
     pub mod unzip;
 }
 pub mod containers {
-    //! Other containers, images and configurations.
+    //! Steps that use other containers, images or configuration files.
     pub mod build;
     pub mod container;
     pub mod dockerfile;
@@ -21,7 +21,7 @@ pub mod containers {
     pub mod sub_config;
 }
 pub mod files {
-    //! Files and directories.
+    //! Steps that create, copy or remove files and directories.
     pub mod cache_dirs;
     pub mod copy;
     pub mod depends;
@@ -31,7 +31,7 @@ pub mod files {
     pub mod text;
 }
 pub mod node {
-    //! JavaScript packages.
+    //! Steps that install JavaScript packages.
     pub mod host;
     pub mod lock;
     pub mod manifest;
@@ -45,27 +45,27 @@ pub mod node {
     pub mod yarn_dependencies;
 }
 pub mod packages {
-    //! Packages of the base system.
+    //! Steps that install packages of the base system.
     pub mod build_deps;
     pub mod install;
     pub mod repo;
 }
 pub mod php {
-    //! PHP packages.
+    //! Steps that install PHP packages.
     pub mod composer;
     pub mod composer_config;
     pub mod composer_dependencies;
     pub mod composer_install;
 }
 pub mod programs {
-    //! Programs of the build, and their variables.
+    //! Steps that run commands or set environment variables.
     pub mod cmd;
     pub mod env;
     pub mod run_as;
     pub mod sh;
 }
 pub mod python {
-    //! Python packages.
+    //! Steps that install Python packages.
     pub mod host;
     pub mod missing;
     pub mod pip;
@@ -77,7 +77,7 @@ pub mod python {
     pub mod requirements;
 }
 pub mod repositories {
-    //! Files of version control.
+    //! Steps that fetch files from version control repositories.
     pub mod address;
     pub mod checkout;
     pub mod clone;
@@ -91,7 +91,7 @@ pub mod repositories {
     pub mod tracked;
 }
 pub mod ruby {
-    //! Ruby packages.
+    //! Steps that install Ruby packages.
     pub mod gem_bundle;
     pub mod gem_config;
     pub mod gem_install;
@@ -99,7 +99,7 @@ pub mod ruby {
     pub mod gems;
 }
 pub mod systems {
-    //! Base systems and their repositories.
+    //! Steps that install base systems and configure their package repositories.
     pub mod alpine;
     pub mod alpine_repo;
     pub mod apt;
@@ -122,68 +122,71 @@ use crate::config::keys::{self as declared, Typed};
 use crate::config::logins::without_logins;
 use crate::config::schema::{variant, Kind, Variant};
 
-// What the file of a step needs.
+// Re-exports that most step modules need.
 pub use super::builder::Builder;
 pub(crate) use crate::config::keys::keys;
 pub use crate::vagga::failure::{Failure, IoContext};
 pub use crate::vagga::version::{Encoder, VersionError};
 
-/// What a step does. Its keys are those of its type, see [`keys!`](crate::config::keys).
+/// The behaviour of a build step. The step's YAML keys are the fields of the implementing type, declared with
+/// `keys!`.
 pub trait BuildStep {
-    /// Encodes what the result depends on. Images are found by this hash: what is encoded for a given step
-    /// must never change.
+    /// Adds the step's inputs to the version hash. Images are looked up by this hash, so the encoding of an
+    /// existing step must never change.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError>;
 
-    /// Carries the step out.
+    /// Runs the step.
     fn build(&self, b: &mut Builder) -> Result<(), Failure>;
 
-    /// Raised by one when the step has been mended so that it makes something else of the same configuration:
-    /// then it runs again, and what comes after it, instead of being taken from a layer that an earlier
-    /// version made. All other layers stay.
+    /// Returns the revision of the step's implementation. Increment it when a fix changes the step's output
+    /// for the same configuration. This invalidates the cached layers of this step and later steps, but no
+    /// others.
     fn revision(&self) -> u32 {
         0
     }
 
-    /// Restores what the step means for later ones, when a container starts from an image that the step is
-    /// part of.
+    /// Restores the step's effect on the build state without running it. Called when a container is based on
+    /// an image that includes this step.
     fn replay(&self, _: &mut Builder) -> Result<(), Failure> {
         Ok(())
     }
 
-    /// The value for people: a script, a name, an address.
+    /// Returns the step's main value for display, such as a script, a name or a URL.
     fn title(&self) -> String {
         String::new()
     }
 
-    /// Files and directories of the project that the step reads. `vagga _check` warns when one is missing.
+    /// Returns the project files and directories that the step reads. `vagga _check` warns if one is missing.
     fn project_files(&self) -> Vec<PathBuf> {
         Vec::new()
     }
 
-    /// True if these may be links, which the step then takes as they are.
+    /// Returns whether the paths from `project_files` may be symlinks, which the step then uses without
+    /// following them.
     fn takes_links(&self) -> bool {
         false
     }
 
-    /// The container whose image the step needs.
+    /// Returns the name of the container whose image the step needs.
     fn container(&self) -> Option<&str> {
         None
     }
 
-    /// True if the step runs programs that the project has chosen or that come with packages. They find what earlier
-    /// steps of languages have for the build: a compiler, headers.
+    /// Returns whether the step runs programs that the project specifies or that packages provide. Such
+    /// programs can use the compilers and headers that earlier language steps requested.
     fn runs_programs(&self) -> bool {
         false
     }
 
-    /// True if the step never writes to the project, neither itself nor by programs that the user has chosen.
+    /// Returns whether the step never writes to the project directory, either directly or through
+    /// user-specified programs.
     fn spares_project(&self) -> bool {
         false
     }
 }
 
-/// Makes [`Step`] of the types of all steps; those in the second list have no value, those in the third cannot
-/// be written: others stand for them.
+/// Generates the `Step` enum from three lists of step types: steps with a value, steps without a value, and
+/// internal steps that cannot be written in YAML.
 macro_rules! steps {
     (
         [$($folder:ident::$file:ident::$step:ident,)*],
@@ -193,7 +196,7 @@ macro_rules! steps {
         $(pub use $folder::$file::$step;)*
         $(pub use $inner_folder::$inner_file::$inner;)*
 
-        /// A build step by its tag.
+        /// A step in a container's `setup` list, with one variant for each YAML tag.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         pub enum Step {
             $($step($step),)*
@@ -202,7 +205,7 @@ macro_rules! steps {
         }
 
         impl Step {
-            /// The tag as written in YAML; also the name in the hash.
+            /// Returns the step's YAML tag, which is also its name in the version hash.
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Step::$step(_) => stringify!($step),)*
@@ -300,7 +303,7 @@ impl Typed for Step {
 }
 
 impl Step {
-    /// Does what the step does, with what its programs may count on.
+    /// Runs the step, after installing any deferred features that its programs may need.
     pub(super) fn carry_out(&self, b: &mut Builder) -> Result<(), Failure> {
         if self.runs_programs() && b.state.distribution.is_some() {
             b.provide_announced()?;
@@ -308,7 +311,8 @@ impl Step {
         self.build(b)
     }
 
-    /// A short text for progress, timings, layers and errors: the tag and the beginning of the value.
+    /// Returns the step's tag and the start of its value, for use in progress output, timings, layer titles
+    /// and errors.
     pub fn describe(&self) -> String {
         const MAX: usize = 60;
         let line: String = without_logins(&self.title())
@@ -327,13 +331,13 @@ impl Step {
     }
 }
 
-/// Replays all steps of a base container in order.
+/// Replays the steps of a base container in order, to restore the build state.
 pub fn replay_all(b: &mut Builder, steps: &[Step]) -> Result<(), Failure> {
     steps.iter().try_for_each(|step| step.replay(b))
 }
 
-/// Lists of the packages that language steps have installed. Before the base system removes the package
-/// managers.
+/// Writes the lists of packages that language steps installed. Must run before the base system removes the
+/// package managers.
 pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     python::pip::finish(b)?;
     node::npm::finish(b)?;
@@ -341,7 +345,7 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     php::composer::finish(b)
 }
 
-/// The settings in force: those of the last step that has set them, else the defaults of its keys.
+/// Returns the settings from the most recent configuration step, or the defaults if there was none.
 fn settings<T: Typed + Clone + DeserializeOwned>(last: &Option<T>) -> Result<T, Failure> {
     match last {
         Some(settings) => Ok(settings.clone()),
@@ -349,7 +353,7 @@ fn settings<T: Typed + Clone + DeserializeOwned>(last: &Option<T>) -> Result<T, 
     }
 }
 
-/// Script of a step that builds an unpacked source.
+/// The default script for steps that build unpacked sources.
 const MAKE_INSTALL: &str = "./configure --prefix=/usr\nmake\nmake install\n";
 
 #[cfg(test)]

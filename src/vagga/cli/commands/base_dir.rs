@@ -1,4 +1,4 @@
-//! `vagga _base_dir`
+//! The `vagga _base_dir` command, which prints the project's root directory.
 
 use super::{output, BuiltIn, Work};
 

@@ -1,4 +1,4 @@
-//! `vagga _build`
+//! The `vagga _build` command, which builds a container.
 
 use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER};
 use crate::cli::{Arity, Positional};
@@ -13,7 +13,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 )
 .examples(&["vagga _build app", "vagga _build --force app"])
 .flags(&[FORCE])
-// Optional for the parser: a missing name is reported like an unknown one.
+// The name is optional for the parser, so that a missing name is reported in the same way as an unknown one.
 .positionals(&[Positional {
     arity: Arity::Optional,
     ..CONTAINER

@@ -1,4 +1,4 @@
-//! `vagga _build_shell`
+//! The `vagga _build_shell` command, which opens a shell with access to the project and vagga's storage.
 
 use super::{BuiltIn, Work};
 use crate::vagga::run::decide::build_shell;

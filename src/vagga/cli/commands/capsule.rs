@@ -1,4 +1,4 @@
-//! `vagga _capsule`: what a capsule command may do with containers and downloads.
+//! The `vagga _capsule` command, which lets a capsule command build and run containers and download files.
 
 use std::fs;
 use std::io;
@@ -39,7 +39,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 .stops()
 .rare();
 
-/// Options before the first word that is none.
+/// The options of a `_capsule` subcommand, which precede its positional arguments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Options {
     force: bool,
@@ -48,7 +48,8 @@ struct Options {
     sha256: Option<String>,
 }
 
-/// Runs a subcommand. Errors: exit 127 for unknown ones, 122 for a wrong line.
+/// Runs a `_capsule` subcommand. Fails with exit code 127 for an unknown subcommand and with 122 for a usage
+/// error.
 fn command(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     if super::asks_for_help(args) {
         return output::out(&COMMAND.help());
@@ -76,7 +77,7 @@ fn usage(what: &str) -> Failure {
     Failure::new(text).with_exit(exit::USAGE)
 }
 
-/// Splits the options of `known` from the words that follow.
+/// Parses the leading options, which must be in `allowed`, and returns them with the remaining arguments.
 fn options<'a>(args: &'a [String], known: &[&str]) -> Result<(Options, &'a [String]), Failure> {
     let mut options = Options::default();
     let mut rest = args;
@@ -150,7 +151,8 @@ fn script(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     Err(failed(Command::new(&path).args(arguments).exec()))
 }
 
-/// The file of an address, fetched once.
+/// Downloads `url` into the cache, unless it is already there and `--refresh` is not given. Returns the
+/// file's path.
 fn fetched(project: &Project, url: &str, options: &Options) -> Result<PathBuf, Failure> {
     let storage = with_own_cache(&Storage::open(project)?)?;
     let fail = |e: fetch::FetchError| Failure::new(e.to_string());

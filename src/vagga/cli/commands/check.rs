@@ -1,4 +1,4 @@
-//! `vagga _check`
+//! The `vagga _check` command, which validates the configuration.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 }])
 .rare();
 
-/// Problems go to stdout, the summary to stderr.
+/// Prints the problems to stdout and the summary to stderr.
 fn run(parsed: &Parsed) -> Result<u8, Failure> {
     let report = match parsed.positionals.first() {
         Some(file) => check::file(Path::new(file)),

@@ -1,4 +1,4 @@
-//! `vagga _check_overlayfs_support`
+//! The `vagga _check_overlayfs_support` command, which tests for rootless overlayfs.
 
 use super::{output, BuiltIn, Work};
 use crate::vagga::doctor;

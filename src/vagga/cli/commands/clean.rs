@@ -1,4 +1,4 @@
-//! `vagga _clean`
+//! The `vagga _clean` command, which frees disk space.
 
 use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
 use crate::config::number;
@@ -60,7 +60,7 @@ const DRY_RUN: Flag = flag(
     "List the files to remove without removing them",
 );
 
-/// The options that remove something.
+/// Maps each flag that selects something to remove to its action.
 const ACTIONS: &[(Flag, Action)] = &[
     (TMP, Action::Tmp),
     (OLD, Action::Old),
@@ -99,7 +99,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
     DRY_RUN,
 ]);
 
-/// A project that has lost its configuration can be removed, too.
+/// Runs `_clean`. `--everything` also works in a project whose configuration file is missing.
 fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     match COMMAND.parse(args) {
         Outcome::Right(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
@@ -116,7 +116,7 @@ fn clean(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure>
     clean::clean(project, &actions(parsed)?).map(|()| 0)
 }
 
-/// The command line as a value.
+/// Converts the parsed command line to clean options.
 fn actions(parsed: &Parsed) -> Result<Actions, Failure> {
     let bad = |text: &str, why: &str| COMMAND.wrong(&format!("Invalid value {text:?}: {why}"));
     let mut actions = Actions {

@@ -1,9 +1,10 @@
-//! `vagga _compgen`
+//! The `vagga _compgen` command, which prints shell completion candidates.
 
 use super::{output, BuiltIn, Work};
 use crate::vagga::cli::{completion, dispatch};
 
-/// Without a project only built-ins and options are offered, and nothing is ever reported.
+/// The `_compgen` command. Outside a project, it offers only built-in commands and options. It never reports
+/// errors.
 pub const COMMAND: BuiltIn = BuiltIn::new(
     "_compgen",
     "Print completion candidates (used by the shell completion scripts)",

@@ -1,4 +1,4 @@
-//! `vagga _completion`
+//! The `vagga _completion` command, which prints a shell completion script.
 
 use super::{output, BuiltIn, Failure, Parsed, Work};
 use crate::cli::{Arity, Offer, Positional};

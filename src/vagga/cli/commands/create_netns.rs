@@ -1,4 +1,4 @@
-//! `vagga _create_netns`
+//! The `vagga _create_netns` command, which creates the gateway network namespace.
 
 use super::{flag, BuiltIn, Flag, Parsed, Work};
 use crate::vagga::network::gateway::{self, Options};
@@ -13,7 +13,7 @@ const HOST_PART: Flag = flag(
 .once()
 .offered(0);
 
-/// `_destroy_netns` has the same.
+/// The flags that `_create_netns` and `_destroy_netns` share.
 pub const FLAGS: &[Flag] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
@@ -24,7 +24,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 .examples(&["vagga _create_netns --dry-run"])
 .flags(FLAGS);
 
-/// What the options say.
+/// Converts the parsed flags to gateway options.
 pub fn options(parsed: &Parsed) -> Options {
     Options {
         dry_run: parsed.has(DRY_RUN.key),

@@ -1,5 +1,8 @@
-//! `vagga _deploy`: exports a container as `_to_lithos` does, and has `verwalter_ctl deploy` bring it to a cluster. That runs with the
-//! ids of the container, so it can read every file and sees the owners that the container sees.
+//! The `vagga _deploy` command, which exports a container like `_to_lithos` and deploys it to a cluster with
+//! `verwalter_ctl deploy`.
+//!
+//! `verwalter_ctl` runs with the container's ID mappings, so it can read every file and sees the same owners
+//! as the container.
 
 use std::ffi::OsString;
 use std::io;
@@ -66,7 +69,7 @@ const RATE: Flag = flag(
 .once();
 const FLAGS: &[Flag] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
 
-/// Of `verwalter_ctl`, for a wrong command line.
+/// Exit code of `verwalter_ctl` for a usage error.
 const WRONG: u8 = 2;
 
 pub const COMMAND: BuiltIn = BuiltIn::new(
@@ -88,7 +91,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let program = program::sibling("verwalter_ctl").map_err(Failure::new)?;
     let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
     argv.extend(defaults(project, parsed)?);
-    // Later ones count.
+    // Add the commit before the user's flags, because later values override earlier ones.
     argv.extend(commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
     for flag in FLAGS {
         let values = parsed.values(flag.key).into_iter();
@@ -97,7 +100,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     let storage = Storage::open(project)?;
     crate::vagga::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
-    // `_clean --temporary` finds it, should this program be killed.
+    // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
     let dir = storage
         .roots()
         .join(format!(".tmp.{name}.deploy-{}", std::process::id()));
@@ -119,7 +122,10 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     }
 }
 
-/// Options for what the command line does not say. Errors: the settings do not say it either; known before the build.
+/// Returns the default arguments for `verwalter_ctl deploy`, taken from the settings.
+///
+/// Fails if neither the command line nor the settings provide a cluster address and a readable deploy key.
+/// This is checked before the build starts.
 fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure> {
     let settings = &project.settings;
     let mut words = vec![format!("--application={}", parsed.word(0)).into()];
@@ -142,7 +148,8 @@ fn defaults(project: &Project, parsed: &Parsed) -> Result<Vec<OsString>, Failure
     Ok(words)
 }
 
-/// The scheduler writes only daemons to a node's processes file, so a job has to be run from the image.
+/// Warns that jobs must be run manually from the image, because the scheduler writes only daemons to a node's
+/// processes file.
 fn warn_about_jobs(jobs: &[String], sandbox: &str) {
     for job in jobs {
         log::warn!(
@@ -172,7 +179,7 @@ fn send(program: &Path, mut argv: Vec<OsString>, exported: &Exported) -> Result<
     let daemons = exported.daemons.iter();
     argv.extend(daemons.map(|(name, file)| format!("--set=daemons/{name}/config={file}").into()));
     argv.push(exported.image.clone().into());
-    // In there it would be that of errors.
+    // Duplicate stdout now, because it is redirected to stderr inside the sandbox.
     let out = io::stdout().as_fd().try_clone_to_owned();
     let out = out.map_err(|e| Failure::new(format!("cannot use stdout: {e}")))?;
     let start = Start {

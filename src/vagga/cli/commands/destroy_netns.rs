@@ -1,4 +1,4 @@
-//! `vagga _destroy_netns`
+//! The `vagga _destroy_netns` command, which removes the gateway network namespace.
 
 use super::create_netns::{options, FLAGS};
 use super::{BuiltIn, Work};

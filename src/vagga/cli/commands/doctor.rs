@@ -1,4 +1,4 @@
-//! `vagga _doctor`
+//! The `vagga _doctor` command, which checks that the host can run vagga.
 
 use super::{BuiltIn, Work};
 use crate::vagga::cli::dispatch;

@@ -1,4 +1,4 @@
-//! `vagga _dump_config`
+//! The `vagga _dump_config` command, which prints the configuration as JSON.
 
 use super::{flag, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
 

@@ -1,4 +1,4 @@
-//! `vagga _exec`
+//! The `vagga _exec` command, which runs a program inside a running service or command.
 
 use super::{BuiltIn, Failure, Globals, Parsed, Project, Work};
 use crate::cli::{Arity, Offer, Positional};

@@ -1,4 +1,4 @@
-//! `vagga _export_oci`
+//! The `vagga _export_oci` command, which exports an image in OCI format.
 
 use std::path::PathBuf;
 

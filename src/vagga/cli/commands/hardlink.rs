@@ -1,4 +1,4 @@
-//! `vagga _hardlink`
+//! The `vagga _hardlink` command, which deduplicates files across images.
 
 use super::{flag, BuiltIn, Flag, Storage, Work};
 use crate::vagga::image::share;

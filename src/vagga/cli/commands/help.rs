@@ -1,4 +1,4 @@
-//! `vagga _help`
+//! The `vagga _help` command, which shows the help of a project command or built-in command.
 
 use super::{names, output, BuiltIn, Failure, Globals, Work};
 use crate::cli::{Arity, Positional};
@@ -21,7 +21,8 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 }])
 .rare();
 
-/// `-h` and `--help` beside a name are ignored, since completion of zsh adds them.
+/// Shows the requested help. `-h` and `--help` are ignored next to a command name, because zsh completion
+/// adds them.
 fn run(globals: &Globals, args: &[String]) -> Result<u8, Failure> {
     let is_help = |a: &String| a == "-h" || a == "--help";
     let rest: Vec<String> = args.iter().filter(|a| !is_help(a)).cloned().collect();

@@ -1,4 +1,4 @@
-//! `vagga _import`
+//! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
 
 use super::{BuiltIn, Failure, Parsed, Work};
 use crate::cli::{Arity, Offer, Positional};

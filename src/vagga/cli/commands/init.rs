@@ -1,4 +1,4 @@
-//! `vagga _init`
+//! The `vagga _init` command, which creates a starter `vagga.yaml`.
 
 use super::{BuiltIn, Failure, Parsed, Work};
 use crate::vagga::cli::dispatch;

@@ -1,4 +1,4 @@
-//! `vagga _init_storage_dir`
+//! The `vagga _init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
 
 use super::{flag, BuiltIn, Flag, Work};
 use crate::cli::{Arity, Offer, Positional};

@@ -1,4 +1,4 @@
-//! `vagga _layers`
+//! The `vagga _layers` command, which lists cached build layers.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! `vagga _list`
+//! The `vagga _list` command, which lists the project's commands or containers.
 
 use super::{flag, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
 use crate::vagga::cli::listing::{self, Options};

@@ -1,4 +1,4 @@
-//! `vagga _logs`
+//! The `vagga _logs` command, which shows the output of running services.
 
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
@@ -35,11 +35,11 @@ pub const COMMAND: BuiltIn = BuiltIn::new("_logs", "Show the output of running s
     .rare()
     .yields();
 
-/// A group whose lines are shown.
+/// A pending log request to one running service group.
 struct Source<'a> {
     group: &'a Found,
     wanted: Wanted,
-    /// The answer comes here.
+    /// The connection on which the response arrives.
     line: UnixStream,
 }
 
@@ -73,7 +73,7 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
             let Some(answer) = group.check(control::receive(line))? else {
                 continue;
             };
-            // Who reads them may have seen enough.
+            // The reader may have closed the pipe, as `head` does. This is not an error.
             if printer.print(group, &answer.lines).is_err() {
                 return Ok(0);
             }
@@ -95,7 +95,7 @@ fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Which children of each group are meant; none: all.
+/// Groups the selected services by service group. An empty list selects all services of a group.
 fn by_group<'a>(targets: &[Target<'a>]) -> Vec<(&'a Found, Vec<String>)> {
     let mut groups: Vec<(&Found, Vec<String>)> = Vec::new();
     for target in targets {
@@ -112,7 +112,7 @@ fn by_group<'a>(targets: &[Target<'a>]) -> Vec<(&'a Found, Vec<String>)> {
     groups
 }
 
-/// `None`: the group has just ended.
+/// Sends a log request to `group`. Returns `None` if the group has just exited.
 fn begin(group: &Found, wanted: Wanted) -> Result<Option<Source<'_>>, Failure> {
     match group.begin(&Request::Log(wanted.clone())) {
         Ok(line) => Ok(Some(Source { group, wanted, line })),
@@ -120,7 +120,7 @@ fn begin(group: &Found, wanted: Wanted) -> Result<Option<Source<'_>>, Failure> {
     }
 }
 
-/// Puts the name before each line, with that of the group when there are several.
+/// Prints log lines prefixed with the service name, and with the group name if there are several groups.
 struct Printer {
     labels: Vec<String>,
     names: Names,

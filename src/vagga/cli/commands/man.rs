@@ -1,4 +1,4 @@
-//! `vagga _man`
+//! The `vagga _man` command, which prints a man page.
 
 use super::{output, BuiltIn, Failure, Parsed, Work};
 use crate::cli::{Arity, Offer, Positional};

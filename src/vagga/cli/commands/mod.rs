@@ -1,12 +1,12 @@
-//! The built-in commands of vagga: a file each, with its options, its help and its work.
+//! vagga's built-in commands. Each file defines one command with its options, help and handler.
 //!
-//! To add one, write its file, and name it here: as a module, in [`ALL`] and in [`BY_TASK`]. Parser, help, completion,
-//! manual page and listings are made of that table.
+//! To add a command, create its file, declare the module here and add it to [`ALL`] and `HELP_SECTIONS`. The
+//! parser, help, shell completion, man page and listings are generated from these tables.
 
 use super::table::CONTAINERS;
 use crate::cli::{help_section, Arity, Positional};
 
-// What the file of a command needs.
+// Shared imports for the command modules.
 use super::builtin::{BuiltIn, Work};
 use super::parser::Parsed;
 use super::table::{flag, Flag};
@@ -56,7 +56,7 @@ mod update_symlinks;
 mod verify;
 mod version_hash;
 
-/// All built-in commands. Completion offers them in this order.
+/// All built-in commands, in the order in which shell completion offers them.
 pub const ALL: &[BuiltIn] = &[
     build::COMMAND,
     build_shell::COMMAND,
@@ -172,7 +172,7 @@ pub const BY_TASK: &[(&str, &[BuiltIn])] = &[
     ),
 ];
 
-/// The built-in commands as they appear in `vagga --help`.
+/// Returns the sections of `vagga --help` that list the built-in commands.
 pub fn help_sections() -> String {
     let sections = BY_TASK.iter().map(|(title, builtins)| {
         help_section(
@@ -183,7 +183,7 @@ pub fn help_sections() -> String {
     sections.collect()
 }
 
-/// The name of a container, which many take.
+/// The container name argument that many commands share.
 const CONTAINER: Positional = Positional {
     name: "container",
     arity: Arity::Required,
@@ -191,7 +191,7 @@ const CONTAINER: Positional = Positional {
     offer: CONTAINERS,
 };
 
-/// The first word asks for help. For commands that read their arguments themselves.
+/// Returns true if the first argument is `-h` or `--help`. Used by commands that parse their own arguments.
 pub fn asks_for_help(args: &[String]) -> bool {
     args.first().is_some_and(|a| a == "-h" || a == "--help")
 }
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn examples_are_valid_command_lines() {
-        // `_compgen` takes the words of another command line, and has no grammar of its own.
+        // `_compgen` receives the words of another command line and has no grammar of its own.
         for builtin in ALL.iter().filter(|builtin| builtin.name != compgen::COMMAND.name) {
             for example in builtin.examples {
                 let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));

@@ -1,4 +1,4 @@
-//! `vagga _network`
+//! The `vagga _network` command, which simulates network partitions between services.
 
 use super::{output, BuiltIn, Failure, Globals, Work};
 use crate::cli::{Arity, Offer, Positional};

@@ -1,4 +1,4 @@
-//! `vagga _pack_image`
+//! The `vagga _pack_image` command, which writes an image as a tar archive.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
@@ -75,7 +75,7 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     Ok(0)
 }
 
-/// The last one given.
+/// Returns the compression selected by the last compression flag.
 fn compression(parsed: &Parsed) -> Compression {
     let of = |key| COMPRESSIONS.iter().find(|(flag, _)| flag.key == key);
     let mut given = parsed.options.iter().rev();
@@ -85,8 +85,10 @@ fn compression(parsed: &Parsed) -> Compression {
         .unwrap_or_default()
 }
 
-/// The image to be packed: built here if it has to be, unless the options say otherwise. A pulled one that is
-/// there already will do. It is not removed while the lock is held.
+/// Returns the image to pack, together with a lock that prevents its removal.
+///
+/// An outdated image is built locally and not downloaded, unless the options select another build mode. A
+/// previously downloaded image is accepted.
 pub fn current(
     project: &Project,
     globals: &Globals,
@@ -103,8 +105,8 @@ pub fn current(
     Ok((image, used))
 }
 
-/// Lets `write` fill a file that appears under its name only when it is complete. What is there and no
-/// regular file (a pipe, a device) is written to directly.
+/// Calls `write` with a temporary file and renames that file to `path` once it is complete. An existing pipe
+/// or device is written to directly.
 fn into_file(path: &Path, write: impl FnOnce(&File) -> Result<(), Failure>) -> Result<(), Failure> {
     let cant = |path: &Path, e: io::Error| Failure::new(format!("cannot write {path:?}: {e}"));
     if fs::metadata(path).is_ok_and(|meta| !meta.is_file() && !meta.is_dir()) {

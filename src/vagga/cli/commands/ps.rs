@@ -1,4 +1,4 @@
-//! `vagga _ps`
+//! The `vagga _ps` command, which lists running commands and services.
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -66,7 +66,8 @@ fn row(command: &str, child: Child) -> [String; 6] {
     ]
 }
 
-/// Where the container with this first process listens. What nobody may see is left out.
+/// Returns the listening ports of the container whose init process is `init_pid`. Ports that the user has no
+/// permission to see are omitted.
 fn ports(first: i32) -> String {
     let found = Proc::open(Path::new("/proc")).and_then(|mut proc| {
         let pids = container(&mut proc, first.unsigned_abs())?;
@@ -82,7 +83,7 @@ fn ports(first: i32) -> String {
     ports.join(" ")
 }
 
-/// A first process and all behind it.
+/// Returns `init_pid` and the PIDs of all its descendants.
 fn container(proc: &mut Proc, first: u32) -> std::io::Result<Vec<u32>> {
     let mut parents = Vec::new();
     for pid in proc.pids()? {

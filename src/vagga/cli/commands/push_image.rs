@@ -1,4 +1,4 @@
-//! `vagga _push_image`
+//! The `vagga _push_image` command, which uploads an image with the user's push script.
 
 use super::pack_image::current;
 use super::{BuiltIn, Failure, Globals, Parsed, Project, Storage, Work, CONTAINER};
@@ -33,7 +33,8 @@ fn run(project: &Project, globals: &Globals, parsed: &Parsed) -> Result<u8, Fail
     .map(|()| 0)
 }
 
-/// Others would get the image for the version in its name: it must be the one that the project has.
+/// Checks that the image still matches the project's current version. Other users download the image by the
+/// version in its name, so a mismatch would give them the wrong contents.
 fn check_is_current(
     project: &Project,
     globals: &Globals,

@@ -1,4 +1,4 @@
-//! `vagga _relative_work_dir`
+//! The `vagga _relative_work_dir` command, which prints the current directory relative to the project root.
 
 use super::{output, BuiltIn, Work};
 

@@ -1,4 +1,4 @@
-//! `vagga _restart`
+//! The `vagga _restart` command, which restarts running services.
 
 use super::{BuiltIn, Failure, Globals, Parsed, Project, Work};
 use crate::cli::{Arity, Positional};
@@ -17,14 +17,15 @@ pub const COMMAND: BuiltIn = BuiltIn::new("_restart", "Restart running services"
     .rare()
     .yields();
 
-/// Returns when they are ready.
+/// Restarts the named services and waits until they are ready.
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let groups = Groups::of(project)?;
     for target in groups.targets(&parsed.positionals)? {
         let all = || target.group.running.children.keys().map(String::as_str).collect();
         let children: Vec<&str> = match target.child {
             Some(child) => vec![child],
-            // It tells that it cannot.
+            // A single command cannot be restarted. Send the request anyway, so that its supervisor reports
+            // the error.
             None if target.group.running.single => vec![target.group.name()],
             None => all(),
         };

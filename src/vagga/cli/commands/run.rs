@@ -1,4 +1,4 @@
-//! `vagga _run`
+//! The `vagga _run` command, which runs a program in a container.
 
 use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work, CONTAINER};
 use crate::cli::{Arity, Offer, Positional};
@@ -20,7 +20,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new("_run", "Run a program in a container"
     .positionals(POSITIONALS)
     .stops();
 
-/// A container and a command line.
+/// The positional arguments of `_run` and `_run_in_netns`: a container, a program and its arguments.
 pub const POSITIONALS: &[Positional] = &[
     Positional {
         offer: RUNNABLE,

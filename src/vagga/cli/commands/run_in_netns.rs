@@ -1,4 +1,4 @@
-//! `vagga _run_in_netns`
+//! The `vagga _run_in_netns` command, which runs a program in the gateway network namespace.
 
 use std::fs::File;
 use std::io;
@@ -78,7 +78,7 @@ fn of_gateway() -> Result<Inside, Failure> {
     })
 }
 
-/// The network of a process, in the user namespace that it belongs to.
+/// Opens the network namespace of a process, together with the user namespace that owns it.
 fn of_process(pid: &str) -> io::Result<Inside> {
     let pid: u32 = pid
         .parse()

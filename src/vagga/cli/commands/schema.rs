@@ -1,4 +1,4 @@
-//! `vagga _schema`
+//! The `vagga _schema` command, which prints a JSON Schema.
 
 use super::{output, BuiltIn, Failure, Parsed, Work};
 use crate::cli::{Arity, Offer, Positional};
@@ -19,7 +19,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 }])
 .rare();
 
-/// The schema is on one line: a program reads it.
+/// Prints the schema on a single line, because it is meant for programs.
 fn run(parsed: &Parsed) -> Result<u8, Failure> {
     let (name, kind) = match parsed.word(0) {
         "" | "vagga.yaml" => ("config", &CONFIG),

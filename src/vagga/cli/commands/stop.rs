@@ -1,4 +1,4 @@
-//! `vagga _stop`
+//! The `vagga _stop` command, which stops running service groups, services or commands.
 
 use super::{output, BuiltIn, Failure, Globals, Parsed, Project, Work};
 use crate::cli::{Arity, Positional};
@@ -21,7 +21,7 @@ pub const COMMAND: BuiltIn = BuiltIn::new(
 .rare()
 .yields();
 
-/// Returns when they have ended.
+/// Stops the named targets and waits until they have exited.
 fn run(project: &Project, _: &Globals, parsed: &Parsed) -> Result<u8, Failure> {
     let groups = Groups::of(project)?;
     if parsed.positionals.is_empty() && !groups.has_group() {

@@ -1,4 +1,4 @@
-//! `vagga _to_lithos`
+//! The `vagga _to_lithos` command, which exports an image and its configuration for lithos.
 
 use super::{
     flag, names, output, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER,

@@ -1,4 +1,4 @@
-//! `vagga _update_symlinks`
+//! The `vagga _update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
 
 use super::{flag, BuiltIn, Failure, Flag, Globals, Parsed, Project, Work};
 use crate::vagga::cli::dispatch;

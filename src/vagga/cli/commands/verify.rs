@@ -1,4 +1,4 @@
-//! `vagga _verify`
+//! The `vagga _verify` command, which checks an image's files against its index.
 
 use std::path::Path;
 

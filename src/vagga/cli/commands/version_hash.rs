@@ -1,4 +1,4 @@
-//! `vagga _version_hash`
+//! The `vagga _version_hash` command, which prints a container's version hash.
 
 use super::{flag, names, BuiltIn, Failure, Flag, Globals, Parsed, Project, Storage, Work, CONTAINER};
 use crate::vagga::ids;

@@ -1,4 +1,4 @@
-//! Completion in shells: `_compgen` and the scripts that call it.
+//! Shell completion: the candidates that `vagga _compgen` prints, and the scripts that call it.
 
 #[cfg(test)]
 mod tests;
@@ -11,7 +11,7 @@ use crate::cli::{Offer, Positional, Value};
 use crate::vagga::config::{Config, MainCommand, SuperviseInfo};
 use crate::vagga::docopt::Document;
 
-/// The completion script of a shell.
+/// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script(shell: &str) -> Option<&'static str> {
     match shell {
         "bash" => Some(include_str!("vagga.bash")),
@@ -21,8 +21,10 @@ pub fn script(shell: &str) -> Option<&'static str> {
     }
 }
 
-/// Candidates for `[--describe] WORD… -- CURRENT`, one per line, all beginning with CURRENT. `--describe`
-/// puts a tab and a line about it behind each.
+/// Returns the completions for the arguments `[--describe] WORD… -- CURRENT`, one per line. Each starts with
+/// `CURRENT`.
+///
+/// With `--describe`, each candidate is followed by a tab and a one-line description.
 pub fn candidates(config: &Config, args: &[String]) -> String {
     match args {
         [first, args @ ..] if first == "--describe" => {
@@ -49,7 +51,7 @@ fn found(config: &Config, args: &[String]) -> Vec<String> {
     shown
 }
 
-/// A line about a candidate; empty when nothing is known about it.
+/// Returns a one-line description of the candidate `name`, or an empty string if there is none.
 fn description(config: &Config, words: &[String], name: &str) -> String {
     let builtin = words.iter().find_map(|word| BuiltIn::find(word));
     let own = builtin.map_or(&[][..], |b| b.flags);
@@ -76,7 +78,7 @@ fn description(config: &Config, words: &[String], name: &str) -> String {
     text.lines().next().unwrap_or_default().to_string()
 }
 
-/// The complete words and the one being typed; the latter may itself be `--`.
+/// Splits the arguments into the completed words and the word being typed, which may itself be `--`.
 fn split(args: &[String]) -> (&[String], &str) {
     match args {
         [words @ .., dashes, current] if dashes == "--" => (words, current),
@@ -85,13 +87,13 @@ fn split(args: &[String]) -> (&[String], &str) {
     }
 }
 
-/// What a row of options means so far.
+/// The state of scanning the options typed so far.
 struct Scan<'a> {
-    /// Options seen.
+    /// The options that have already been typed.
     given: Vec<Key>,
     /// The option whose values are being typed.
     open: Option<&'a Flag>,
-    /// Values of the open option.
+    /// The values typed so far for `open_flag`.
     values: Vec<&'a str>,
 }
 
@@ -104,7 +106,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Takes a word if it is an option or the value of one.
+    /// Consumes `word` and returns true if it is an option or an option's value.
     fn take(&mut self, flags: &'a [Flag], word: &'a str) -> bool {
         if let Some(flag) = self.open {
             let single = matches!(flag.value, Value::One(_));
@@ -133,7 +135,7 @@ impl<'a> Scan<'a> {
         true
     }
 
-    /// True while exactly one value is expected: nothing is known about it.
+    /// Returns true if the next word is the single value of an option. Such values cannot be completed.
     fn wants_value(&self) -> bool {
         matches!(
             self.open,
@@ -151,7 +153,7 @@ struct Completion<'a> {
 }
 
 impl<'a> Completion<'a> {
-    /// Candidates after these words, perhaps with some that do not begin with the current word.
+    /// Returns the candidates that may follow `words`. The caller must still filter them by the current word.
     fn after(&self, words: &'a [String]) -> Vec<String> {
         let mut scan = Scan::new();
         let mut rest = words.iter().map(String::as_str);
@@ -179,7 +181,7 @@ impl<'a> Completion<'a> {
         found
     }
 
-    /// All commands; aliases too when something is typed.
+    /// Returns the names of all project commands. Includes aliases once the user has typed a prefix.
     fn commands(&self) -> Vec<String> {
         let mut found: Vec<String> = self.config.commands.keys().cloned().collect();
         if !self.current.is_empty() {
@@ -197,8 +199,8 @@ impl<'a> Completion<'a> {
         offered.map(|b| b.name.to_string()).collect()
     }
 
-    /// Spellings of the options that may still be given. Behind a bare dash only those a user of any version
-    /// knows.
+    /// Returns the names of the options that can still be used. If only dashes or nothing has been typed,
+    /// returns only the names that every vagga version supports.
     fn flags(&self, flags: &[Flag], given: &[Key]) -> Vec<String> {
         let bare = matches!(self.current, "" | "-" | "--");
         let mut found = Vec::new();
@@ -270,7 +272,7 @@ impl<'a> Completion<'a> {
         command: &'a MainCommand,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
-        // A text with mistakes has no options; the mistake is reported when the command is run.
+        // Invalid `options` text yields no candidates. The error is reported when the command runs.
         let own = Document::of(name, command)
             .ok()
             .flatten()

@@ -1,4 +1,4 @@
-//! The table of completions of the manual, and what goes beyond it.
+//! Tests of the completions that the manual documents, and of additional ones.
 
 use proptest::prelude::*;
 

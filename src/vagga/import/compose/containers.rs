@@ -1,4 +1,5 @@
-//! `image` and `build` of services: a container for each thing that is built or fetched.
+//! Converts the `image` and `build` keys of Compose services into vagga containers. Services with identical
+//! definitions share a container.
 
 use std::path::PathBuf;
 
@@ -10,27 +11,28 @@ use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::{read, Note};
 use crate::vagga::oci::names_host;
 
-/// A container for one or more services.
+/// A generated container definition, shared by one or more services.
 #[derive(Debug, Clone, PartialEq)]
 struct Container {
     name: String,
     keys: Vec<Entry>,
-    /// An image without the host of its registry.
+    /// An image reference of this container that has no registry host.
     short_name: Option<String>,
 }
 
-/// All of them.
+/// Collects the containers that are generated for Compose services.
 pub struct Containers<'a> {
     project: &'a Root,
     variables: &'a dyn Variables,
     services: &'a Item,
     all: Vec<Container>,
-    /// Services whose images are being looked for, which may need others.
+    /// Services whose containers are being generated. Prevents infinite recursion when builds depend on each
+    /// other.
     begun: Vec<String>,
 }
 
 impl<'a> Containers<'a> {
-    /// None yet.
+    /// Creates an empty set.
     pub fn new(project: &'a Root, variables: &'a dyn Variables, services: &'a Item) -> Containers<'a> {
         Containers {
             project,
@@ -41,19 +43,22 @@ impl<'a> Containers<'a> {
         }
     }
 
-    /// As they are written.
+    /// Returns the entries for the `containers` section.
     pub fn entries(&self) -> Vec<Entry> {
         let entry = |container: &Container| Entry::new(&container.name, Yaml::Map(container.keys.clone()));
         self.all.iter().map(entry).collect()
     }
 
-    /// The first image that is named without the host of its registry.
+    /// Returns the first image reference that has no registry host.
     pub fn short_name(&self) -> Option<String> {
         self.all.iter().find_map(|container| container.short_name.clone())
     }
 
-    /// The name of the container of a service, which others may have, too. `more` are steps after its image. `None`:
-    /// it cannot be had.
+    /// Adds a container for the service `item` and returns its name. Reuses an identical container if one
+    /// exists.
+    ///
+    /// `file` is the container's `environ-file`, and `extra_steps` run after the base image step. Returns
+    /// `None` if the service's image cannot be converted.
     pub fn add(
         &mut self,
         name: &str,
@@ -92,7 +97,7 @@ impl<'a> Containers<'a> {
             notes.push(Note::new(at, text));
             return None;
         };
-        // One service builds it and gives it this name, others use it.
+        // If another service builds an image with this name, reuse that build.
         let built = self.services.entries().iter().find_map(|(_, other)| {
             let build = other.get("build").filter(|build| build.value != Value::Null)?;
             (other.text_of("image") == Some(image)).then_some(build)
@@ -129,7 +134,7 @@ impl<'a> Containers<'a> {
         for (key, item) in build.entries() {
             match key.as_str() {
                 "context" | "dockerfile" | "target" | "args" | "additional_contexts" => {}
-                // Caches and tags are vagga's business.
+                // vagga manages caching and tagging itself.
                 "cache_from" | "cache_to" | "no_cache" | "pull" | "tags" | "labels" | "network"
                 | "platforms" => {}
                 key => note(notes, &item.at, format!("{key} is not supported")),
@@ -166,8 +171,8 @@ impl<'a> Containers<'a> {
         Some((Yaml::tagged("Dockerfile", value), short_name))
     }
 
-    /// Containers for the images that a Dockerfile takes from other services: by the name that these give to what
-    /// they build, or by `additional_contexts`.
+    /// Adds containers for the images that a Dockerfile uses from other services, and returns `(image,
+    /// container)` pairs. A service is matched by its `image` name or through `additional_contexts`.
     fn images(&mut self, build: &Item, text: &str, notes: &mut Vec<Note>) -> Vec<(String, String)> {
         let mut wanted: Vec<(String, String)> = Vec::new();
         let contexts = build.get("additional_contexts").map(Item::pairs);
@@ -205,7 +210,7 @@ impl<'a> Containers<'a> {
         found
     }
 
-    /// The context and the Dockerfile. Errors: why there is none.
+    /// Returns the paths of the build context and the Dockerfile, or the reason why they cannot be used.
     fn dockerfile(&self, build: &Item) -> Result<(PathBuf, PathBuf), String> {
         let context = build.text().or_else(|| build.text_of("context")).unwrap_or(".");
         if context.contains("://") || context.starts_with("git@") {
@@ -229,7 +234,8 @@ impl<'a> Containers<'a> {
         Ok((dir, path))
     }
 
-    /// Values for `ARG`. Without a value it is that of the environment.
+    /// Returns the build arguments. An argument without a value takes it from the environment, or is omitted
+    /// if it is not set there.
     fn args(&self, build: &Item) -> Vec<(String, String)> {
         let args = build.get("args").map(Item::pairs).unwrap_or_default().into_iter();
         let pair = |(name, value, _): (String, Option<String>, &Item)| {
@@ -240,7 +246,7 @@ impl<'a> Containers<'a> {
     }
 }
 
-/// What stands behind `FROM` and `--from=` in a Dockerfile.
+/// Returns the names after `FROM` and `--from=` in a Dockerfile.
 fn names_of_images(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
@@ -251,7 +257,7 @@ fn names_of_images(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The first image of a Dockerfile without the host of its registry.
+/// Returns the first base image in a Dockerfile that has no registry host.
 fn first_short_name(text: &str) -> Option<String> {
     let mut stages = Vec::new();
     for line in text.lines() {

@@ -1,4 +1,4 @@
-//! `environment` and `env_file` of a service.
+//! Converts the `environment` and `env_file` keys of a Compose service.
 
 use super::item::Item;
 use super::volumes::inside;
@@ -8,15 +8,16 @@ use crate::vagga::import::interpolate::Variables;
 use crate::vagga::import::{read, Note};
 use crate::vagga::run::decide::environ_file;
 
-/// Further names of files that users copy to `.env`.
+/// Additional names of template files that users copy to `.env`.
 const EXAMPLES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];
 
-/// Variables in the order in which they are set; `None` is that of the caller.
+/// Environment variables in assignment order. A `None` value is taken from the caller's environment.
 type Pairs = Vec<(String, Option<String>)>;
 
-/// Variables, and a file of them that can stay what it is.
+/// Returns the `environ-file` path, if any, and the environment variables of the service `item`.
 ///
-/// A file can stay where vagga reads it as Compose does; otherwise its values are written out.
+/// A single `env_file` is referenced directly if vagga parses it the same way as Compose. Otherwise, its
+/// values are copied into the configuration.
 pub fn translate(
     project: &Root,
     variables: &dyn Variables,
@@ -71,7 +72,8 @@ fn set(environ: &mut Pairs, name: String, value: Option<String>) {
     environ.push((name, value));
 }
 
-/// The path, the text and the variables of a file; `None` for one that need not be there.
+/// Reads an `env_file` entry and returns its path, contents and assignments. Returns `None` if an optional
+/// file is missing.
 fn assignments(
     project: &Root,
     variables: &dyn Variables,
@@ -93,7 +95,7 @@ fn assignments(
     Ok(Some((inner, text, all)))
 }
 
-/// What to do about a file that is missing.
+/// Returns a hint for the missing environment file `path`.
 fn remedy(project: &Root, path: &str) -> String {
     match example(project, path) {
         Some(example) => format!("run `cp {example} {path}`, remove vagga.yaml, and import again"),
@@ -101,7 +103,7 @@ fn remedy(project: &Root, path: &str) -> String {
     }
 }
 
-/// A file to copy for one that is missing.
+/// Finds a template, such as `.env.example`, that the user can copy to the missing file `path`.
 pub fn example(project: &Root, path: &str) -> Option<String> {
     let dir = path
         .rsplit_once('/')
@@ -114,7 +116,7 @@ pub fn example(project: &Root, path: &str) -> Option<String> {
     own.into_iter().chain(usual).find(is_there)
 }
 
-/// Whether vagga reads the file as Compose does.
+/// Returns `true` if vagga's `environ-file` parser gets the same assignments from `text` as Compose does.
 fn is_read_alike(text: &str, all: &[Assignment]) -> bool {
     let Ok(parsed) = environ_file::parse(text.as_bytes()) else {
         return false;

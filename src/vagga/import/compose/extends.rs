@@ -13,19 +13,19 @@ const MAX_CHAIN: usize = 64;
 pub struct ServiceFile {
     /// Path in the project; empty for the merged configuration.
     pub path: String,
-    /// The directory that relative paths start from.
+    /// Base directory for relative paths.
     pub dir: String,
     /// The `services` mapping.
     pub services: Item,
 }
 
-/// Opens a file of the project. Returns `None` if it is not available.
+/// Callback that loads another Compose file of the project. Returns `None` if the file is not available.
 pub type OpenFile<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Rc<ServiceFile>>, String>;
 
-/// Returns `service` of `file` with everything it inherits. If the base is not available, the `extends` key stays, and
-/// the translation of the service reports it.
+/// Returns `service` from `file`, merged with everything that it inherits. If a base service is not
+/// available, the `extends` key is kept and is reported when the service is converted.
 ///
-/// Errors: `FILE:LINE: REASON`.
+/// Errors have the form `FILE:LINE: REASON`.
 pub fn resolve(
     file: &Rc<ServiceFile>,
     service: &Item,

@@ -1,4 +1,5 @@
-//! `secrets` and `configs` of a service: single files at their places.
+//! Converts the `secrets` and `configs` keys of a Compose service, which place individual files in its
+//! container.
 
 use std::path::Path;
 
@@ -8,29 +9,30 @@ use crate::vagga::import::interpolate::Variables;
 use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::Note;
 
-/// Where secrets are unless they say otherwise.
+/// Default directory for secrets in a container.
 const SECRETS: &str = "/run/secrets";
 
-/// What the files become.
+/// The volumes and build steps that provide a service's secrets and configs.
 #[derive(Debug, Default)]
 pub struct Files {
-    /// Mounted while the service runs.
+    /// Volumes that are mounted while the service runs.
     pub volumes: Vec<Entry>,
-    /// Written when its container is built.
+    /// Build steps that write files into the service's container.
     pub steps: Vec<Yaml>,
 }
 
-/// Where the content of a file comes from.
+/// The source of the content of a Compose secret or config.
 enum Content {
-    /// A path of the project.
+    /// The path of a file in the project.
     File(String),
     Text(String),
 }
 
-/// Translates both keys; `whole` says what is behind the names.
+/// Converts the `secrets` and `configs` of the service `item`. `config` is the whole Compose file, which has
+/// their top-level definitions.
 pub fn translate(whole: &Item, variables: &dyn Variables, item: &Item, notes: &mut Vec<Note>) -> Files {
     let mut files = Files::default();
-    // Secrets whose text is known are in memory, not in an image.
+    // Secrets with inline values go in a tmpfs, so that they are not stored in an image.
     let mut in_memory: Vec<(String, String)> = Vec::new();
     for (kind, dir) in [("secrets", SECRETS), ("configs", "/")] {
         for wanted in item.get(kind).map(Item::list).unwrap_or_default() {
@@ -73,7 +75,7 @@ pub fn translate(whole: &Item, variables: &dyn Variables, item: &Item, notes: &m
     files
 }
 
-/// Errors: what is wrong with it, and what to do.
+/// Returns the content source of a top-level secret or config. The error describes the problem and its fix.
 fn content(known: Option<&Item>, variables: &dyn Variables) -> Result<Content, String> {
     let Some(known) = known else {
         return Err(

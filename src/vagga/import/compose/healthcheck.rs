@@ -1,4 +1,4 @@
-//! `healthcheck`: here it tells when a service is ready, and is not asked again.
+//! Converts a Compose `healthcheck` into a readiness check. vagga stops running the check once it has passed.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use super::item::{Item, Value};
 use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::Note;
 
-/// Longest time that vagga waits by itself.
+/// vagga's default readiness timeout.
 const USUAL: Duration = Duration::from_secs(60);
 
-/// The key `ready` of a child; `None`: it is ready as soon as it runs.
+/// Returns the value of the service's `ready` key, or `None` if the service is ready as soon as it starts.
 pub fn translate(check: &Item, notes: &mut Vec<Note>) -> Option<Yaml> {
     if check.get("disable").is_some_and(Item::is_true) {
         return None;
@@ -52,7 +52,7 @@ pub fn translate(check: &Item, notes: &mut Vec<Note>) -> Option<Yaml> {
     Some(Yaml::Map(keys))
 }
 
-/// `1m30s`, `500ms`, `1.5s`.
+/// Parses a Compose duration such as `1m30s`, `500ms` or `1.5s`.
 pub fn duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     let mut sum = 0.0;

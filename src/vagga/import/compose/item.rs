@@ -1,5 +1,5 @@
-//! Compose files as one tree: variables replaced, several files laid over one another, every value with the
-//! line that it comes from.
+//! The value tree of a Compose configuration, with variable interpolation and merging of multiple files.
+//! Every value records its source line.
 
 use std::rc::Rc;
 
@@ -8,44 +8,42 @@ use crate::config::source::Sources;
 use crate::vagga::import::interpolate::{fill, Variables};
 use crate::vagga::import::Note;
 
-/// A value.
+/// A YAML value from a Compose file, with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
-    /// `FILE:LINE`.
+    /// Source location as `FILE:LINE`.
     pub at: Rc<str>,
-    /// `reset` or `override`: how it is laid over others.
+    /// The YAML tag. `reset` and `override` control how the value is merged.
     pub tag: Option<String>,
-    /// What it is.
     pub value: Value,
 }
 
-/// Kinds of values.
+/// The content of a YAML node in a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// Nothing.
     Null,
     /// A scalar.
     Text(String),
     /// A sequence.
     List(Vec<Item>),
-    /// A mapping, in the order in which it is written.
+    /// A mapping, in source order.
     Map(Vec<(String, Item)>),
 }
 
-/// What replaces variables, and what is said about it.
+/// Substitutes variables in a Compose file, and records the variables used and any warnings.
 pub struct Filler<'a> {
-    /// Their values.
+    /// The variables that are available for substitution.
     pub variables: &'a dyn Variables,
-    /// Names that values were found for.
+    /// Names of the variables that were substituted.
     pub used: Vec<String>,
-    /// What is not as it should be.
+    /// Warnings about unset variables and stray `$` characters.
     pub notes: Vec<Note>,
 }
 
 impl Filler<'_> {
-    /// The tree of a file.
+    /// Converts a parsed YAML node, substituting variables in all scalars.
     ///
-    /// Errors: `FILE:LINE: WHY`.
+    /// Errors have the form `FILE:LINE: REASON`.
     pub fn item(&mut self, node: &Node, sources: &Sources) -> Result<Item, String> {
         let name = sources
             .get(node.place.source)
@@ -96,13 +94,13 @@ impl Filler<'_> {
     }
 }
 
-/// Sequences of which the later file has the whole.
+/// Keys whose sequences are replaced, not appended to, when files are merged.
 const REPLACED: [&str; 3] = ["command", "entrypoint", "test"];
-/// Sequences of `NAME=VALUE`, which are mappings as well.
+/// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
 const PAIRS: [&str; 4] = ["environment", "args", "labels", "extra_hosts"];
 
 impl Item {
-    /// A scalar.
+    /// Creates a scalar node.
     pub fn of_text(at: &Rc<str>, text: &str) -> Item {
         Item {
             at: at.clone(),
@@ -111,7 +109,7 @@ impl Item {
         }
     }
 
-    /// An empty mapping.
+    /// Creates an empty mapping node.
     pub fn of_map(at: &Rc<str>) -> Item {
         Item {
             at: at.clone(),
@@ -120,7 +118,7 @@ impl Item {
         }
     }
 
-    /// Approximate memory use in bytes, including all descendants.
+    /// Returns the approximate memory use in bytes, including all descendants.
     pub fn size(&self) -> usize {
         let content = match &self.value {
             Value::Null => 0,
@@ -131,7 +129,7 @@ impl Item {
         size_of::<Item>() + content
     }
 
-    /// The text of a scalar.
+    /// Returns the text if this node is a scalar.
     pub fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
@@ -139,7 +137,8 @@ impl Item {
         }
     }
 
-    /// The elements of a sequence; a value alone is the only one, nothing has none.
+    /// Returns the elements of a sequence. Null has no elements, and any other value is its own single
+    /// element.
     pub fn list(&self) -> Vec<&Item> {
         match &self.value {
             Value::List(items) => items.iter().collect(),
@@ -148,7 +147,7 @@ impl Item {
         }
     }
 
-    /// The entries of a mapping; none of anything else.
+    /// Returns the entries of a mapping, or an empty slice for other values.
     pub fn entries(&self) -> &[(String, Item)] {
         match &self.value {
             Value::Map(entries) => entries,
@@ -156,7 +155,7 @@ impl Item {
         }
     }
 
-    /// The value of a key.
+    /// Returns the value of `key` in a mapping.
     pub fn get(&self, key: &str) -> Option<&Item> {
         self.entries()
             .iter()
@@ -164,7 +163,7 @@ impl Item {
             .map(|(_, item)| item)
     }
 
-    /// The value of a key, to be changed.
+    /// Returns a mutable reference to the value of `key` in a mapping.
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Item> {
         match &mut self.value {
             Value::Map(entries) => entries
@@ -175,7 +174,7 @@ impl Item {
         }
     }
 
-    /// The values of a mapping, to be changed.
+    /// Returns mutable references to the values of a mapping.
     pub fn values_mut(&mut self) -> Vec<&mut Item> {
         match &mut self.value {
             Value::Map(entries) => entries.iter_mut().map(|(_, item)| item).collect(),
@@ -183,7 +182,7 @@ impl Item {
         }
     }
 
-    /// As [`Item::list`], to be changed.
+    /// Like [`Self::list`], but returns mutable references.
     pub fn list_mut(&mut self) -> Vec<&mut Item> {
         match self.value {
             Value::Null => Vec::new(),
@@ -192,25 +191,26 @@ impl Item {
         }
     }
 
-    /// Takes a key away.
+    /// Removes `key` from a mapping.
     pub fn remove(&mut self, key: &str) {
         if let Value::Map(entries) = &mut self.value {
             entries.retain(|(name, _)| name != key);
         }
     }
 
-    /// The text of a key.
+    /// Returns the value of `key` in a mapping if it is a scalar.
     pub fn text_of(&self, key: &str) -> Option<&str> {
         self.get(key)?.text()
     }
 
-    /// `true` in its spellings.
+    /// Returns `true` for the scalars `true`, `yes` and `on`, ignoring case.
     pub fn is_true(&self) -> bool {
         self.text()
             .is_some_and(|text| ["true", "yes", "on"].contains(&text.to_ascii_lowercase().as_str()))
     }
 
-    /// `NAME: VALUE`, `[NAME=VALUE]` or `[NAME]` as pairs.
+    /// Returns the name, value and node of each entry, which may be written as `NAME: VALUE`, `[NAME=VALUE]`
+    /// or `[NAME]`.
     pub fn pairs(&self) -> Vec<(String, Option<String>, &Item)> {
         let text = |item: &Item| item.text().map(str::to_string);
         match &self.value {
@@ -234,7 +234,8 @@ impl Item {
         }
     }
 
-    /// Lays another file over this one, as Compose does.
+    /// Merges `overlay` into this node by Compose's rules. `key` is the mapping key of this node and selects
+    /// the rule.
     pub fn lay(&mut self, key: &str, over: Item) {
         match (&mut self.value, over.value) {
             _ if over.tag.as_deref() == Some("reset") => self.value = Value::Null,
@@ -282,7 +283,8 @@ impl Item {
     }
 }
 
-/// By what elements of a sequence replace one another: variables by name, volumes by where they are mounted.
+/// Returns the key by which a sequence element replaces an earlier one in a merge: the name for variables,
+/// the mount point for volumes and the text for others.
 fn identity(key: &str, item: &Item) -> Option<String> {
     let text = item.text();
     match key {

@@ -1,10 +1,10 @@
-//! Keys of a service that are needless here, or have no counterpart.
+//! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
 
 use super::item::Item;
 use crate::config::suggest;
 use crate::vagga::import::Note;
 
-/// Keys whose effect is there without them.
+/// Keys that need no warning, because they are handled elsewhere or are unnecessary in vagga.
 const NEEDLESS: [&str; 19] = [
     "annotations",
     "attach",
@@ -27,7 +27,7 @@ const NEEDLESS: [&str; 19] = [
     "user",
 ];
 
-/// Keys about rights and limits.
+/// Unsupported keys that control privileges and resource limits.
 const RIGHTS: [&str; 16] = [
     "cap_add",
     "cap_drop",
@@ -46,7 +46,7 @@ const RIGHTS: [&str; 16] = [
     "ulimits",
     "userns_mode",
 ];
-/// Others without a counterpart.
+/// Other keys that vagga has no equivalent for.
 const WITHOUT: [&str; 21] = [
     "blkio_config",
     "credential_spec",
@@ -71,7 +71,7 @@ const WITHOUT: [&str; 21] = [
     "volumes_from",
 ];
 
-/// Keys that are translated.
+/// Keys that are converted.
 const KNOWN: [&str; 18] = [
     "build",
     "command",
@@ -93,7 +93,7 @@ const KNOWN: [&str; 18] = [
     "scale",
 ];
 
-/// Keys that have not been looked at.
+/// Adds a warning for each unsupported or unknown key of the service `item`.
 pub fn others(item: &Item, notes: &mut Vec<Note>) {
     for (key, value) in item.entries() {
         let mut note = |text: String| notes.push(Note::new(&value.at, text));

@@ -1,4 +1,4 @@
-//! Compose files as they are read: with the variables of `.env`, and with the files that they include and extend.
+//! Loads Compose files, interpolating variables from `.env` and resolving `include` and `extends`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,16 +14,17 @@ use crate::vagga::expansion::Budget;
 use crate::vagga::import::interpolate::Variables;
 use crate::vagga::import::{dotenv, read, Note};
 
-/// Files that include one another deeper than this do so for ever.
+/// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_DEPTH: u32 = 20;
 
-/// Charged to the expansion budget for each file that is read, besides its size. It limits the number of reads.
+/// Cost charged to the expansion budget for each file read, in addition to the file's size. This limits the
+/// number of reads.
 const FILE_COST_BYTES: usize = 4096;
 
-/// The variable of the caller's directory.
+/// Name of the environment variable that holds the caller's working directory.
 pub const DIRECTORY: &str = "PWD";
 
-/// Variables of files.
+/// Variables loaded from `.env` files.
 #[derive(Debug, Default)]
 pub struct Environment {
     values: BTreeMap<String, String>,
@@ -33,7 +34,7 @@ pub struct Environment {
 impl Variables for Environment {
     fn get(&self, name: &str) -> Option<&str> {
         match name {
-            // As a path of the project.
+            // `$PWD` expands to the project root, as a relative path.
             DIRECTORY => Some("."),
             _ => self.values.get(name).map(String::as_str),
         }
@@ -44,11 +45,11 @@ impl Variables for Environment {
     }
 }
 
-/// Remembers whose values were taken.
+/// A variable source that records the name of each variable that is looked up successfully.
 pub struct Taken<'a> {
-    /// Where they come from.
+    /// The wrapped variable source.
     pub from: &'a Environment,
-    /// Their names.
+    /// Names of the variables that were looked up and had a value.
     pub names: RefCell<Vec<String>>,
 }
 
@@ -67,7 +68,8 @@ impl Variables for Taken<'_> {
     }
 }
 
-/// Values of a file, where others have none.
+/// The variables of an included Compose file. The including file's variables take precedence over the
+/// `env_file` of the `include` entry.
 struct Defaults<'a> {
     above: &'a dyn Variables,
     own: Environment,
@@ -84,7 +86,8 @@ impl Variables for Defaults<'_> {
 }
 
 impl Environment {
-    /// The `.env` beside the first compose file, or that of the project. `notes`: what is strange in it.
+    /// Loads the `.env` file in `dir`, the directory of the first Compose file, or else the one in the
+    /// project root. Warnings are appended to `notes`.
     pub fn open(project: &Root, dir: &str, notes: &mut Vec<Note>) -> Result<Environment, String> {
         let mut environment = Environment::default();
         let beside = join(dir, ".env").unwrap_or_default();
@@ -93,7 +96,7 @@ impl Environment {
         Ok(environment)
     }
 
-    /// Adds the variables of a file, if there is one.
+    /// Adds the variables defined in `file`. A missing file is ignored.
     fn add(&mut self, project: &Root, file: &str, notes: &mut Vec<Note>) -> Result<(), String> {
         let Some(text) = read(project, file)? else {
             return Ok(());
@@ -113,12 +116,13 @@ impl Environment {
         Ok(())
     }
 
-    /// Whether no file was there, or nothing in it.
+    /// Returns `true` if no variables were loaded.
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
 
-    /// A variable of Compose itself, whose value is a list.
+    /// Splits the value of the variable `name` at `separator`. Used for Compose settings such as
+    /// `COMPOSE_PROFILES`.
     pub fn list(&self, name: &str, separator: &str) -> Vec<String> {
         let text = self.get(name).unwrap_or_default();
         let parts = text.split(separator).map(str::trim);
@@ -129,9 +133,10 @@ impl Environment {
     }
 }
 
-/// Reads a file whose paths begin in `dir`, with all that it takes from others.
+/// Loads a Compose file and the files that it includes or extends. Relative paths in the file are resolved
+/// against `dir`.
 ///
-/// Errors: `FILE:LINE: WHY`.
+/// Errors have the form `FILE:LINE: REASON`.
 pub fn load(
     project: &Root,
     file: &str,
@@ -168,7 +173,8 @@ fn parse(project: &Root, file: &str, dir: &str, filler: &mut Filler<'_>) -> Resu
     Ok(own)
 }
 
-/// One entry of `include`: a file or several laid over one another, with variables and a directory of their own.
+/// Loads one entry of `include`. An entry merges one or more files and can set its own variables and project
+/// directory.
 fn include(
     project: &Root,
     item: &Item,
@@ -267,7 +273,7 @@ fn extend_from_files(
     Ok(())
 }
 
-/// The directory of a file of the project.
+/// Returns the parent directory of a project-relative file path.
 pub fn dir_of(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(dir, _)| dir)
 }

@@ -1,4 +1,4 @@
-//! Compose files: found, laid over one another, and written as containers and a group.
+//! Locates and merges Compose files, and converts them to vagga containers and a `!Supervise` group.
 
 mod containers;
 mod environment;
@@ -29,7 +29,7 @@ use item::{Filler, Item};
 use load::{Environment, Taken};
 use service::{Scope, Service};
 
-/// Names that Compose looks for, the best first.
+/// File names that Compose looks for, in order of preference.
 pub const NAMES: [&str; 4] = [
     "compose.yaml",
     "compose.yml",
@@ -37,10 +37,10 @@ pub const NAMES: [&str; 4] = [
     "docker-compose.yaml",
 ];
 
-/// The command that runs everything.
+/// Name of the generated command that runs all services.
 const UP: &str = "up";
 
-/// The file and the one that Compose lays over it without being told.
+/// Returns `name`, followed by its `.override` file if one exists. Compose merges that file automatically.
 pub fn with_override(dir: &Path, name: &str) -> Vec<String> {
     let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem);
     let others = ["yml", "yaml"].map(|end| format!("{stem}.override.{end}"));
@@ -48,7 +48,8 @@ pub fn with_override(dir: &Path, name: &str) -> Vec<String> {
     std::iter::once(name.to_string()).chain(other).collect()
 }
 
-/// The files that Compose takes without being told: those that `.env` names, or this one with its override.
+/// Returns the files that Compose loads by default: the `COMPOSE_FILE` list from `.env`, or else `name` and
+/// its override file.
 pub fn usual(project: &Root, dir: &Path, name: &str) -> Result<Vec<String>, String> {
     let environment = Environment::open(project, "", &mut Vec::new())?;
     let separator = environment.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
@@ -59,9 +60,9 @@ pub fn usual(project: &Root, dir: &Path, name: &str) -> Result<Vec<String>, Stri
     })
 }
 
-/// Writes a `vagga.yaml` for these files, the later ones laid over the first.
+/// Generates a `vagga.yaml` from Compose `files`. Later files override earlier ones.
 ///
-/// Errors: one line with the place.
+/// Errors are one line and include the source location.
 pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
     let first = files
         .first()
@@ -135,7 +136,7 @@ pub fn translate(project: &Root, files: &[String]) -> Result<Written, String> {
     Ok(written)
 }
 
-/// What is said of a line that several services have is said once.
+/// Removes duplicate warnings, which occur when several services share a source line.
 fn forget_repeated(services: &mut [Service]) {
     let mut known = BTreeSet::new();
     for service in services.iter_mut().filter(|service| !service.left_out) {
@@ -191,7 +192,7 @@ fn written(
     }
 }
 
-/// What the file says besides services.
+/// Returns a warning for each unknown top-level key.
 fn top_notes(whole: &Item) -> Vec<Note> {
     let known = [
         "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
@@ -205,14 +206,15 @@ fn top_notes(whole: &Item) -> Vec<Note> {
         .collect()
 }
 
-/// `up`, and a group for each profile with what `up` has.
+/// Generates the `up` command and one `up-PROFILE` command per profile. Each profile command also runs the
+/// services of `up`.
 fn commands(files: &str, services: Vec<Service>) -> Vec<Entry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
     let grace = services.iter().filter_map(|s| s.grace).max();
     let group = |name: &str, about: String, children: Entry| {
         let mut keys = vec![
             Entry::new("description", Yaml::text(about)),
-            // The end of one service is none of the others'.
+            // As in Compose, the other services keep running when one exits successfully.
             Entry::new("mode", Yaml::text("wait-all-successful")),
         ];
         if let Some(grace) = grace {

@@ -1,9 +1,11 @@
-//! Paths of a compose file: they begin in its own directory, and those of `vagga.yaml` in the project.
+//! Converts paths in a Compose file, which are relative to the file's directory, to the project-relative
+//! paths of `vagga.yaml`.
 
 use super::item::{Item, Value};
 use super::volumes::inside;
 
-/// A path that begins in `dir`, as one of the project; `None` if it is elsewhere.
+/// Resolves `path` against `dir` and returns the project-relative result, or `None` if it is outside the
+/// project.
 pub fn join(dir: &str, path: &str) -> Option<String> {
     let path = match path.starts_with('/') {
         true => path.to_string(),
@@ -12,7 +14,7 @@ pub fn join(dir: &str, path: &str) -> Option<String> {
     Some(inside(&path)?.to_string_lossy().into_owned())
 }
 
-/// Writes all paths of a file as they are from the project; `dir` is where the file begins.
+/// Rewrites all paths in a Compose file from relative to `dir` to relative to the project root.
 pub fn rebase(whole: &mut Item, dir: &str) {
     if dir.is_empty() {
         return;
@@ -57,7 +59,7 @@ fn rebase_service(service: &mut Item, dir: &str) {
     }
 }
 
-/// Moves a value, or this key of it.
+/// Rebases `item` if it is a string (short syntax), or else the value of its `key` (long syntax).
 fn move_path_of(item: &mut Item, key: &str, dir: &str) {
     match item.text() {
         Some(_) => move_path(item, dir),

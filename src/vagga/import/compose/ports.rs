@@ -1,18 +1,18 @@
-//! `ports`: which port of this machine leads to which of a service.
+//! Translates the `ports` of a Compose service into mappings from host ports to container ports.
 
 use std::collections::BTreeSet;
 
 use super::item::Item;
 use crate::vagga::import::Note;
 
-/// Largest range that is written out.
+/// Maximum number of ports in a range that is expanded into individual mappings.
 const MOST: u16 = 100;
-/// Ports below this one belong to root.
+/// Binding a port below this number requires root.
 const FREE: u16 = 1024;
-/// What is added to those: 80 becomes 8080.
+/// Offset added to privileged host ports, so that 80 becomes 8080.
 const ABOVE: u16 = 8000;
 
-/// One port.
+/// A parsed entry of a Compose service's `ports` list. Port ranges are inclusive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Port {
     host: Option<String>,
@@ -21,7 +21,8 @@ struct Port {
     protocol: String,
 }
 
-/// Translates the list; `taken` are ports of this machine that other services have.
+/// Translates a `ports` list into pairs of host port and container port. `used_ports` holds the host ports
+/// assigned so far and is updated.
 pub fn translate(list: &Item, taken: &mut BTreeSet<u16>, notes: &mut Vec<Note>) -> Vec<(u16, u16)> {
     let mut all = Vec::new();
     for item in list.list() {
@@ -82,7 +83,7 @@ pub fn translate(list: &Item, taken: &mut BTreeSet<u16>, notes: &mut Vec<Note>) 
     all
 }
 
-/// `[[HOST:]OUTSIDE:]OWN[/PROTOCOL]`
+/// Parses the short port syntax, `[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]`.
 fn short(text: &str) -> Option<Port> {
     let (rest, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (rest, own) = rest

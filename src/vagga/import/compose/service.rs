@@ -1,4 +1,4 @@
-//! One service as a container and a child of the group.
+//! Translates one Compose service into a vagga container and a service of the `!Supervise` group.
 
 use std::collections::BTreeSet;
 
@@ -12,24 +12,23 @@ use crate::vagga::import::interpolate::Variables;
 use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::{words, Note};
 
-/// A service, translated.
+/// A Compose service after translation to vagga configuration.
 #[derive(Debug)]
 pub struct Service {
-    /// Its name.
     pub name: String,
-    /// Profiles that it is part of; none: it always runs.
+    /// Compose profiles that enable the service. If empty, the service always runs.
     pub profiles: Vec<String>,
-    /// What has no counterpart.
+    /// Warnings about Compose settings that have no vagga equivalent.
     pub notes: Vec<Note>,
-    /// Seconds that it may take to end.
+    /// The service's `stop_grace_period`, in seconds.
     pub grace: Option<u64>,
-    /// It cannot be had at all.
+    /// Whether the service is omitted because it cannot be translated.
     pub left_out: bool,
     keys: Vec<Entry>,
 }
 
 impl Service {
-    /// Waits no longer for services that are not there.
+    /// Removes the services named in `skipped` from this service's `after` dependencies.
     pub fn forget(&mut self, gone: &[String]) {
         for entry in self.keys.iter_mut().filter(|entry| entry.key == "after") {
             if let Yaml::List(names) = &mut entry.value {
@@ -40,7 +39,7 @@ impl Service {
             .retain(|entry| entry.key != "after" || entry.value != Yaml::List(Vec::new()));
     }
 
-    /// As a child.
+    /// Returns the service as an entry for the `children` of a `!Supervise` command.
     pub fn entry(&self) -> Entry {
         let mut entry = Entry::new(&self.name, Yaml::tagged("Command", Yaml::Map(self.keys.clone())));
         entry.comments = self.notes.iter().map(Note::line).collect();
@@ -48,25 +47,25 @@ impl Service {
     }
 }
 
-/// What services have in common.
+/// State shared by the translation of all services in a Compose file.
 pub struct Scope<'a> {
-    /// The project.
+    /// The project's root directory.
     pub project: &'a Root,
-    /// The whole file.
+    /// The complete Compose file.
     pub whole: &'a Item,
-    /// Profiles that are switched on in `.env`.
+    /// Profiles enabled by `COMPOSE_PROFILES` in `.env`.
     pub active: Vec<String>,
-    /// Of `.env`.
+    /// Variables from the `.env` file.
     pub variables: &'a dyn Variables,
-    /// Services that others wait for to end.
+    /// Names of one-shot services, whose successful exit another service waits for.
     pub completed: BTreeSet<String>,
-    /// Ports of this machine that are in use.
+    /// Host ports that are already assigned to a service.
     pub taken: BTreeSet<u16>,
-    /// Containers so far.
+    /// The containers generated so far.
     pub containers: Containers<'a>,
 }
 
-/// Services with a condition `service_completed_successfully` somewhere.
+/// Returns the services that another service depends on with the condition `service_completed_successfully`.
 pub fn completed(services: &Item) -> BTreeSet<String> {
     let conditions = services
         .entries()
@@ -79,7 +78,7 @@ pub fn completed(services: &Item) -> BTreeSet<String> {
 }
 
 impl Scope<'_> {
-    /// Translates one; `number` gives it an address.
+    /// Translates one service. `number` determines its IP address.
     pub fn service(&mut self, name: &str, item: &Item, number: usize) -> Service {
         let mut notes = Vec::new();
         let keys = self.keys(name, item, number, &mut notes);
@@ -94,7 +93,8 @@ impl Scope<'_> {
         }
     }
 
-    /// The profiles without which a service does not run.
+    /// Returns the profiles that enable a service, or an empty list if the service always runs or one of its
+    /// profiles is active.
     fn profiles(&self, item: &Item) -> Vec<String> {
         let all = texts(item.get("profiles"));
         let is_active =
@@ -105,7 +105,7 @@ impl Scope<'_> {
         }
     }
 
-    /// What the child is; `None`: it cannot be had at all.
+    /// Builds the keys of the service's `!Command`. Returns `None` if the service cannot be translated.
     fn keys(&mut self, name: &str, item: &Item, number: usize, notes: &mut Vec<Note>) -> Option<Vec<Entry>> {
         if let Some(socket) = item.get("volumes").and_then(volumes::socket_of_engine) {
             let text = "the service needs the Docker daemon's socket, which vagga does not provide";
@@ -119,7 +119,7 @@ impl Scope<'_> {
             Entry::new("container", Yaml::text(&container)),
             Entry::new("run", Yaml::tagged("Image", start(item, notes))),
         ];
-        // Also for `read_only`: the volumes that an image declares can be written to in any case.
+        // Set even for `read_only` services, because the volumes that an image declares are always writable.
         own.push(Entry::new("write-mode", Yaml::text("transient-hard-link-copy")));
         own.extend(
             item.text_of("working_dir")
@@ -142,7 +142,7 @@ impl Scope<'_> {
         Some(own)
     }
 
-    /// Before and after which others it runs, and what follows its end.
+    /// Builds the keys for start order, readiness and restart policy: `after`, `job`, `ready` and `restart`.
     fn order(&self, name: &str, item: &Item, notes: &mut Vec<Note>) -> Vec<Entry> {
         let mut own = Vec::new();
         let after = self.after(name, item, notes);
@@ -160,7 +160,8 @@ impl Scope<'_> {
         own
     }
 
-    /// Services that run along, and have to be ready before it.
+    /// Returns the `depends_on` services that run in the same group and must be ready before the service
+    /// `name` starts.
     fn after(&self, name: &str, item: &Item, notes: &mut Vec<Note>) -> Vec<String> {
         let Some(on) = item.get("depends_on") else {
             return Vec::new();
@@ -197,7 +198,7 @@ impl Scope<'_> {
             .text_of("restart")
             .or_else(|| policy.map(|p| p.text_of("condition").unwrap_or("any")))?;
         match word.split(':').next().unwrap_or_default() {
-            // It would never have ended.
+            // A job that is always restarted would never complete.
             "always" | "unless-stopped" | "any" if self.completed.contains(name) => Some("on-failure"),
             "always" | "unless-stopped" | "any" => Some("always"),
             "on-failure" => Some("on-failure"),
@@ -205,7 +206,8 @@ impl Scope<'_> {
         }
     }
 
-    /// A network of its own, so that services find one another by name and may have the same ports.
+    /// Builds the `network` key. Each service gets its own network namespace, so services can reach each
+    /// other by name and listen on the same ports.
     fn network(&mut self, name: &str, item: &Item, number: usize, notes: &mut Vec<Note>) -> Option<Entry> {
         let mode = item.get("network_mode");
         match mode.and_then(Item::text) {
@@ -225,7 +227,7 @@ impl Scope<'_> {
             }
         }
         let mut keys = vec![Entry::new("ip", Yaml::text(format!("172.23.0.{}", number + 2)))];
-        // Those that others use come first.
+        // Only the first alias is kept, so the aliases that other services use come first.
         let mut names = self.links_to(name);
         let networks = item.get("networks").map(Item::entries).unwrap_or_default();
         names.extend(
@@ -260,7 +262,7 @@ impl Scope<'_> {
         Some(Entry::new("network", Yaml::Map(keys)))
     }
 
-    /// Names that `links` of others give to a service.
+    /// Returns the aliases that the `links` of other services assign to the service `name`.
     fn links_to(&self, name: &str) -> Vec<String> {
         let services = self.whole.get("services").map(Item::entries).unwrap_or_default();
         let links = services.iter().flat_map(|(_, item)| texts(item.get("links")));
@@ -271,7 +273,8 @@ impl Scope<'_> {
         alias.collect()
     }
 
-    /// Volumes, with those of `files`, and memory.
+    /// Builds the service's volumes from `volumes`, `develop.watch`, `files` (secrets and configs), `tmpfs`
+    /// and `shm_size`.
     fn volumes(
         &self,
         name: &str,
@@ -303,7 +306,7 @@ impl Scope<'_> {
     }
 }
 
-/// `64m`, `1gb` or a number as vagga writes sizes.
+/// Converts a Compose size such as `64m`, `1gb` or a plain number to vagga's size syntax.
 fn bytes(text: &str) -> Option<String> {
     let text = text.trim().to_ascii_lowercase();
     let text = text.strip_suffix('b').unwrap_or(&text);
@@ -325,7 +328,7 @@ fn texts(item: Option<&Item>) -> Vec<String> {
         .collect()
 }
 
-/// `entrypoint`, `command` and `user`, where they say something.
+/// Builds the value of `run: !Image` from the service's `entrypoint`, `command` and `user`, where set.
 fn start(item: &Item, notes: &mut Vec<Note>) -> Yaml {
     let mut keys = Vec::new();
     for key in ["entrypoint", "command"] {

@@ -1,4 +1,4 @@
-//! `volumes` of a service: directories of the project, named volumes, others.
+//! Translates the `volumes` of a Compose service: bind mounts, named and anonymous volumes, and tmpfs mounts.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -8,7 +8,7 @@ use crate::vagga::import::yaml::{Entry, Yaml};
 use crate::vagga::import::Note;
 use crate::vagga::storage::VolumeOwner;
 
-/// The socket by which a service talks to the engine of Docker.
+/// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
 pub fn socket_of_engine(list: &Item) -> Option<&Item> {
     let source = |item: &Item| match item.text() {
         Some(text) => short(text).map(|mount| mount.source),
@@ -18,7 +18,7 @@ pub fn socket_of_engine(list: &Item) -> Option<&Item> {
     list.list().into_iter().find(is_socket)
 }
 
-/// One volume.
+/// A parsed entry of a Compose service's `volumes` list.
 struct Mount {
     kind: &'static str,
     source: String,
@@ -26,10 +26,12 @@ struct Mount {
     read_only: bool,
 }
 
-/// Files of the host that every container has already, or that are about its clock.
+/// Host files whose bind mounts are dropped silently, because every container already has them or they only
+/// set the time zone.
 const NEEDLESS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/resolv.conf"];
 
-/// Translates the list of a service, by mount point. `top`: `volumes` of the whole file.
+/// Translates a service's `volumes` list into entries keyed by mount point. `top_level` is the file's
+/// top-level `volumes` section.
 pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec<Note>) -> Vec<Entry> {
     let mut all: Vec<Entry> = Vec::new();
     for item in list.list() {
@@ -83,7 +85,8 @@ pub fn translate(list: &Item, service: &str, top: Option<&Item>, notes: &mut Vec
     all
 }
 
-/// What the image has there, whatever is mounted above it.
+/// Returns a `!Snapshot` volume, which exposes the image's files at a path even if a parent directory is
+/// mounted over.
 fn of_image(container: &str) -> Yaml {
     Yaml::tagged(
         "Snapshot",
@@ -91,8 +94,8 @@ fn of_image(container: &str) -> Yaml {
     )
 }
 
-/// `develop: watch:` copies each edit into the service; here it has the directory itself, but for what is left
-/// out of that.
+/// Translates `develop.watch` into volumes. Compose copies each edit into the container, whereas vagga
+/// bind-mounts the directory. Ignored paths keep the image's files.
 pub fn watched(develop: &Item, container: &str) -> Vec<Entry> {
     let mut all = Vec::new();
     for watch in develop.get("watch").map(Item::list).unwrap_or_default() {
@@ -124,7 +127,7 @@ pub fn watched(develop: &Item, container: &str) -> Vec<Entry> {
     all
 }
 
-/// A named volume that is more than a directory.
+/// Returns a warning if a named volume is `external` or has `driver_opts`. vagga supports neither.
 fn strange(volume: &Item) -> Option<String> {
     if volume
         .get("external")
@@ -140,7 +143,7 @@ fn strange(volume: &Item) -> Option<String> {
     options.map(|_| "`driver_opts` is not supported; this volume is a directory in .vagga".into())
 }
 
-/// `[SOURCE:]TARGET[:MODE]`
+/// Parses the short volume syntax, `[SOURCE:]TARGET[:MODE]`.
 fn short(text: &str) -> Option<Mount> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, mode) = match parts[..] {
@@ -189,13 +192,13 @@ fn absolute(target: &str) -> Option<String> {
     plain.is_absolute().then(|| plain.to_string_lossy().into_owned())
 }
 
-/// A path of the project, as a container sees it.
+/// Converts a project-relative path to its location under `/work` in a container.
 pub fn mounted(path: &Path) -> String {
     let path = Path::new("/work").join(path);
     path.to_string_lossy().trim_end_matches('/').to_string()
 }
 
-/// A path of the project, relative to it; `None` if it is elsewhere.
+/// Normalizes a project-relative path. Returns `None` if the path is outside the project.
 pub fn inside(path: &str) -> Option<PathBuf> {
     let mut inside = PathBuf::new();
     for component in Path::new(path).components() {

@@ -1,10 +1,11 @@
-//! Rust and Go: compilers of the system; what they download and compile stays in `~/.cache` and the project.
+//! Starter configuration for Rust and Go. Both use Debian's compilers. Downloads and build output persist in
+//! `~/.cache` and in the project.
 
 use super::database::Database;
 use super::place::Place;
 use super::{install, Draft};
 
-/// Crates that want a library of the system, and its packages.
+/// Crates that link against a system library, each with the Debian packages that it needs.
 const LIBRARIES: [(&str, &[&str]); 2] = [
     ("openssl-sys", &["pkg-config", "libssl-dev"]),
     ("pq-sys", &["libpq-dev"]),

@@ -1,14 +1,15 @@
-//! PostgreSQL for projects whose packages talk to it: one server for development, a fresh one for each run of the
-//! tests.
+//! Adds PostgreSQL to the starter configuration of projects that depend on a client library. Development uses
+//! a persistent server, and each test run gets a fresh one.
 
 use crate::vagga::import::yaml::Entry;
 
 use super::{environ, Draft};
 
-/// Where both servers are, for the variable that libraries and frameworks read.
+/// The environment variable that points libraries and frameworks at the database. The development and test
+/// servers use the same URL.
 const ADDRESS: (&str, &str) = ("DATABASE_URL", "postgresql://app@127.0.0.1:5433/postgres");
 
-/// Packages of several languages, as their manifests name them.
+/// PostgreSQL client libraries of several languages, spelled as they appear in package manifests.
 const LIBRARIES: [&str; 11] = [
     "psycopg",
     "asyncpg",
@@ -23,10 +24,10 @@ const LIBRARIES: [&str; 11] = [
     "activerecord-postgresql",
 ];
 
-/// What the parts below are called.
+/// Container and command names that are reserved for the PostgreSQL configuration.
 pub const NAMES: [&str; 3] = ["postgres", "services", "psql"];
 
-/// The container, below `containers`.
+/// YAML for the PostgreSQL container, appended to the `containers` section.
 pub const CONTAINER: &str = r#"  postgres:
     setup:
     - !Debian trixie
@@ -38,7 +39,7 @@ pub const CONTAINER: &str = r#"  postgres:
       /run: !Tmpfs { subdirs: { postgresql: { mode: 0o777 } } }
 "#;
 
-/// Its commands, below `commands`.
+/// YAML for the PostgreSQL commands, appended to the `commands` section.
 pub const COMMANDS: &str = r#"  services: !Supervise
     description: Run the database on 127.0.0.1:5433
     children:
@@ -72,12 +73,13 @@ pub const COMMANDS: &str = r#"  services: !Supervise
           exec postgres -D /data -h 127.0.0.1 -p 5433 -c fsync=off -c log_min_messages=fatal
 "#;
 
-/// What a container has of the database.
+/// Whether a container needs the PostgreSQL server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Database(bool);
 
 impl Database {
-    /// Looks for a library of PostgreSQL in the manifests of a language.
+    /// Searches `manifests` for a PostgreSQL client library, and enables the database in `draft` if one is
+    /// found.
     pub fn of(draft: &mut Draft, manifests: &str) -> Database {
         let is_used = LIBRARIES.iter().any(|name| manifests.contains(name));
         if is_used && !draft.database {
@@ -87,7 +89,7 @@ impl Database {
         Database(is_used)
     }
 
-    /// `environ` with its address.
+    /// Returns the `environ` entry for `variables`, adding `DATABASE_URL` if the database is used.
     pub fn environ(self, variables: &[(&str, &str)]) -> Vec<Entry> {
         match self.0 {
             true => environ(&[variables, &[ADDRESS]].concat()),
@@ -95,12 +97,14 @@ impl Database {
         }
     }
 
-    /// What runs before a command that needs it, behind the others.
+    /// Returns a command's prerequisites: `others`, followed by the development database if the database is
+    /// used.
     pub fn before<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
         [others, if self.0 { &["services"] } else { &[] }].concat()
     }
 
-    /// The same for tests.
+    /// Returns a test command's prerequisites: `others`, followed by the test database if the database is
+    /// used.
     pub fn before_tests<'a>(self, others: &[&'a str]) -> Vec<&'a str> {
         [others, if self.0 { &["_test-services"] } else { &[] }].concat()
     }

@@ -1,8 +1,8 @@
-//! A first `vagga.yaml` for the languages of a project: their packages as they are pinned, and the commands that
-//! people of each language type.
+//! Generates a starter `vagga.yaml` from the languages detected in a project. The file installs the pinned
+//! dependencies and defines each language's usual commands.
 //!
-//! Python has its packages in the image. Those of Node lie in the project, as its tools and editors want them, and
-//! cargo and go keep theirs in `~/.cache`, which stays between commands.
+//! Python packages are installed in the image. Node packages are installed in the project, where Node tools
+//! and editors expect them. Cargo and Go keep theirs in `~/.cache`, which persists between commands.
 
 mod compiled;
 mod database;
@@ -16,7 +16,8 @@ use crate::vagga::import::yaml::{document, Entry, Yaml};
 use crate::vagga::import::Written;
 use place::Place;
 
-/// Files by which a language is known, the most telling first; a Dockerfile does without one.
+/// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback and needs
+/// no language.
 pub const SIGNS: [&str; 9] = [
     "pyproject.toml",
     "requirements.txt",
@@ -29,27 +30,28 @@ pub const SIGNS: [&str; 9] = [
     "Dockerfile",
 ];
 
-/// The base system that all of them begin with.
+/// The Debian release that the generated containers are based on.
 const SYSTEM: &str = "trixie";
 
-/// Containers and commands of a project.
+/// The containers and commands of a starter `vagga.yaml` that is being generated.
 #[derive(Debug, Default)]
 pub struct Draft {
-    /// Containers, that of the first language first.
+    /// The generated containers, starting with the one for the first detected language.
     pub containers: Vec<Entry>,
-    /// Their commands.
+    /// The generated commands.
     pub commands: Vec<Entry>,
-    /// Commands that have to run before a program of the project.
+    /// Names of the commands that must run before the project's own programs.
     pub before: Vec<String>,
-    /// Commands of directories below have the names of these in front.
+    /// Whether the project has several components. If so, commands for a subdirectory are prefixed with its
+    /// container's name.
     are_parts: bool,
-    /// Something talks to PostgreSQL.
+    /// Whether any component depends on a PostgreSQL client library.
     database: bool,
 }
 
-/// Writes a file for what is there.
+/// Generates a `vagga.yaml` for the languages found in `project`.
 ///
-/// Errors: nothing known is there, or it cannot be read.
+/// Fails if no language is detected or a manifest cannot be read.
 pub fn translate(project: &Root) -> Result<Written, String> {
     let places = place::all(project)?;
     let mut draft = Draft {
@@ -80,7 +82,8 @@ pub fn translate(project: &Root) -> Result<Written, String> {
     })
 }
 
-/// The first language of the directory itself, for processes that are written down elsewhere.
+/// Generates the configuration for the first language found in the project root. Used when the processes are
+/// defined elsewhere, as in a Procfile.
 pub fn detect(project: &Root) -> Result<Option<Draft>, String> {
     let mut draft = Draft::default();
     let places = place::all(project)?;
@@ -91,7 +94,7 @@ pub fn detect(project: &Root) -> Result<Option<Draft>, String> {
 }
 
 impl Draft {
-    /// The whole file.
+    /// Renders the complete `vagga.yaml`, with `comments` at the top.
     pub fn text(self, comments: Vec<String>) -> String {
         let containers = Entry {
             comments,
@@ -133,7 +136,8 @@ impl Draft {
         self.containers.push(Entry::new(name, Yaml::Map(keys)));
     }
 
-    /// A command, which passes its arguments on, behind others. The result is its name.
+    /// Adds a command that runs after `prerequisites` and forwards its arguments. Returns the name assigned
+    /// to the command.
     fn command(
         &mut self,
         place: &Place<'_>,
@@ -164,7 +168,8 @@ impl Draft {
     }
 }
 
-/// A name that none of these has: `name`, or with the name of its language or container in front.
+/// Returns a name that no item of `entries` uses: `name` if possible, else `PREFIX-NAME`, with a numeric
+/// suffix if necessary.
 fn free(all: &[Entry], name: &str, more: &str) -> String {
     let is_free =
         |name: &String| !all.iter().any(|entry| entry.key == *name) && !database::NAMES.contains(&&**name);
@@ -186,7 +191,7 @@ fn pairs(pairs: &[(&str, &str)]) -> Yaml {
     Yaml::pairs(pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())))
 }
 
-/// The key `environ`, unless there is nothing for it.
+/// Returns an `environ` entry for `variables`, or no entry if there are none.
 fn environ(variables: &[(&str, &str)]) -> Vec<Entry> {
     match variables {
         [] => Vec::new(),
@@ -194,7 +199,7 @@ fn environ(variables: &[(&str, &str)]) -> Vec<Entry> {
     }
 }
 
-/// The program of the file itself.
+/// Adds a container built from the Dockerfile, and a `run` command that starts the image's default command.
 fn dockerfile(draft: &mut Draft, name: &str) {
     let keys = vec![
         Entry::new("description", Yaml::text("Run the Dockerfile's default command")),

@@ -1,4 +1,5 @@
-//! Node: packages in the project's `node_modules`, where bundlers write their caches and editors look.
+//! Starter configuration for Node.js. Packages are installed in the project's `node_modules`, where bundlers
+//! write their caches and editors look for them.
 
 use serde_json::Value;
 
@@ -8,7 +9,7 @@ use super::database::Database;
 use super::place::Place;
 use super::{install, pairs, step, Draft};
 
-/// Scripts of `package.json` that people type all day, the first ones first.
+/// Common `package.json` scripts that become vagga commands, in the order in which they are generated.
 const SCRIPTS: [&str; 9] = [
     "dev",
     "start",
@@ -20,15 +21,15 @@ const SCRIPTS: [&str; 9] = [
     "typecheck",
     "format",
 ];
-/// Programs of projects that have no script to start them.
+/// Entry point files to look for if `package.json` has no script that starts the application.
 const PROGRAMS: [&str; 5] = ["server.js", "app.js", "index.js", "src/server.js", "src/index.js"];
 
-/// Who installs the packages.
+/// A Node.js package manager: npm, pnpm or Yarn.
 struct Manager {
     name: &'static str,
-    /// Its package, if it does not come with Node.
+    /// The npm package that provides the package manager, unless it is bundled with Node.js.
     package: Option<String>,
-    /// Variables for its cache, if it is not in `~/.cache` by itself.
+    /// Environment variables that relocate the package manager's cache, unless it defaults to `~/.cache`.
     environ: &'static [(&'static str, &'static str)],
 }
 
@@ -40,7 +41,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
     let database = Database::of(draft, &text);
     let mut steps = vec![install(&["nodejs", "npm"])];
     if let Some(package) = &manager.package {
-        // Without the compiler that packages of the system could need.
+        // Node.js is already installed. This setting avoids also installing a compiler for native packages.
         steps.push(step("NpmConfig", pairs(&[("install-node", "false")])));
         steps.push(step("NpmInstall", Yaml::texts([package])));
     }
@@ -56,7 +57,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
     let (before, before_tests) = (database.before(&[&first]), database.before_tests(&[&first]));
     let script = |name: &str| manifest.get("scripts")?.get(name)?.as_str();
     for known in SCRIPTS {
-        // What `npm init` writes for want of tests is none.
+        // Skip the placeholder `test` script that `npm init` generates.
         let Some(text) = script(known).filter(|text| !text.contains("no test specified")) else {
             continue;
         };
@@ -76,7 +77,7 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// As `packageManager` says, or the lock file.
+/// Detects the package manager from the `packageManager` field of `package.json` or from the lock file.
 fn manager(place: &Place<'_>, manifest: &Value) -> Manager {
     let said = manifest.get("packageManager").and_then(Value::as_str);
     let (said, version) = said.and_then(|said| said.split_once('@')).unwrap_or_default();

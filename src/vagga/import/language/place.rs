@@ -1,4 +1,4 @@
-//! Where a project has its languages: in its own directory, and in those below it that have one of their own.
+//! Finds the components of a project: the languages used in its root directory and in its subdirectories.
 
 use crate::sys::fs::Kind;
 use crate::sys::path::Root;
@@ -6,7 +6,7 @@ use crate::vagga::import::read;
 
 use super::SIGNS;
 
-/// Directories whose manifests are not those of a part of the project.
+/// Directories that are not searched, because manifests in them do not belong to a project component.
 const PASSED_BY: [&str; 14] = [
     "build",
     "dist",
@@ -23,21 +23,21 @@ const PASSED_BY: [&str; 14] = [
     "vendor",
     "venv",
 ];
-/// Parts of a project that get a container; more are easier written by hand.
+/// Maximum number of components that get a container. Larger configurations are easier to write by hand.
 const MOST: usize = 8;
 
-/// A directory with a language.
+/// A directory of the project, together with one language detected in it.
 #[derive(Debug, Clone)]
 pub struct Place<'a> {
     project: &'a Root,
-    /// Below the project; empty for its own.
+    /// The directory, relative to the project root. Empty for the root itself.
     pub dir: String,
-    /// The file by which the language is known.
+    /// The file that identified the language, such as `Cargo.toml`.
     pub sign: &'static str,
 }
 
 impl Place<'_> {
-    /// Path of a file here, as build steps want it.
+    /// Returns the project-relative path of `file` in this component, as build steps expect it.
     pub fn path(&self, file: &str) -> String {
         match self.dir.as_str() {
             "" => file.into(),
@@ -45,27 +45,28 @@ impl Place<'_> {
         }
     }
 
-    /// Whether there is such a file.
+    /// Returns `true` if the component contains `file`.
     pub fn has(&self, file: &str) -> bool {
         self.project.read_inside(self.path(file)).is_ok()
     }
 
-    /// Whether there is such a directory.
+    /// Returns `true` if the component contains the directory `dir`.
     pub fn has_dir(&self, dir: &str) -> bool {
         self.project.read_dir(self.path(dir)).is_ok()
     }
 
-    /// The first of these files that is there.
+    /// Returns the first of `files` that exists in the component.
     pub fn first(&self, files: &[&'static str]) -> Option<&'static str> {
         files.iter().copied().find(|file| self.has(file))
     }
 
-    /// The text of a file, empty where there is none.
+    /// Reads `file` from the component. A missing file yields an empty string.
     pub fn text(&self, file: &str) -> Result<String, String> {
         Ok(read(self.project, &self.path(file))?.unwrap_or_default())
     }
 
-    /// What its container is called: as the language, or as its directory.
+    /// Returns the name for the component's container: its directory name, or the language name for the
+    /// project root.
     pub fn name(&self) -> &str {
         match self.dir.rsplit('/').next().unwrap_or_default() {
             "" => family(self.sign),
@@ -74,7 +75,7 @@ impl Place<'_> {
     }
 }
 
-/// What a language is called.
+/// Returns the name of the language that `marker_file` identifies.
 pub fn family(sign: &str) -> &'static str {
     match sign {
         "pyproject.toml" | "requirements.txt" | "Pipfile" => "python",
@@ -87,8 +88,8 @@ pub fn family(sign: &str) -> &'static str {
     }
 }
 
-/// All places, that of the project first. A language that the project has itself is not looked for further below:
-/// its tools know their workspaces.
+/// Finds all components, starting with the project root. A language found in the root is ignored in
+/// subdirectories, because its tools handle workspaces themselves.
 pub fn all(project: &Root) -> Result<Vec<Place<'_>>, String> {
     let mut places = of(project, "");
     let above: Vec<&str> = places.iter().map(|place| family(place.sign)).collect();
@@ -104,7 +105,7 @@ pub fn all(project: &Root) -> Result<Vec<Place<'_>>, String> {
     }
     below.retain(|place| !above.contains(&family(place.sign)));
     places.extend(below);
-    // It may build the same project, and does without knowing the language.
+    // A Dockerfile probably builds the same project, so it is used only if no language was detected.
     if places.iter().any(|place| place.sign != "Dockerfile") {
         places.retain(|place| place.sign != "Dockerfile");
     }
@@ -112,7 +113,7 @@ pub fn all(project: &Root) -> Result<Vec<Place<'_>>, String> {
     Ok(places)
 }
 
-/// Languages of one directory, each once.
+/// Returns one component for each language detected in `dir`.
 fn of<'a>(project: &'a Root, dir: &str) -> Vec<Place<'a>> {
     let mut places: Vec<Place<'_>> = Vec::new();
     for sign in SIGNS {
@@ -146,7 +147,7 @@ fn directories(project: &Root, dir: &str) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// Good for the name of a container, too. Hidden directories are not.
+/// Returns `true` if a directory name is also a valid container name. This excludes hidden directories.
 fn is_plain(name: &str) -> bool {
     let is_fine = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_fine)

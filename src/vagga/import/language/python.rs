@@ -1,4 +1,5 @@
-//! Python: packages in the image, by the lock file that is there.
+//! Starter configuration for Python. Packages are installed in the image, from the project's lock file if it
+//! has one.
 
 use crate::vagga::import::yaml::Yaml;
 
@@ -6,14 +7,14 @@ use super::database::Database;
 use super::place::Place;
 use super::{install, pairs, step, Draft};
 
-/// Further requirements of those who work on the project.
+/// Requirements files that list development dependencies.
 const FOR_DEVELOPMENT: [&str; 4] = [
     "requirements-dev.txt",
     "dev-requirements.txt",
     "requirements/dev.txt",
     "requirements/development.txt",
 ];
-/// Files with the application, the first ones first.
+/// Files that may contain the application's entry point, in order of precedence.
 const PROGRAMS: [&str; 5] = ["main.py", "app.py", "app/main.py", "src/main.py", "api/main.py"];
 
 pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), String> {
@@ -78,7 +79,8 @@ pub fn add(draft: &mut Draft, place: &Place<'_>, name: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// uv installs what it locks itself, and what poetry and pipenv lock.
+/// Returns the build steps that install the dependencies. uv installs from its own lock file and from the
+/// lock files of Poetry and Pipenv.
 fn steps(place: &Place<'_>, manifests: &str) -> Vec<Yaml> {
     const INSTALL: &str = "uv pip install --system --break-system-packages -r";
     let by_uv = |files: &[&str], list: &str| {

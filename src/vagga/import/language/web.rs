@@ -1,4 +1,5 @@
-//! Ruby and PHP: packages in the image, as bundler and composer lock them.
+//! Starter configuration for Ruby and PHP. Packages are installed in the image, at the versions locked by
+//! Bundler and Composer.
 
 use crate::vagga::import::yaml::Yaml;
 

@@ -1,5 +1,5 @@
-//! Whole projects: each directory of `cases` has the files of one, and the `vagga.yaml` that is written for them.
-//! `UPDATE_DOCS=1` writes them anew.
+//! Tests that import whole projects. Each directory in `cases` holds a project and its expected `vagga.yaml`.
+//! Set `UPDATE_DOCS=1` to regenerate the expected files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ fn projects_are_taken_over_as_recorded() {
     assert!(number >= 4);
 }
 
-/// A project of these files.
+/// Creates a temporary project that contains `files`.
 fn project(files: &[(&str, &str)]) -> Scratch {
     let dir = Scratch::new(&std::env::temp_dir(), "import").unwrap();
     for (name, text) in files {
@@ -143,7 +143,8 @@ fn nothing_is_overwritten() {
     assert_eq!(fs::read_to_string(dir.path().join("vagga.yaml")).unwrap(), "mine");
 }
 
-/// What `_init` writes, read again.
+/// Generates the `_init` configuration for `dir` and checks that it loads and refers only to defined commands
+/// and containers.
 fn first_file(dir: &Path) -> Written {
     let written = begin(dir).unwrap();
     let config = load_file(Document::parse("vagga.yaml", &written.text));
@@ -215,8 +216,8 @@ fn parts_of_a_project_have_names_of_their_own() {
     }
 }
 
-/// The recipes of the manual are what `_init` writes for the projects of `vagga-tests/languages`, which the shell tests
-/// run. `UPDATE_DOCS=1` writes them anew.
+/// Checks that the recipes in the manual match the output of `_init` for the projects in
+/// `vagga-tests/languages`, which the shell tests run. Set `UPDATE_DOCS=1` to regenerate the recipes.
 #[test]
 fn the_manual_has_what_init_writes() {
     const MARK: &str = "<!-- test: check=\"made by `vagga _init` in vagga-tests/languages/";
@@ -231,7 +232,8 @@ fn the_manual_has_what_init_writes() {
         let (head, rest) = rest.split_once('\n').unwrap();
         let (_, behind) = rest.split_once("```\n").unwrap();
         let mut dir = sources.join("vagga-tests/languages").join(name);
-        // Under its usual name cargo would take it for a package of this repository.
+        // The fixture is not named `Cargo.toml`, because Cargo would treat it as a package of this
+        // repository.
         if let Ok(manifest) = fs::read(dir.join("manifest.toml")) {
             dir = scratch.path().join(name);
             fs::create_dir(&dir).unwrap();

@@ -1,5 +1,5 @@
-//! `_build_shell`: a shell outside of any container, in a root that holds the project, vagga's directories
-//! and a static busybox of the host, and nothing else of the host.
+//! Implements `vagga _build_shell`, which runs a shell outside of any container. Its root file system
+//! contains only the project, vagga's directories and the host's static busybox.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -26,11 +26,11 @@ use super::spec::{check_external_volumes, ProcessSpec};
 use super::volumes::WORK;
 use crate::vagga::program::Program;
 
-/// Programs of the root.
+/// The value of `PATH` in the build shell.
 const PATH: &str = "/vagga/bin:/bin";
-/// Where the shell finds its applets.
+/// Path of the busybox binary inside the build shell.
 const BUSYBOX: &str = "/bin/busybox";
-/// Directories of the root, parents first.
+/// Directories to create in the root file system. Parents are listed before their children.
 const DIRECTORIES: [&str; 14] = [
     "/bin",
     "/dev",
@@ -48,9 +48,9 @@ const DIRECTORIES: [&str; 14] = [
     "/vagga/cache",
 ];
 
-/// Runs the shell to its end; its status.
+/// Runs the build shell and returns its exit code.
 ///
-/// Errors: exit 121 without a static busybox on the host.
+/// Fails with exit code 121 if the host has no static busybox.
 pub fn run(project: &Project, globals: &Globals) -> Result<u8, Failure> {
     let storage = Storage::open(project)?;
     check_external_volumes(project)?;
@@ -129,7 +129,8 @@ fn process(
     })
 }
 
-/// Everything in the root, also in that of a capsule command.
+/// Returns the operations that build the root file system of the build shell. Capsule commands use the same
+/// root.
 pub(super) fn operations(project: &Project, storage: &Storage, busybox: &Path, guard: bool) -> Vec<Op> {
     let dir = |path: &Path| Op::Dir {
         path: path.into(),
@@ -181,7 +182,7 @@ pub(super) fn operations(project: &Project, storage: &Storage, busybox: &Path, g
     ops
 }
 
-/// The static busybox of this host. Errors: exit 121 where there is none.
+/// Returns the path of the host's static busybox. Fails with exit code 121 if there is none.
 pub(super) fn busybox() -> Result<PathBuf, Failure> {
     find_busybox(&std::env::var_os("PATH").unwrap_or_default()).ok_or_else(|| {
         Failure::new("cannot find a statically linked busybox on this host")
@@ -189,13 +190,13 @@ pub(super) fn busybox() -> Result<PathBuf, Failure> {
     })
 }
 
-/// The first busybox of a search path that runs without libraries.
+/// Returns the first statically linked busybox in the search path `path`.
 fn find_busybox(path: &std::ffi::OsStr) -> Option<PathBuf> {
     let dirs = std::env::split_paths(path).filter(|dir| dir.is_absolute());
     dirs.map(|dir| dir.join("busybox")).find(|file| is_static(file))
 }
 
-/// True for an executable ELF file of 64 bits, in the byte order of this machine, that needs no loader.
+/// Returns whether `path` is an executable 64-bit ELF file in native byte order that needs no dynamic loader.
 fn is_static(path: &Path) -> bool {
     let executable = path
         .metadata()

@@ -1,5 +1,6 @@
-//! `!CapsuleCommand`: a process outside of any container, in a root made of nothing but vagga, a busybox and
-//! the project. It may change the project and then build and run containers by `vagga _capsule`.
+//! Plans a `!CapsuleCommand`, which runs outside of any container. Its root file system contains only vagga,
+//! busybox and the project. The command can modify the project and then build and run containers with `vagga
+//! _capsule`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -23,15 +24,16 @@ use super::spec::{Context, ProcessSpec};
 use crate::vagga::program::Program;
 use crate::vagga::run::watch::group::GRACE;
 
-/// `PATH` in the capsule.
+/// The value of `PATH` in the capsule.
 const PATH: &str = "/vagga/bin:/bin";
-/// Where the cache is.
+/// Path of the cache directory inside the capsule.
 pub const CACHE: &str = "/vagga/cache";
-/// Where programs of the capsule find the certificates that the host trusts.
+/// Path of the host's CA bundle inside the capsule.
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 impl Context<'_> {
-    /// Decides everything about a capsule command. Errors: exit 121 without a busybox on the host.
+    /// Builds the process spec of a capsule command. Fails with exit code 121 if the host has no static
+    /// busybox.
     pub fn capsule(
         &self,
         info: &CapsuleInfo,
@@ -89,7 +91,7 @@ impl Context<'_> {
         })
     }
 
-    /// What vagga in the capsule is to follow, as JSON.
+    /// Returns the settings for the nested vagga in the capsule, as JSON.
     fn nested_settings(&self) -> String {
         let s = &self.project.settings;
         let mut settings = serde_json::json!({
@@ -118,11 +120,12 @@ impl Context<'_> {
         settings.to_string()
     }
 
-    /// The root of `_build_shell`, with what vagga needs to work in it.
+    /// Returns the operations that build the capsule's root: the root of `_build_shell` plus the files that
+    /// vagga needs to run.
     fn capsule_root(&self) -> Result<Vec<Op>, Failure> {
         let busybox = build_shell::busybox()?;
         let settings = &self.project.settings;
-        // Other projects believe what is in a cache that they share.
+        // Use a private cache, because other projects trust the contents of a shared cache.
         let storage = Storage {
             cache: self.storage.base.join(".cache"),
             ..self.storage.clone()
@@ -132,7 +135,7 @@ impl Context<'_> {
         let mut ops = build_shell::operations(self.project, &storage, &busybox, guard);
         ops.push(dir("/tmp".as_ref(), 0o1777));
         ops.extend(applets(&busybox)?);
-        // Links of the project name its part of the storage by the path on the host.
+        // The project's symlinks point to its storage directory by host path, so mount it at the same path.
         if settings.storage_dir.is_some() {
             let own = &storage.base;
             let parents: Vec<&Path> = own.ancestors().filter(|p| p.parent().is_some()).collect();
@@ -154,7 +157,7 @@ fn dir(path: &Path, mode: u32) -> Op {
     }
 }
 
-/// A file of the host, read-only.
+/// Returns an operation that bind-mounts a host file read-only.
 fn file(from: PathBuf, target: PathBuf) -> Op {
     Op::Bind {
         source: Source::Host(from),
@@ -163,7 +166,7 @@ fn file(from: PathBuf, target: PathBuf) -> Op {
     }
 }
 
-/// A link for each program of the busybox.
+/// Returns operations that create a symlink in `/bin` for each busybox applet.
 fn applets(busybox: &Path) -> Result<Vec<Op>, Failure> {
     let list = Command::new(busybox).arg("--list").output().map_err(|e| {
         Failure::new(format!(
@@ -179,7 +182,8 @@ fn applets(busybox: &Path) -> Result<Vec<Op>, Failure> {
     Ok(names.lines().filter(plain).map(link).collect())
 }
 
-/// What a vagga that is not static (`cargo build`) needs besides itself: its loader says it.
+/// Returns the loader and shared libraries of `program`, as listed by the loader. This matters for a
+/// dynamically linked vagga, such as one from `cargo build`.
 fn libraries(program: &Path) -> Vec<PathBuf> {
     let Some(loader) = loader_of(program) else {
         return Vec::new();
@@ -201,7 +205,7 @@ fn libraries(program: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The loader of a program; `None` for static ones and everything else.
+/// Returns the dynamic loader of `program`, or `None` if it is not a dynamically linked executable.
 fn loader_of(program: &Path) -> Option<PathBuf> {
     let bytes = fs::read(program).ok()?;
     let name = interpreter::loader(&bytes)??;

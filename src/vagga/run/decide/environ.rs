@@ -1,5 +1,5 @@
-//! Which environment a command starts with: nothing of the caller's but what one of the documented layers
-//! adds.
+//! Builds the environment of a command from the documented layers. The caller's environment variables are
+//! only inherited if a layer passes them on.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -13,26 +13,28 @@ use crate::vagga::program::Variables;
 use crate::vagga::proxies;
 use crate::vagga::session;
 
-/// `PATH` of a container that sets none.
+/// The value of `PATH` if the container does not set one.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// What no proxy can reach for a program here.
+/// Loopback host names and addresses, which must bypass any proxy.
 pub const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// The caller's `VAGGAENV_X` becomes `X`.
+/// Prefix that forwards an environment variable of the caller: `VAGGAENV_X` becomes `X`.
 const PREFIX: &[u8] = b"VAGGAENV_";
 
-/// An environment of which everything is known but the content of a file inside the container.
+/// The environment of a command, except for the contents of `environ-file`, which can only be read inside the
+/// container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Environ {
-    /// Weaker than the file.
+    /// Variables that `environ-file` can override.
     pub below: Variables,
-    /// `environ-file`, a path inside the container.
+    /// Path of `environ-file` inside the container.
     pub file: Option<PathBuf>,
-    /// Stronger than the file.
+    /// Variables that take precedence over `environ-file`.
     pub above: Variables,
 }
 
 impl Environ {
-    /// The final environment, given the variables of the file; called in the root of the container.
+    /// Returns the final environment, given the variables from `environ-file`. Must be called after entering
+    /// the container's root.
     pub fn merge(&self, file: Variables) -> Variables {
         let mut all = self.below.clone();
         all.extend(file);
@@ -41,7 +43,7 @@ impl Environ {
         all
     }
 
-    /// Names these hosts in `no_proxy`, where proxies of the caller are passed on.
+    /// Adds `hosts` to `no_proxy` if the caller's proxy variables are passed to the command.
     pub fn reach_directly(&mut self, hosts: &[&str]) {
         let no_proxy = OsStr::new("no_proxy");
         let is_proxy = |name: &&str| no_proxy != *name && self.below.contains_key(OsStr::new(name));
@@ -68,23 +70,24 @@ impl Environ {
     }
 }
 
-/// What the configuration says about one process.
+/// The environment variables that the configuration defines for one process, by source.
 #[derive(Debug, Clone, Copy)]
 pub struct Configured<'a> {
-    /// Variables of the image that the container was made of.
+    /// Variables from the container's base image.
     pub image: &'a BTreeMap<String, String>,
-    /// `environ-file` of the container.
+    /// The container's `environ-file`.
     pub file: Option<&'a PathBuf>,
-    /// `environ` of the container.
+    /// The container's `environ`.
     pub container: &'a BTreeMap<String, String>,
-    /// `environ` of the command.
+    /// The command's `environ`.
     pub command: &'a BTreeMap<String, String>,
-    /// Variables that nothing overrides: parsed options, names of a supervised child.
+    /// Variables with the highest precedence: parsed options, and the names of the service and its group.
     pub fixed: &'a [(String, String)],
 }
 
-/// Puts the layers together, weakest first: automatic variables, those of an OCI image, `environ-file`,
-/// container, command, `propagate-environ`, settings, `VAGGAENV_*`, `-e`, `-E`, parsed options.
+/// Combines the environment layers. From lowest to highest precedence, they are: automatic variables, the OCI
+/// image, `environ-file`, the container, the command, `propagate-environ`, settings, `VAGGAENV_*`, `-e`, `-E`
+/// and parsed options.
 pub fn layers(
     caller: &[(OsString, OsString)],
     settings: &Settings,
@@ -112,7 +115,8 @@ pub fn layers(
     }
 }
 
-/// `TERM`, `PATH`, and what every process knows of the host.
+/// Returns the variables that every process gets: `TERM`, `PATH` and the host's session variables, such as
+/// proxies and certificates.
 fn automatic(caller: &[(OsString, OsString)], settings: &Settings) -> Variables {
     let mut out = Variables::new();
     let term = find(caller, "TERM".as_ref()).unwrap_or("dumb".as_ref());
@@ -125,7 +129,8 @@ fn automatic(caller: &[(OsString, OsString)], settings: &Settings) -> Variables 
     out
 }
 
-/// `VAGGAENV_*`, `-e`, `-E`: `-E X` takes back what the others say about `X`.
+/// Returns the variables set by `VAGGAENV_*`, `-e` and `-E`. `-E X` without a value removes `X` from the
+/// result.
 fn overrides(caller: &[(OsString, OsString)], globals: &Globals) -> Variables {
     let mut out = Variables::new();
     for (name, value) in caller {
@@ -171,7 +176,8 @@ mod tests {
         vars.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect()
     }
 
-    /// Every layer sets the variables of itself and of all weaker layers: `L3` is set by layers 3 and up.
+    /// Returns the variables of the layer with the given precedence. Each layer also sets the variables of
+    /// all lower layers, so `L3` is set by layers 3 and above.
     fn layered(strongest: usize) -> BTreeMap<String, String> {
         (1..=strongest)
             .map(|n| (format!("L{n}"), strongest.to_string()))
@@ -254,7 +260,7 @@ mod tests {
             ("TERM", "x"),
         ]);
         let mut settings = Settings::default();
-        // Whether there are certificates is a matter of this machine.
+        // The certificate variables depend on the host, so ignore them.
         let automatic = |settings: &Settings| {
             let mut all = automatic(&vars, settings);
             all.retain(|_, value| value != session::CERTIFICATES);

@@ -1,19 +1,20 @@
-//! `environ-file`: lines `NAME=VALUE`, as shells, `docker compose` and `/etc/environment` have them.
+//! Parser for `environ-file`, which contains `NAME=VALUE` lines in the format used by shells, `docker
+//! compose` and `/etc/environment`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use crate::vagga::program::Variables;
 
-/// Parses the file. Blank lines and comments are skipped; `export ` before a name is allowed, and blanks
-/// around `=` are.
+/// Parses an environment file. Blank lines and comments are skipped. An `export ` prefix and whitespace
+/// around `=` are allowed.
 ///
-/// A value in quotes is what lies between them, over several lines if need be; behind them only a comment may
-/// follow. Between double quotes a backslash protects `"`, `\`, `$` and the backtick. Any other value ends
-/// with its line, or before a `#` that follows a blank. Quotes that are not of this form are taken off where
-/// they are at both ends.
+/// A quoted value can span several lines, and only a comment may follow the closing quote. Inside double
+/// quotes, a backslash escapes `"`, `\`, `$` and the backtick. Any other value ends at the end of the line,
+/// or before a `#` that follows whitespace. If the quoting is malformed, quotes at both ends of the value are
+/// stripped.
 ///
-/// Errors: the line number (from 1) and what is wrong with it.
+/// On failure, returns the 1-based line number and an error message.
 pub fn parse(text: &[u8]) -> Result<Variables, (usize, &'static str)> {
     let text = decoded(text);
     let mut out = Variables::new();
@@ -29,8 +30,8 @@ pub fn parse(text: &[u8]) -> Result<Variables, (usize, &'static str)> {
     Ok(out)
 }
 
-/// Without a byte order mark; what editors of Windows call Unicode (UTF-16) as UTF-8; with lines that end as
-/// ours do, where all end as on old Macs.
+/// Normalizes the encoding of the file. Strips a byte order mark, converts UTF-16LE (which Windows editors
+/// call "Unicode") to UTF-8, and converts CR line endings to LF if the file contains no LF.
 fn decoded(text: &[u8]) -> Vec<u8> {
     let mut text = match text.strip_prefix(b"\xff\xfe") {
         Some(wide) => {
@@ -48,7 +49,8 @@ fn decoded(text: &[u8]) -> Vec<u8> {
     text
 }
 
-/// The variable at the start of a text, unless that line has none, and what follows.
+/// Parses the entry at the start of `text`. Returns the variable (`None` for a blank line or comment) and the
+/// remaining input.
 #[allow(clippy::type_complexity)]
 fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static str> {
     let (line, next) = cut_line(text);
@@ -79,7 +81,7 @@ fn entry(text: &[u8]) -> Result<(Option<(Vec<u8>, Vec<u8>)>, &[u8]), &'static st
     Ok((Some((name.to_vec(), value)), next))
 }
 
-/// The first line without its end, and what follows.
+/// Returns the first line without its line ending, and the remaining input.
 fn cut_line(text: &[u8]) -> (&[u8], &[u8]) {
     let end = text.iter().position(|&c| c == b'\n');
     let (line, next) = text.split_at(end.unwrap_or(text.len()));
@@ -89,7 +91,7 @@ fn cut_line(text: &[u8]) -> (&[u8], &[u8]) {
     )
 }
 
-/// A value in quotes with nothing behind it but a comment, and the lines that follow.
+/// Parses a quoted value that is followed by at most a comment. Returns the value and the remaining lines.
 fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let blanks = text.iter().take_while(|c| b" \t".contains(c)).count();
     let (&quote, inner) = text.get(blanks..)?.split_first()?;
@@ -109,7 +111,7 @@ fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     (comment && !value.contains(&0)).then_some((value, next))
 }
 
-/// What precedes a `#` that follows a blank.
+/// Strips a trailing comment, which starts at a `#` that follows whitespace.
 fn without_comment(value: &[u8]) -> &[u8] {
     let starts = |two: &[u8]| matches!(two, [b' ' | b'\t', b'#']);
     let end = value.windows(2).position(starts);
@@ -128,7 +130,7 @@ fn unquoted(value: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Without the leading and the trailing run of `quote`; an escaped quote at the end stays.
+/// Strips all leading and trailing `quote` characters. An escaped quote at the end is kept.
 fn trim(mut value: &[u8], quote: u8) -> &[u8] {
     while let Some((&first, rest)) = value.split_first() {
         if first != quote {

@@ -1,8 +1,8 @@
-//! `HOME` of a command whose configuration says nothing about it.
+//! Chooses `HOME` for a command that does not configure it.
 //!
-//! Programs find the home directory of their user in `/etc/passwd` when there is no `HOME`. That one counts
-//! where they can write to it (a volume, a writable image) or where the image keeps anything for them; else
-//! it is the `/tmp` of the command, since the image is read-only.
+//! Without `HOME`, programs look up the home directory in `/etc/passwd`. That directory is used if it is
+//! writable (a volume or a writable image) or if the image has files in it. Otherwise `HOME` is the command's
+//! `/tmp`, because the image is read-only.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -12,32 +12,31 @@ use nix::unistd::{access, AccessFlags};
 use crate::sys::path::Root;
 use crate::sys::user::parse_passwd;
 
-/// Where everybody can write.
+/// The fallback home directory, which is writable for all users.
 pub const OTHERWISE: &str = "/tmp";
-/// What programs keep there stays, see [`home_cache`](crate::vagga::run::make::home_cache).
+/// The cache directory in the fallback home. The `home_cache` module preserves its contents between runs.
 pub const CACHE: &str = "/tmp/.cache";
-/// Variables of programs that have their downloads elsewhere in the home directory, and directories of
-/// [`CACHE`] for them.
+/// Environment variables and their values that redirect downloads to [`HOME_CACHE_DIR`], for tools that would
+/// otherwise store them elsewhere in the home directory.
 pub const CACHES_OF_PROGRAMS: [(&str, &str); 3] = [
     ("CARGO_HOME", "/tmp/.cache/cargo"),
     ("GOMODCACHE", "/tmp/.cache/go-mod"),
     ("npm_config_cache", "/tmp/.cache/npm"),
 ];
-/// Files of every new user, which say nothing of this one.
+/// Default files that every new user gets. They do not indicate that a home directory is in use.
 const SKELETON: [&str; 3] = [".bashrc", ".profile", ".bash_logout"];
-/// Largest `/etc/passwd`, bytes.
+/// Maximum number of bytes read from `/etc/passwd`.
 const MAX_USERS: u64 = 1 << 20;
 
-/// A home directory.
+/// The home directory chosen for a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Home {
-    /// Where.
+    /// Path inside the container.
     pub path: PathBuf,
-    /// Nobody can write there.
     pub is_fixed: bool,
 }
 
-/// The home directory of a user in the root that has been entered.
+/// Returns the home directory for `uid`. Must be called after entering the container's root.
 pub fn of(uid: u32) -> Home {
     let otherwise = || Home {
         path: OTHERWISE.into(),
@@ -60,7 +59,7 @@ pub fn of(uid: u32) -> Home {
     }
 }
 
-/// What the file of users says.
+/// Looks up the home directory of `uid` in `/etc/passwd`.
 fn listed(root: &Root, uid: u32) -> Option<PathBuf> {
     let mut text = Vec::new();
     let file = root.open_read("/etc/passwd").ok()?;

@@ -1,4 +1,4 @@
-//! The `VOLUME`s of an image, as persistent volumes of the commands that use `run: !Image`.
+//! Turns the `VOLUME`s of an image into persistent volumes for commands that use `run: !Image`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use crate::vagga::storage::{Image, Startup, VolumeOwner};
 /// Standard mounts, which a `VOLUME` must not hide (images with systemd declare `/sys/fs/cgroup`).
 const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", WORK];
 
-/// The volumes that the image adds to a command, by mount point.
+/// Returns the volumes that the image adds to a command, by mount point.
 ///
-/// A configured volume at the same path wins. So does one above it, unlike in Docker: it may already contain data
-/// at that path, which a new volume would hide.
+/// A configured volume at the same path takes precedence. Unlike in Docker, so does a configured volume at a
+/// parent path: it may already contain data there, which a new volume would hide.
 pub fn find(
     owner: VolumeOwner<'_>,
     container: &Container,
@@ -52,10 +52,10 @@ pub fn find(
         .collect())
 }
 
-/// A warning for an image that was built before vagga recorded `VOLUME`s.
+/// Returns a warning if the image was built before vagga recorded `VOLUME`s.
 ///
-/// The image is not rebuilt automatically: its tag may name a newer database by now, which could not open the
-/// existing named volumes.
+/// The image is not rebuilt automatically, because its tag may now refer to a newer database version that
+/// cannot open the existing named volumes.
 pub fn unrecorded_warning(info: &CommandInfo, image: &Image) -> Option<String> {
     let is_affected = matches!(info.run, Run::Image(_)) && Startup::read(&image.dir).ok()?.may_lack_volumes();
     let name = &image.name;

@@ -1,26 +1,27 @@
-//! `expect-inotify-limit`: a warning, or the sysctl raised, before a command that watches many files.
+//! Implements `expect-inotify-limit`. Before running a command that watches many files, vagga raises the
+//! sysctl or prints a warning.
 
 use std::fs;
 use std::process::Command;
 
-/// File of the limit.
 const PATH: &str = "/proc/sys/fs/inotify/max_user_watches";
-/// Name of the limit for sysctl(8).
+/// Name of the inotify watch limit in sysctl(8).
 const NAME: &str = "fs.inotify.max_user_watches";
-/// More than this is never set without asking: every watch costs about a kilobyte of kernel memory.
+/// The highest limit that is set automatically. Each watch uses about a kilobyte of kernel memory.
 const MAX_AUTO: u64 = 524_288;
 
-/// What to do about a limit.
+/// The action to take after comparing the current inotify limit with the expected limit.
 #[derive(Debug, PartialEq, Eq)]
 enum Advice {
     Nothing,
-    /// Raise it ourselves.
+    /// Raise the limit automatically.
     Raise,
-    /// Tell the user how.
+    /// Print this warning, which explains how to raise the limit.
     Warn(String),
 }
 
-/// Checks the limit; never fails, since the command runs in any case. `auto` is `auto-apply-sysctl`.
+/// Checks the inotify limit against `expected`. `auto_apply` is the `auto-apply-sysctl` setting. Never fails,
+/// because the command runs regardless.
 pub fn check(expected: u64, auto: bool) {
     let Some(now) = fs::read_to_string(PATH).ok().and_then(|s| s.trim().parse().ok()) else {
         log::warn!("cannot read {PATH}, so `expect-inotify-limit` is not checked; the command runs anyway");
@@ -49,7 +50,7 @@ fn advise(now: u64, expected: u64, auto: bool) -> Advice {
     Advice::Warn(text)
 }
 
-/// Writes the file as root, else asks sudo.
+/// Raises the limit by writing to procfs, which requires root, or else by running `sudo sysctl`.
 fn raise(expected: u64) {
     if fs::write(PATH, expected.to_string()).is_ok() {
         return;

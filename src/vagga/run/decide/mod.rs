@@ -1,4 +1,4 @@
-//! What a process will be, decided before anything is started: [`spec`] collects what the others say.
+//! Plans a process before anything is started. The [`spec`] module combines the results of the other modules.
 
 pub mod build_shell;
 pub mod capsule;

@@ -1,4 +1,5 @@
-//! `run: !Image`: what an OCI image or a Dockerfile says of the program, as a command that says it itself.
+//! Resolves `run: !Image` to an ordinary command, using the entrypoint metadata of an OCI image or
+//! Dockerfile.
 
 use std::path::Path;
 
@@ -10,10 +11,10 @@ use crate::vagga::failure::{exit, Failure, IoContext};
 use crate::vagga::ids::IdMaps;
 use crate::vagga::storage::{Image, Startup};
 
-/// The command with the program, the directory and the user of the image, and the arguments that are left for
-/// it. Keys of the command win over the image.
+/// Fills in the program, working directory and user of a command from its image. Settings of the command take
+/// precedence. Returns the resolved command and the remaining arguments.
 ///
-/// Errors: exit 124: the image names no program, or a user that it does not have.
+/// Fails with exit code 124 if the image defines no program or refers to a user that does not exist in it.
 pub fn said(
     info: &CommandInfo,
     image: &Image,
@@ -58,7 +59,7 @@ pub fn said(
     Ok((said, Vec::new()))
 }
 
-/// Entry point and command as Docker puts them together.
+/// Combines the entrypoint and the command in the same way as Docker.
 fn words(wanted: &OfImage, startup: &Startup, arguments: &[String]) -> Vec<String> {
     let command = match (arguments, &wanted.command, &wanted.entrypoint) {
         ([_, ..], _, _) => arguments,
@@ -73,7 +74,7 @@ fn words(wanted: &OfImage, startup: &Startup, arguments: &[String]) -> Vec<Strin
 fn become_user(info: &mut CommandInfo, person: Account, maps: &IdMaps) {
     info.user_id = person.uid;
     if maps.is_single() {
-        // The program sees the user that it expects; there is only one to own its files.
+        // The program sees the UID that it expects, but its files belong to the only mapped ID.
         info.external_user_id = (person.uid != 0).then_some(0);
         return;
     }

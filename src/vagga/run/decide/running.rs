@@ -1,14 +1,14 @@
-//! Groups of a project that run already, and what follows from them for one that is to start. Pure: files and
-//! locks are the business of [`registry`](crate::vagga::run::make::registry).
+//! Decides whether a service group can start, given the groups that are already running in the project. This
+//! module does no I/O. Files and locks are handled by the `registry` module.
 //!
-//! | a running group | typed | as a prerequisite |
+//! | The running group | Started directly | Started as a prerequisite |
 //! |---|---|---|
-//! | has all children that are wanted | | is used |
-//! | has one of them on the same `!Persistent` volume | refused | refused |
-//! | has one of them on the same port of this machine | refused | starts, and fails |
-//! | of another name: has another child on the same volume | warning | warning |
-//! | of the same name, in the same network | starts beside it, and says so | starts beside it |
-//! | anything else | starts beside it | starts beside it |
+//! | has all requested services | see the following rows | reused |
+//! | runs a requested service on the same `!Persistent` volume | refused | refused |
+//! | runs a requested service on the same host port | refused | starts, then fails |
+//! | has another name and another service on the same volume | warning | warning |
+//! | has the same name and the same network | starts with a warning | starts |
+//! | any other case | starts | starts |
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,43 +21,44 @@ use super::volumes;
 use crate::vagga::config::{CommandInfo, Config, Project};
 use crate::vagga::failure::Failure;
 
-/// A group that runs or is to run, as its file says it. Releases add fields and ignore those that they do not
-/// know.
+/// Describes a service group that is running or about to start, as stored in its registry file. Newer
+/// releases may add fields, so unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Running {
-    /// Name of the command.
+    /// Name of the command that defines the group.
     pub command: String,
-    /// Directory of the project: several checkouts may have the same volumes.
+    /// The project directory. Several checkouts can share the same volumes.
     #[serde(default)]
     pub project: PathBuf,
-    /// Process that supervises the group, as its own PID namespace counts.
+    /// PID of the process that supervises the group, in that process's own PID namespace.
     pub process: u32,
-    /// Its children by name.
+    /// The resources used by each service, by service name.
     pub children: BTreeMap<String, Taken>,
-    /// The children have a network of their own.
+    /// Whether the services run in an isolated network.
     #[serde(default)]
     pub isolated: bool,
-    /// It was started for other commands and ends with the last of them.
+    /// Whether the group was started as a prerequisite. Such a group stops when the last dependent command
+    /// exits.
     #[serde(default)]
     pub serves: bool,
-    /// It is a command alone, without children: others take no notice of it when they start.
+    /// Whether this is a single command rather than a group. Conflict checks ignore single commands.
     #[serde(default)]
     pub single: bool,
-    /// Processes of the services that it needs itself: they are there to share their volumes.
+    /// PIDs of the group's own prerequisites. Sharing volumes with them is intended and is not a conflict.
     #[serde(skip)]
     pub needs: BTreeSet<u32>,
 }
 
-/// What a child takes that there is only once.
+/// The resources that a service needs exclusive access to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
-    /// Its `!Persistent` volumes and the `VOLUME`s of its image.
+    /// Names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
-    /// Where it listens in the network of the machine.
+    /// The port or address that the service listens on in the host network.
     #[serde(default)]
     pub port: Option<String>,
-    /// Stands for its keys in the configuration.
+    /// Hash of the service's configuration.
     #[serde(default)]
     pub definition: String,
 }
@@ -68,19 +69,19 @@ impl Taken {
     }
 }
 
-/// What to do about a group that is to start.
+/// The decision to start, reuse or refuse a service group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Start it, and say this.
+    /// Start the group and print these warnings.
     Start(Vec<String>),
-    /// Use the running one with this index.
+    /// Reuse the running group with this index.
     Use(usize),
-    /// It must not start.
+    /// Refuse to start the group because of a conflict.
     Refuse(Failure),
 }
 
 impl Running {
-    /// A group with these children.
+    /// Creates the record of a group with the given services.
     pub fn new(project: &Project, name: &str, isolated: bool, children: &[(&str, &CommandInfo)]) -> Running {
         let taken = |(child, info): &(&str, &CommandInfo)| {
             let in_host = !isolated && info.network.is_none();
@@ -101,14 +102,14 @@ impl Running {
         }
     }
 
-    /// Whether it has something that there is only once.
+    /// Returns whether any service uses a persistent volume or a host port.
     pub fn takes_something(&self) -> bool {
         let takes = |child: &Taken| !child.volumes.is_empty() || child.port.is_some();
         self.children.values().any(takes)
     }
 
-    /// Whether it does all that is wanted. A group of another name does when its children are written the
-    /// same way.
+    /// Returns whether this group provides all services of `requested`. A group with a different name
+    /// qualifies if its services are defined identically.
     fn covers(&self, wanted: &Running) -> bool {
         let same_group = self.command == wanted.command;
         let has = |(name, child): (&String, &Taken)| {
@@ -119,8 +120,11 @@ impl Running {
         same_place && wanted.children.iter().all(has)
     }
 
-    /// The first thing that one child has in both groups, with its name here. It is one child when it is written
-    /// the same way, and in a group of the same name also when it is called the same.
+    /// Finds a service that is in both groups and would use the same resource twice. Returns the service's
+    /// name in this group and the resource.
+    ///
+    /// Two services count as the same if they are defined identically, or if both their names and their group
+    /// names match.
     fn shared_by_child<'a>(
         &'a self,
         wanted: &'a Running,
@@ -137,7 +141,7 @@ impl Running {
         })
     }
 
-    /// What to say when the same group is typed again, and can run twice.
+    /// Returns a warning if `requested` is a second instance of this group in the same network.
     fn is_repeated_by(&self, wanted: &Running) -> Option<String> {
         let same_place = !self.isolated && !wanted.isolated && self.project == wanted.project;
         let again = wanted
@@ -158,7 +162,8 @@ impl Running {
     }
 }
 
-/// Decides about a group that is `wanted` as a `prerequisite` or by itself.
+/// Decides whether to start, reuse or refuse the group `requested`. `prerequisite` is true if another command
+/// needs the group, and false if the user started it directly.
 pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Decision {
     let used = running.iter().position(|r| r.covers(wanted));
     if let (true, Some(index)) = (prerequisite, used) {
@@ -188,7 +193,7 @@ pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Deci
     }
     let mine = wanted.volumes();
     let warning = |group: &Running| {
-        // Children of one group may share what they like, also when they are started one by one.
+        // Services of the same group may share volumes, even if they are started separately.
         if group.command == wanted.command {
             return group.is_repeated_by(wanted).filter(|_| !prerequisite);
         }
@@ -203,7 +208,7 @@ pub fn decide(wanted: &Running, prerequisite: bool, running: &[Running]) -> Deci
     Decision::Start(others().filter_map(warning).collect())
 }
 
-/// `why` it can run only once.
+/// Returns the error for a group that is already running. `reason` explains why it cannot run twice.
 fn refusal(group: &Running, why: &str) -> Failure {
     let Running { command, process, .. } = group;
     let failure = Failure::new(format!(
@@ -222,7 +227,7 @@ fn refusal(group: &Running, why: &str) -> Failure {
     })
 }
 
-/// Why a group that runs is not what a command needs.
+/// Returns the error for a running group that cannot serve as the requested prerequisite.
 fn unusable(group: &Running, wanted: &Running) -> Failure {
     let Running { command, process, .. } = group;
     let missing = wanted
@@ -241,10 +246,10 @@ fn unusable(group: &Running, wanted: &Running) -> Failure {
     .with_hint("stop that process first; two servers on the same volume would corrupt its data")
 }
 
-/// The same for children that are written the same way, in whatever group.
+/// Hashes the configuration of a service. Identically defined services have the same hash in any group.
 fn definition(config: &Config, info: &CommandInfo) -> String {
     let mut hasher = DefaultHasher::new();
-    // Who has to be ready before it, and under which name it can be left out, are no matter of its own.
+    // The service's dependencies (`after`) and its name are not part of its identity.
     let own = CommandInfo {
         after: Vec::new(),
         ..info.clone()

@@ -1,4 +1,4 @@
-//! Everything about one process in a container, decided before anything is started.
+//! Builds the `ProcessSpec`, which fully describes a container process before anything is started.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -35,82 +35,81 @@ use crate::vagga::run::make::transient::Transient;
 use crate::vagga::run::watch::group::GRACE;
 use crate::vagga::run::watch::prober::Probe;
 
-/// Where the command may publish numbers for cantal. Every container has memory of its own there, which goes
-/// with it, so that all can have the same path.
+/// Environment variable and path for the metrics that a command publishes to cantal. All containers can use
+/// the same path, because each has a private `/dev/shm` that is discarded on exit.
 const CANTAL_PATH: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
-/// What all processes of one invocation share.
+/// The inputs shared by all processes of one vagga invocation.
 pub struct Context<'a> {
-    /// The project.
     pub project: &'a Project,
-    /// Its directories.
+    /// The project's storage directories.
     pub storage: &'a Storage,
-    /// Global options.
+    /// Global command-line options.
     pub globals: &'a Globals,
-    /// The caller's environment.
+    /// The caller's environment variables.
     pub caller: &'a [(OsString, OsString)],
-    /// The top-level command, which may be the init command of a volume.
+    /// Name of the top-level command. It may be the init command of a volume.
     pub command: Option<&'a str>,
-    /// The service being prepared, if the command is a group.
+    /// Name of the service being planned, if the command is a service group.
     pub service: Option<&'a str>,
-    /// Files of names for a network of its own; `None`: those of the host.
+    /// Name resolution files for a private network. If `None`, the host's files are used.
     pub lookup: Option<&'a Lookup>,
 }
 
-/// How names are found in a network of its own.
+/// The contents of `/etc/hosts` and `/etc/resolv.conf` for a private network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lookup {
-    /// Content of `/etc/hosts`.
+    /// Contents of `/etc/hosts`.
     pub hosts: Vec<u8>,
-    /// Content of `/etc/resolv.conf`; `None`: the host's file.
+    /// Contents of `/etc/resolv.conf`. If `None`, the host's file is used.
     pub resolv_conf: Option<Vec<u8>>,
 }
 
-/// A process ready to be started.
+/// Everything needed to start a process in a container.
 #[derive(Debug)]
 pub struct ProcessSpec {
-    /// What is executed.
+    /// The program and its arguments.
     pub program: Program,
-    /// Absolute path inside.
+    /// Absolute path of the working directory inside the container.
     pub work_dir: PathBuf,
-    /// Its environment.
     pub environ: Environ,
-    /// Its root.
+    /// The operations that build the root file system.
     pub plan: Plan,
-    /// The project at `/work`, whose repository may be elsewhere.
+    /// Host path of the project mounted at `/work`. Its repository may be stored outside of this directory.
     pub project: Option<PathBuf>,
-    /// Work before the root is built.
+    /// Tasks to run before the root file system is built.
     pub chores: Vec<Chore>,
-    /// Its ids.
+    /// The user and group IDs that the process runs as.
     pub ids: Ids,
-    /// Ids of the container.
+    /// The UID and GID maps of the container.
     pub maps: IdMaps,
-    /// Passed as descriptor 3.
+    /// A listening socket that is passed as file descriptor 3.
     pub socket: Option<OwnedFd>,
-    /// Only a loopback interface.
+    /// Whether the process gets a network namespace with only a loopback interface.
     pub isolate: bool,
-    /// How to tell that the command is ready.
+    /// The readiness check of the command.
     pub probe: Option<Probe>,
-    /// Behaviour of the first process.
+    /// Behavior of the container's init process.
     pub pid1: Pid1Mode,
-    /// Time to end for those that the command leaves behind.
+    /// Grace period for the processes that remain after the command exits.
     pub grace: Duration,
-    /// The command must not be able to mount, so that it cannot take back what the plan forbids.
+    /// Whether to prevent the command from mounting, so that it cannot undo the restrictions of the mount
+    /// plan.
     pub fixed_mounts: bool,
-    /// User namespace that the command goes on into, with mounts that it cannot change.
+    /// An existing user namespace for the command to enter. The command cannot change its mounts there.
     pub enclosure: Option<OwnedFd>,
-    /// Descriptors that the plan names.
+    /// File descriptors that the mount plan refers to and that must stay open.
     pub mounted: Vec<OwnedFd>,
-    /// Private writable root.
+    /// The private writable root, if the command has one.
     pub transient: Option<Transient>,
-    /// Volumes that exist once the command has succeeded.
+    /// Volumes that this command initializes. They are committed if the command succeeds.
     pub fillings: Vec<Filling>,
-    /// Keeps the image from being cleaned away.
+    /// Prevents `vagga _clean` from removing the image.
     pub _held: Option<Lock>,
 }
 
 impl Context<'_> {
-    /// Decides everything about a command. `fixed` are variables that nothing overrides.
+    /// Builds the process spec of a command. The environment variables in `fixed` override all others.
     pub fn process(
         &self,
         info: &CommandInfo,
@@ -130,8 +129,8 @@ impl Context<'_> {
         let (info, arguments) = of_image::said(info, &image, &maps, arguments)?;
         let (info, arguments) = (&info, &arguments[..]);
         let ids = command_ids(info, &maps)?;
-        // Root inside may then be the real root of the host, who needs no capability to change it through
-        // procfs.
+        // If vagga runs as root, root in the container may be the host's root, which can modify the host
+        // through procfs without any capability.
         let guard = nix::unistd::geteuid().is_root();
         let chores = RefCell::new(Vec::new());
         let fillings = RefCell::new(Vec::new());
@@ -237,7 +236,7 @@ impl Context<'_> {
         Ok(environ)
     }
 
-    /// A container in which commands can run.
+    /// Returns the container `name`. Fails if it is a data container, which cannot run commands.
     fn container(&self, name: &str) -> Result<&Container, Failure> {
         let container = self.known_container(name)?;
         if container.is_data_container() {
@@ -259,7 +258,7 @@ impl Context<'_> {
             .ok_or_else(|| Failure::new(format!("container {name:?} not found")))
     }
 
-    /// The image that the container's link points to.
+    /// Returns the current image of the container `name`. Fails if the container is not built.
     fn image(&self, name: &str) -> Result<Image, Failure> {
         self.known_container(name)?;
         self.storage.current(name).ok_or_else(|| {
@@ -268,7 +267,8 @@ impl Context<'_> {
         })
     }
 
-    /// Everything mounted in the container; work that this needs goes to `chores` and `fillings`.
+    /// Returns all mount operations of the container. Any preparation that they need is added to
+    /// `setup_tasks` and `pending_volumes`.
     fn operations(
         &self,
         container: &Container,
@@ -331,7 +331,8 @@ impl Context<'_> {
         volumes::operations(container, &info.volumes, &sources)
     }
 
-    /// Whether a command is about what is in `.vagga`: it says so, or is there.
+    /// Returns whether a command needs to read `.vagga`, because its command line mentions that directory or
+    /// its working directory is inside it.
     fn reads_storage(&self, info: &CommandInfo, arguments: &[String]) -> bool {
         let is_named = |text: &str| cover::is_named(text.as_ref());
         let work_dir = self.work_dir(info.work_dir.as_deref());
@@ -340,7 +341,8 @@ impl Context<'_> {
             || work_dir.starts_with("/work/.vagga")
     }
 
-    /// Directories of the project that a command may write to exist from its first use on: git keeps no empty ones.
+    /// Creates the missing project directories that `!BindRW` volumes refer to, because git does not track
+    /// empty directories. A missing `!BindRO` source is an error.
     fn make_sources(&self, container: &Container, info: &CommandInfo) -> Result<(), Failure> {
         let project = Root::open(&self.project.root).at("open", &self.project.root)?;
         let mut volumes = container.volumes.clone();
@@ -367,7 +369,7 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// What the command has in `~/.cache`.
+    /// Returns the mount source for the command's `~/.cache`.
     fn home_cache(&self, info: &CommandInfo, chores: &RefCell<Vec<Chore>>) -> Option<Source> {
         let owner = (info.external_user_id.unwrap_or(info.user_id), info.group_id);
         let caches = self.stored(&self.storage.home_caches());
@@ -376,8 +378,11 @@ impl Context<'_> {
         Some(dir.source())
     }
 
-    /// Vite and others write to the nearest `node_modules`. Where the packages are in the image, the project gets an
-    /// empty one; packages are looked for further up then. A project that cannot be written does without.
+    /// Creates an empty `node_modules` next to each `package.json` that the container's build uses.
+    ///
+    /// Vite and other tools write to the nearest `node_modules`, which would otherwise be in the read-only
+    /// image. Package lookup still continues in the parent directories. If the project is read-only, the
+    /// error is only logged.
     fn make_node_modules(&self, container: &Container) {
         let manifests = container.setup.iter().flat_map(|step| step.project_files());
         for file in manifests.filter(|file| file.ends_with("package.json")) {
@@ -392,7 +397,7 @@ impl Context<'_> {
         }
     }
 
-    /// `!CacheDir` volumes exist from their first use on.
+    /// Creates the directories of `!CacheDir` volumes on first use.
     fn make_cache_dirs(&self, container: &Container, info: &CommandInfo) -> Result<(), Failure> {
         let volumes = container.volumes.values().chain(info.volumes.values());
         for volume in volumes {
@@ -401,7 +406,7 @@ impl Context<'_> {
             };
             let is_plain = path.components().all(|c| matches!(c, Component::Normal(_)));
             if path.as_os_str().is_empty() || !is_plain {
-                // Refused later, with the documented message.
+                // The invalid path is rejected later with the documented error message.
                 continue;
             }
             let cache = &self.storage.cache;
@@ -430,7 +435,7 @@ impl Context<'_> {
     }
 }
 
-/// External volumes must exist even if no container mounts them.
+/// Checks that all external volumes exist, even if no container mounts them.
 pub fn check_external_volumes(project: &Project) -> Result<(), Failure> {
     for (name, path) in &project.settings.external_volumes {
         if let Err(e) = fs::metadata(path) {
@@ -446,7 +451,7 @@ pub fn check_external_volumes(project: &Project) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The ids of a command, all of which must exist in the container.
+/// Returns the user and group IDs of a command. Fails if one of them is not mapped in the container.
 fn command_ids(info: &CommandInfo, maps: &IdMaps) -> Result<Ids, Failure> {
     let inside = info.external_user_id.unwrap_or(info.user_id);
     let check = |map: &crate::sys::namespace::IdMap, id: u32, key: &str| {
@@ -483,7 +488,8 @@ fn command_ids(info: &CommandInfo, maps: &IdMaps) -> Result<Ids, Failure> {
     })
 }
 
-/// The directory of the vagga binary may belong to the user, who must not find it changed.
+/// Returns whether the command mounts `!VaggaBin`. The directory of the vagga binary may belong to the user,
+/// so the command must not be able to remount it writable.
 fn has_vagga_binary(container: &Container, info: &CommandInfo) -> bool {
     container
         .volumes

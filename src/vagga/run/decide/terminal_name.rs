@@ -1,22 +1,25 @@
-//! `TERM` for an image: names of newer terminals (kitty, alacritty, foot) are unknown to most, and programs
-//! that draw on the screen then end or do without it. They all understand what xterm does.
+//! Chooses a value of `TERM` that the image supports.
+//!
+//! Most images lack terminfo entries for newer terminals (kitty, alacritty, foot), so full-screen programs
+//! exit or lose features. All of these terminals are compatible with xterm.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use crate::sys::path::Root;
 
-/// Where programs look for descriptions of terminals (terminfo(5)), by distribution.
+/// The terminfo(5) directories used by various distributions.
 const PLACES: [&str; 4] = [
     "/etc/terminfo",
     "/lib/terminfo",
     "/usr/share/terminfo",
     "/usr/lib/terminfo",
 ];
-/// Known to every image that knows terminals at all: not worth a look.
+/// Terminal names that every terminfo database contains, so they need no lookup.
 const COMMON: [&str; 5] = ["dumb", "linux", "vt100", "xterm", "xterm-256color"];
 
-/// The name to use instead in the root that has been entered, if it does not know this one.
+/// Returns a replacement for the terminal `name` if the image has no terminfo entry for it. Must be called
+/// after entering the container's root.
 pub fn instead_of(name: &OsStr) -> Option<&'static str> {
     let root = Root::open("/").ok()?;
     match COMMON.iter().any(|common| name == *common) || knows(&root, name) {
@@ -27,8 +30,8 @@ pub fn instead_of(name: &OsStr) -> Option<&'static str> {
     }
 }
 
-/// Descriptions are in directories by first letter, or by its number on file systems that do not tell
-/// capitals apart.
+/// Returns whether `root` has a terminfo entry for `name`. Entries are grouped in directories named after
+/// their first letter, or after its hex code on case-insensitive file systems.
 fn knows(root: &Root, name: &OsStr) -> bool {
     let Some(&first) = name.as_bytes().first() else {
         return false;

@@ -1,5 +1,5 @@
-//! Work on the storage that needs the ids of a container: done by its first process before anything is
-//! mounted.
+//! Storage setup tasks that need the container's user and group IDs. The container's init process runs them
+//! before anything is mounted.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,44 +14,45 @@ use crate::vagga::failure::{exit, Failure};
 
 use super::stored::Stored;
 
-/// One piece of work. Ids are ids of the container.
+/// A storage operation to run before a container's root is built. All IDs are relative to the container's
+/// user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Chore {
-    /// Create an empty volume unless it exists by now.
+    /// Creates a volume unless it already exists.
     CreateVolume {
-        /// Directory of the volumes.
+        /// The directory that contains the volumes.
         volumes: Stored,
-        /// Name there; made under a temporary one, then renamed.
+        /// Directory name of the volume. The volume is created under a temporary name and then renamed.
         name: PathBuf,
-        /// Owner.
+        /// UID of the volume's owner.
         uid: u32,
-        /// Group.
+        /// GID of the volume's group.
         gid: u32,
-        /// The root of an image, and the path whose content it begins with.
+        /// An image root and a path in it. The new volume starts with a copy of that directory.
         like: Option<(Stored, PathBuf)>,
     },
-    /// Make an empty directory, whatever was there before.
+    /// Creates an empty directory, replacing any existing one.
     EmptyVolume {
-        /// Directory of the volumes.
+        /// The directory that contains the volumes.
         volumes: Stored,
-        /// Name there.
+        /// Directory name of the volume.
         name: PathBuf,
-        /// Owner.
+        /// UID of the volume's owner.
         uid: u32,
-        /// Group.
+        /// GID of the volume's group.
         gid: u32,
     },
-    /// Give a directory mode and owner of another one.
+    /// Copies the mode and owner of one directory to another.
     Resemble {
-        /// To be changed.
+        /// The directory to change.
         dir: Stored,
-        /// The model.
+        /// The directory whose mode and owner are copied.
         like: Stored,
     },
 }
 
 impl Chore {
-    /// Does it. Errors: exit 124 with the path.
+    /// Runs the task. Fails with exit code 124 and a message that names the path.
     pub fn run(&self) -> Result<(), Failure> {
         let (path, result) = match self {
             Chore::CreateVolume {
@@ -88,7 +89,7 @@ fn create(
     like: Option<&(Stored, PathBuf)>,
 ) -> io::Result<()> {
     let root = volumes.open()?;
-    // Children of a group begin at the same time, and may all need it.
+    // Use a random name, because several services of a group may create the same volume concurrently.
     let number = u64::from_ne_bytes(random::bytes()?);
     let temporary = PathBuf::from(format!(".tmp.{}.{number:x}.new", name.display()));
     empty(&root, &temporary, uid, gid)?;
@@ -96,15 +97,15 @@ fn create(
         begin_like(&root, &temporary, &image.open()?, path)?;
     }
     match renameat2(&root, &temporary, &root, name, RenameFlags::RENAME_NOREPLACE) {
-        // Another process was faster.
+        // Another process created the volume first.
         Err(Errno::EEXIST) => root.remove_all(&temporary),
-        // A file system without this flag.
+        // The file system does not support `RENAME_NOREPLACE`.
         Err(Errno::EINVAL) => root.rename(&temporary, name),
         result => Ok(result?),
     }
 }
 
-/// Gives a new volume the content of a directory, its owner and its permissions.
+/// Copies the contents, owner and permissions of a directory in `image` to a new volume.
 fn begin_like(root: &Root, name: &PathBuf, image: &Root, path: &PathBuf) -> io::Result<()> {
     if !image.stat(path).is_ok_and(|stat| stat.kind() == Kind::Dir) {
         return Ok(());
@@ -137,7 +138,8 @@ fn resemble(dir: &Stored, like: &Stored) -> io::Result<()> {
     Ok(())
 }
 
-/// chown(2); with a single id there are no others, and the file stays the user's.
+/// Changes the owner of `name`. If the IDs are not mapped, as in single-ID mode, logs a warning and keeps the
+/// current owner.
 fn give(root: &Root, name: &PathBuf, uid: u32, gid: u32) -> io::Result<()> {
     if (uid, gid) == (0, 0) {
         return Ok(());

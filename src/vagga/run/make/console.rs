@@ -1,9 +1,9 @@
-//! The terminal of the command under a name that it can open: `/dev/console`, as in other containers. The
-//! name on the host means nothing inside, and programs that ask for it (tmux, gpg, `tty`) would take the
-//! terminal for none.
+//! Exposes the command's terminal as `/dev/console`, as other container runtimes do. The terminal's host path
+//! does not exist in the container, so programs that look it up (tmux, gpg, `tty`) would conclude that there
+//! is no terminal.
 //!
-//! The streams are opened anew there, so that what a program changes of them (reads that do not wait) stays
-//! its own.
+//! The standard streams are reopened through `/dev/console`, so that flags set by the command (such as
+//! `O_NONBLOCK`) do not affect the caller.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -14,10 +14,11 @@ use std::path::PathBuf;
 use crate::container::{Op, Source};
 use crate::sys::{at, process, tty};
 
-/// Its name inside.
+/// Path of the terminal inside the container.
 const CONSOLE: &str = "/dev/console";
 
-/// Mounts the terminal that is one of our streams; `None` without one, or where its name leads elsewhere.
+/// Returns an operation that bind-mounts the terminal of our standard streams. Returns `None` if no stream is
+/// a terminal, or if the terminal's path refers to a different device.
 pub fn mount() -> Option<Op> {
     let names = [
         name(io::stdin().as_fd()),
@@ -31,7 +32,10 @@ pub fn mount() -> Option<Op> {
     })
 }
 
-/// In the root of the command, before it changes its user. A terminal that may not be opened serves as it is.
+/// Reopens the standard streams that refer to the terminal through `/dev/console`.
+///
+/// Must be called in the container's root, before switching to the command's user. If the terminal cannot be
+/// opened, the inherited streams remain usable.
 pub fn open_anew() -> io::Result<()> {
     let mut options = OpenOptions::new();
     let console = options
@@ -52,7 +56,7 @@ pub fn open_anew() -> io::Result<()> {
     Ok(())
 }
 
-/// Number of the device, if it is a terminal.
+/// Returns the device number of `fd` if it is a terminal.
 fn terminal(fd: BorrowedFd<'_>) -> Option<u64> {
     tty::is_terminal(fd)
         .then(|| at::fstat(fd).ok())
@@ -60,7 +64,7 @@ fn terminal(fd: BorrowedFd<'_>) -> Option<u64> {
         .map(|stat| stat.rdev)
 }
 
-/// Its path on this machine.
+/// Returns the host path of the terminal `fd`.
 fn name(fd: BorrowedFd<'_>) -> Option<PathBuf> {
     let device = terminal(fd)?;
     let name = fs::read_link(at::handle(fd)).ok()?;

@@ -1,8 +1,9 @@
-//! The first process of a container: builds its root, starts the command, does what [`Pid1`] decides.
+//! The init process (PID 1) of a container. It builds the root file system, starts the command and executes
+//! the actions of the `pid1` state machine.
 //!
-//! It is forked from the launcher without exec, in new namespaces. It holds no descriptor of the host but the
-//! standard ones, its link and the terminal when the first program of the image starts, and no program of the
-//! container can look into it.
+//! The launcher forks this process into new namespaces without an exec. When the first program from the image
+//! starts, the only host file descriptors still open here are the standard streams, the channel to the
+//! launcher and the terminal. Programs in the container cannot inspect this process.
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
@@ -36,14 +37,14 @@ use crate::vagga::run::watch::pid1::{Action, Event, Pid1};
 use crate::vagga::run::watch::prober;
 use crate::vagga::run::watch::terminal::{Terminal, SIGNALS};
 
-/// Largest `environ-file`, bytes.
+/// Maximum number of bytes read from `environ-file`.
 const MAX_ENVIRON_FILE: u64 = 1 << 20;
-/// The name of the terminal.
+/// The environment variable that names the terminal type.
 const TERM: &str = "TERM";
-/// The descriptor of `pass-tcp-socket`.
+/// The file descriptor number on which the command receives `pass-tcp-socket`.
 const SOCKET: i32 = 3;
 
-/// The whole life of the first process; the result is its exit code. Failures are printed.
+/// Runs the init process and returns its exit code. Errors are printed to stderr.
 pub fn run(process: &ProcessSpec, link: Link, terminal: &Terminal) -> u8 {
     match live(process, link, terminal) {
         Ok(code) => code,
@@ -63,7 +64,7 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     })?;
     match link.next_order() {
         Ok(Some(Order::Begin)) => {}
-        // The launcher is gone or has given up, and has said why.
+        // The launcher has exited or aborted the start, and has already printed the error.
         _ => return Ok(exit::SETUP),
     }
     for chore in &process.chores {
@@ -72,13 +73,13 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     build_root(process, terminal)?;
     close_others(process, &link, terminal).map_err(not_started)?;
     let mut environ = environment(process, terminal)?;
-    // Without others that have to be where the command is, it can go there by itself.
+    // If no other process has to share the command's namespaces, the command can enter them by itself.
     let is_alone = process.probe.is_none() && !process.isolate && process.pid1 != Pid1Mode::exec;
     if process.enclosure.is_none() && !is_alone {
         fix_mounts(&process.maps, !process.fixed_mounts).map_err(not_started)?;
     }
     if process.isolate {
-        // Now, so that it belongs to the user namespace of the command.
+        // Create the network namespace only now, so that it is owned by the command's user namespace.
         namespace::unshare(Namespaces::NET)
             .and_then(|()| loopback::up())
             .map_err(|e| {
@@ -116,14 +117,15 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     }
 }
 
-/// Dies with the launcher, is alone in its process group, and keeps nothing of the launcher open.
+/// Makes this process die with the launcher, moves it to its own process group and closes the file
+/// descriptors inherited from the launcher.
 fn become_first(process: &ProcessSpec, link: &Link, terminal: &Terminal) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     process::set_process_group(0, 0)?;
     close_others(process, link, terminal)
 }
 
-/// Closes what neither this process nor the command needs.
+/// Closes all file descriptors that neither this process nor the command needs.
 fn close_others(process: &ProcessSpec, link: &Link, terminal: &Terminal) -> io::Result<()> {
     let mut keep: Vec<BorrowedFd<'_>> = vec![link.fd()];
     keep.extend(terminal.fd());
@@ -133,10 +135,12 @@ fn close_others(process: &ProcessSpec, link: &Link, terminal: &Terminal) -> io::
     descriptors::close_all_but(3, &keep)
 }
 
-/// Enters the plan; a transient root that cannot be an overlay here becomes a copy.
+/// Builds and enters the root file system. If a transient root cannot be mounted as an overlay, falls back to
+/// a copy of the image.
 fn build_root(process: &ProcessSpec, terminal: &Terminal) -> Result<(), Failure> {
     let overlay = process.transient.as_ref().filter(|t| t.is_overlay());
-    // What can only be found from here: mounts of another namespace cannot be bound.
+    // These mount sources must be resolved here, because mounts of another mount namespace cannot be
+    // bind-mounted.
     let repository = process.project.as_deref().and_then(Repository::of);
     let console = terminal.exists().then(console::mount).flatten();
     let mut plan = Cow::Borrowed(&process.plan);
@@ -161,7 +165,7 @@ fn copied(mut plan: Plan, transient: &super::transient::Transient) -> Result<(),
 
 fn setup_error(e: OpError) -> Failure {
     let failure = fail(e.to_string());
-    // What forbids mounts at all shows at the first one.
+    // If mounting is forbidden altogether, the first mount is the one that fails.
     let forbidden = e.is_base.then(|| hint_for(Stage::Mount, &e.error)).flatten();
     match e.hint.or(forbidden) {
         Some(hint) => failure.with_hint(hint),
@@ -169,8 +173,8 @@ fn setup_error(e: OpError) -> Failure {
     }
 }
 
-/// The environment of the command, with the file of the container, a home directory, and a terminal that the
-/// image knows.
+/// Returns the command's final environment. It includes the variables from `environ-file`, a `HOME`, and a
+/// `TERM` that the image supports.
 fn environment(process: &ProcessSpec, terminal: &Terminal) -> Result<Variables, Failure> {
     let mut all = configured(process)?;
     let ours = process.environ.below.get(OsStr::new(TERM));
@@ -189,7 +193,8 @@ fn environment(process: &ProcessSpec, terminal: &Terminal) -> Result<Variables, 
     Ok(all)
 }
 
-/// The home directory of the command; what it changes there may be gone afterwards.
+/// Returns the command's home directory. A read-only home is made writable in memory, so changes to it are
+/// lost on exit.
 fn home(process: &ProcessSpec) -> PathBuf {
     let home = home::of(process.ids.uid);
     if home.is_fixed {
@@ -222,7 +227,7 @@ fn configured(process: &ProcessSpec) -> Result<Variables, Failure> {
     Ok(process.environ.merge(variables))
 }
 
-/// Forks who finds out when the command is ready, if anybody wants to know.
+/// Forks the process that runs the readiness check, if the command has one.
 fn start_prober(
     process: &ProcessSpec,
     environ: &Variables,
@@ -236,7 +241,8 @@ fn start_prober(
     prober::start(probe, link, &start).map(Some).map_err(not_started)
 }
 
-/// Forks the command (or a program like it).
+/// Forks and executes `program` with the command's settings. Used for the command and for readiness check
+/// programs.
 fn start(
     process: &ProcessSpec,
     program: &Program,
@@ -249,7 +255,8 @@ fn start(
     }
 }
 
-/// The same for a command that fixes its mounts by itself, without a copy of our memory: that would be a tenth of the whole start.
+/// Starts the command with vfork, and lets the child lock its own mounts. This avoids copying our address
+/// space, which would take a tenth of the total startup time.
 fn start_alone(
     process: &ProcessSpec,
     program: &Program,
@@ -263,13 +270,13 @@ fn start_alone(
     }
 }
 
-/// The command leads a process group; done on both sides, since either may be first.
+/// Makes `pid` a process group leader. Both parent and child do this, because either may run first.
 fn lead_group(pid: i32) -> i32 {
     let _ = process::set_process_group(pid, pid);
     pid
 }
 
-/// The end of a forked child that could not become the command.
+/// Prints `failure` and exits a forked child that could not execute the command.
 fn end_with(failure: &Failure) -> ! {
     crate::tell!("vagga: {}", failure.report());
     process::exit_now(failure.exit.into())
@@ -282,7 +289,7 @@ fn not_started(e: io::Error) -> Failure {
     ))
 }
 
-/// Turns this process into the command; returns only on failure.
+/// Executes the command in this process. Returns only on failure.
 fn become_command(
     process: &ProcessSpec,
     program: &Program,
@@ -296,7 +303,7 @@ fn become_command(
 }
 
 fn prepare_command(process: &ProcessSpec, terminal: &Terminal) -> Result<(), Failure> {
-    // As first process it leads its group already.
+    // This may fail if the command is PID 1, which already leads its process group.
     let _ = process::set_process_group(0, 0);
     terminal.take_lent();
     if terminal.exists() {
@@ -318,7 +325,7 @@ fn prepare_command(process: &ProcessSpec, terminal: &Terminal) -> Result<(), Fai
     ids.take(maps, &process.work_dir, terminal.exists(), first_closed)
 }
 
-/// The first process while the command runs.
+/// The state of a container's init process while the command runs.
 struct Init<'a> {
     command: i32,
     prober: Option<Child>,
@@ -343,7 +350,7 @@ impl Init<'_> {
                     Ok(Some(Order::GrantTerminal)) => events.push(Event::TerminalGranted),
                     Ok(Some(Order::Kill)) => events.push(Event::Condemned),
                     Ok(Some(Order::Begin)) => {}
-                    // The launcher is gone, and the kernel is about to end us.
+                    // The launcher has exited, so the kernel is about to kill this process.
                     _ => return Ok(exit::SETUP),
                 }
             }
@@ -369,7 +376,7 @@ impl Init<'_> {
         }
     }
 
-    /// Reaps everything that has ended: orphans of the container are ours.
+    /// Reaps all exited processes, including orphans, which are reparented to PID 1.
     fn reap(&self, events: &mut Vec<Event>) {
         let options = WaitOptions {
             nohang: true,
@@ -397,12 +404,13 @@ impl Init<'_> {
     }
 
     fn execute(&self, action: Action) -> Option<u8> {
-        // Errors of kill mean that the receiver has just ended, those of the link that the launcher has.
+        // Errors are ignored: a failed kill means that the target has just exited, and a failed report means
+        // that the launcher has exited.
         match action {
             Action::SignalGroup(signal) => drop(process::kill_group(self.command, signal)),
             Action::SignalCommand(signal) => drop(process::kill(self.command, signal)),
             Action::SignalAll(signal) => drop(process::kill_namespace(signal)),
-            // Who is stopped cannot end.
+            // Also send SIGCONT, because a stopped process cannot handle SIGTERM.
             Action::AskRest => drop(
                 process::kill_namespace(libc::SIGTERM).and_then(|()| process::kill_namespace(libc::SIGCONT)),
             ),
@@ -410,7 +418,8 @@ impl Init<'_> {
             Action::ReportStop(signal) => drop(self.link.report(Report::Stopped(signal))),
             Action::ReportEnd(status) => {
                 if let Some(prober) = &self.prober {
-                    // The others of the container need not wait for it. It may have ended long ago.
+                    // Kill the readiness checker so that it does not delay the container's exit. It may have
+                    // exited already.
                     let _ = prober.signal(libc::SIGKILL);
                 }
                 let _ = self.link.report(Report::Ended(status));

@@ -1,7 +1,8 @@
-//! `~/.cache` of commands, which stays between them: cargo, go, npm and pip download once.
+//! The `~/.cache` directory of commands. It persists between runs, so that cargo, go, npm and pip download
+//! each package only once.
 //!
-//! Each container has one for each user in it. A cache of one system is of no use to another one, and programs
-//! refuse files of other users in theirs.
+//! There is one cache per container and user. Cached files from one system are useless on another, and tools
+//! reject cache files that belong to other users.
 
 use std::path::PathBuf;
 
@@ -10,8 +11,10 @@ use crate::vagga::storage::Storage;
 use super::chore::Chore;
 use super::stored::Stored;
 
-/// The directory for commands that run as `uid` in a container, and what is to be done before it is mounted.
-/// None where it cannot be made: programs then do without, as in a project that can only be read.
+/// Returns the cache directory for `uid` in `container`, and the task that creates it if it is missing.
+///
+/// Returns `None` if the directory cannot be created, for example in a read-only project. The command then
+/// runs without a persistent cache.
 pub fn prepare(
     caches: Stored,
     storage: &Storage,

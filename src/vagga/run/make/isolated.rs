@@ -1,7 +1,8 @@
-//! Several containers in one network namespace of their own: `isolate-network` of a `!Supervise` command.
+//! Implements `isolate-network` for a `!Supervise` command, whose containers share one private network
+//! namespace.
 //!
-//! The network belongs to a user namespace that holds every id the user may map, so that the maps of all
-//! containers fit into it.
+//! The network namespace is owned by a user namespace that maps all IDs available to the user, so the ID maps
+//! of every container fit inside it.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +16,7 @@ use crate::vagga::network::place::Place;
 
 use crate::vagga::run::watch::link::{Link, Order, Report};
 
-/// A fresh network with only a loopback interface, up.
+/// Creates a network namespace that has only a loopback interface, and brings that interface up.
 pub fn network() -> Result<Place, Failure> {
     let maps = ids::maximal()?;
     let (ours, theirs) = Link::pair().map_err(error)?;
@@ -36,7 +37,7 @@ pub fn network() -> Result<Place, Failure> {
                 .write(maker.pid)
                 .and_then(|()| ours.order(Order::Begin).map_err(error));
             let opened = begun.and_then(|()| open_namespaces(maker.pid, &ours));
-            // Now it ends.
+            // Closing the channel makes the helper process exit.
             drop(ours);
             process::wait(Some(maker.pid), WaitOptions::default()).map_err(error)?;
             let (user, net) = opened?;
@@ -50,7 +51,7 @@ pub fn network() -> Result<Place, Failure> {
     }
 }
 
-/// In the new namespaces: prepares them, and lives until the launcher has opened them.
+/// Configures the new namespaces from inside, then blocks until the launcher has opened them.
 fn prepare(link: &Link) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     match link.next_order()? {
@@ -63,8 +64,8 @@ fn prepare(link: &Link) -> io::Result<()> {
     link.next_order().map(drop)
 }
 
-/// The containers have user namespaces of their own, whose root has no power over this network: it could neither
-/// listen on port 80 nor ping.
+/// Allows unprivileged processes to bind low ports and to ping. The containers have their own user
+/// namespaces, so their root user has no capabilities in this network namespace.
 fn open_to_containers() {
     let map = fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
     let last = map.lines().filter_map(|line| {
@@ -80,7 +81,8 @@ fn open_to_containers() {
     }
 }
 
-/// Waits until the process has prepared its namespaces and opens them.
+/// Waits until the helper process `pid` has configured its namespaces, then opens its user and network
+/// namespaces.
 fn open_namespaces(pid: i32, link: &Link) -> Result<(OwnedFd, OwnedFd), Failure> {
     match link.next_report().map_err(error)? {
         Some(Report::Ready) => {}

@@ -1,4 +1,5 @@
-//! From the value that says what a process will be to the process: storage, network, root, command.
+//! Starts a process from its `ProcessSpec`: prepares the storage and the network, builds the root file system
+//! and executes the command.
 
 pub mod chore;
 mod console;

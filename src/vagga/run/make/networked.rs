@@ -1,5 +1,5 @@
-//! Children of a group that have networks of their own, and bridge commands: where each is started, what it
-//! finds there.
+//! Networking for service groups in which services have their own network namespaces or run as a
+//! `!BridgeCommand`. This module determines the namespaces and the name resolution files of each service.
 
 use std::borrow::Cow;
 use std::io;
@@ -18,21 +18,22 @@ use crate::vagga::network::{hosts, lookup, NAMESPACES, TABLE, VISIBLE};
 
 use crate::vagga::run::decide::spec::{Lookup, ProcessSpec};
 
-/// Bytes of the file system with the files of a bridge command.
+/// Size of the tmpfs that holds the namespace files of a bridge command.
 const SIZE: u64 = 1 << 20;
 
-/// What a child is in the network.
+/// The way a service is attached to its group's network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It uses the host's network.
+    /// The service uses the host's network.
     Outside,
-    /// It has a network of its own; its index in the topology.
+    /// The service has its own network namespace. The value is its index in the topology.
     Node(usize),
-    /// It runs on the bridge.
+    /// The service runs in the network namespace of the bridge.
     Bridge,
 }
 
-/// The keys of a child. Ids of a bridge command mean nothing: it is root of the network.
+/// Returns the effective configuration of a service. A bridge command always runs as root of the network, so
+/// its configured IDs are ignored.
 pub fn keys(command: &ChildCommand) -> Cow<'_, CommandInfo> {
     match command {
         ChildCommand::Command(info) => Cow::Borrowed(info),
@@ -46,20 +47,21 @@ pub fn keys(command: &ChildCommand) -> Cow<'_, CommandInfo> {
     }
 }
 
-/// The network of a group.
+/// The virtual network of a service group.
 #[derive(Debug)]
 pub struct Networked {
     topology: Topology,
-    /// In the order of the children.
+    /// The network role of each service, by service index.
     roles: Vec<Role>,
     lookup: Lookup,
-    /// The way to the outside, if there is one.
+    /// The gateway to external hosts, if one has been set up.
     gateway: Option<Opened>,
 }
 
 impl Networked {
-    /// `None` when no child has a network. Errors: exit 121 for impossible networks, and together with
-    /// `isolate`.
+    /// Plans the network of a group. Returns `None` if all services use the host's network.
+    ///
+    /// Fails with exit code 121 if the topology is invalid or `isolate` is set.
     pub fn new(children: &[(&str, &ChildCommand)], isolate: bool) -> Result<Option<Networked>, Failure> {
         let mut nodes = 0..;
         let roles: Vec<Role> = children
@@ -100,7 +102,7 @@ impl Networked {
         }))
     }
 
-    /// How this child finds names; `None`: as the host does.
+    /// Returns the name resolution files for the service at `index`, or `None` if it uses the host's files.
     pub fn lookup(&self, index: usize) -> Option<&Lookup> {
         match self.roles.get(index)? {
             Role::Outside => None,
@@ -108,14 +110,15 @@ impl Networked {
         }
     }
 
-    /// Listens at the ports of this host that lead to children.
+    /// Opens listening sockets on the host ports that are forwarded to services.
     pub fn ports(&self) -> Ports {
         Ports::open(&self.topology)
     }
 
-    /// Makes the network. The result says where each child is started, `None` for those outside; bridge
-    /// commands get what they need to govern it. The network lasts as long as the second part. Errors: exit
-    /// 121.
+    /// Creates the network and gives bridge commands the access that they need to manage it.
+    ///
+    /// Returns the namespaces of each service (`None` for the host's network) and a handle that keeps the
+    /// network alive. Fails with exit code 121.
     pub fn places(&self, processes: &mut [ProcessSpec]) -> Result<(Vec<Option<Place>>, Spaces), Failure> {
         let maps: Vec<_> = self
             .roles
@@ -148,7 +151,8 @@ impl Networked {
         }
     }
 
-    /// Gives a bridge command its user namespace, and the namespaces of all nodes as files.
+    /// Assigns the bridge's user namespace to a bridge command, and mounts the namespaces of all services as
+    /// files in its container.
     fn equip(&self, process: &mut ProcessSpec, spaces: &Spaces) -> io::Result<()> {
         process.enclosure = Some(spaces.bridge_user.try_clone()?);
         let mut files: Vec<(String, OwnedFd)> = vec![("bridge".into(), spaces.bridge.try_clone()?)];

@@ -1,6 +1,8 @@
-//! Variables that are longer than execve(2) takes, as the list of files that a linter is given: the shell of
-//! the command reads them from a file. They are variables of this shell; no program that it starts could get
-//! them.
+//! Passes environment variables that exceed the execve(2) size limit, such as a long list of files for a
+//! linter.
+//!
+//! The command's shell reads them from a file. They remain shell variables, because no program started by the
+//! shell could receive them.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};
@@ -13,15 +15,15 @@ use crate::container::dev::MADE;
 use crate::vagga::failure::{exit, Failure};
 use crate::vagga::program::{Program, Variables};
 
-/// Longest `NAME=VALUE`, bytes (`MAX_ARG_STRLEN` of Linux without the closing NUL).
+/// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.
 const LONGEST: usize = (128 << 10) - 1;
-/// Name of the file.
+/// Name of the file from which the shell reads the oversized variables.
 const FILE: &str = "variables";
 
-/// The program with its variables, where some of them are too long; takes these out. In the root of the
-/// command.
+/// Moves oversized variables from `variables` to a file, and returns a version of `program` that reads that
+/// file first. Returns `None` if all variables fit. Must be called in the container's root.
 ///
-/// Errors: exit 124 if no shell is there to read them.
+/// Fails with exit code 124 if the program is not run by a shell.
 pub fn read_by_shell(program: &Program, variables: &mut Variables) -> Result<Option<Program>, Failure> {
     let is_long = |(name, value): &(&OsString, &OsString)| name.len() + value.len() + 1 > LONGEST;
     let Some((name, value)) = variables.iter().find(is_long) else {
@@ -57,7 +59,7 @@ fn write<'a>(file: &Path, variables: impl Iterator<Item = (&'a OsString, &'a OsS
     fs::set_permissions(file, Permissions::from_mode(0o644))
 }
 
-/// A line for a shell.
+/// Formats a quoted shell variable assignment, including the newline.
 fn assignment(name: &OsStr, value: &OsStr) -> Vec<u8> {
     let parts: Vec<&[u8]> = value.as_bytes().split(|&c| c == b'\'').collect();
     [name.as_bytes(), b"='", &parts.join(&b"'\\''"[..]), b"'\n"].concat()

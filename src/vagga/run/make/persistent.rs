@@ -1,4 +1,4 @@
-//! `!Persistent` volumes: where they are, when they may be used, and their first filling.
+//! Locates, locks and initializes `!Persistent` volumes.
 
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -12,18 +12,19 @@ use crate::vagga::storage::{is_real_dir, Storage};
 use super::chore::Chore;
 use super::stored::Stored;
 
-/// A volume of one run.
+/// A persistent volume that has been resolved for one run of a command.
 #[derive(Debug)]
 pub struct Prepared {
-    /// What to mount.
+    /// The directory to mount.
     pub dir: Stored,
-    /// To be done with the container's ids before mounting.
+    /// A task to run with the container's IDs before mounting.
     pub chore: Option<Chore>,
-    /// This run fills the volume.
+    /// Set if this run initializes the volume.
     pub filling: Option<Filling>,
 }
 
-/// A volume that is being filled by its init command; dropping it leaves the volume uninitialised.
+/// A volume that its init command is currently initializing. Dropping this value without committing it leaves
+/// the volume uninitialized.
 #[derive(Debug)]
 pub struct Filling {
     volumes: Stored,
@@ -33,7 +34,7 @@ pub struct Filling {
 }
 
 impl Filling {
-    /// The command has succeeded: from now on the volume exists.
+    /// Moves the volume to its final name. Call this after the init command has succeeded.
     pub fn commit(self) -> Result<(), Failure> {
         self.volumes
             .open()
@@ -49,10 +50,11 @@ impl Filling {
     }
 }
 
-/// Decides about one volume. `command` is the top-level command being run; it may be the one that fills it.
-/// `like`: a new one begins with what this path of an image has.
+/// Resolves a persistent volume for the top-level command `command`, which may be the volume's init command.
+/// If `seed` is given, a new volume starts with a copy of that path in that image.
 ///
-/// Errors: exit 124: bad name, not yet filled, being filled by another process.
+/// Fails with exit code 124 if the name is invalid, the volume is uninitialized, or another process is
+/// initializing it.
 pub fn prepare(
     project: &Project,
     storage: &Storage,
@@ -76,7 +78,7 @@ pub fn prepare(
             dir.full()
         ))),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            // It may mount the volume by its name alone.
+            // The init command may mount the volume by name, without repeating `init-command`.
             let mut fillers = cross::init_commands(&project.config, &volume.name);
             let fills =
                 command.is_some_and(|c| volume.init_command.as_deref() == Some(c) || fillers.any(|f| f == c));
@@ -98,7 +100,8 @@ fn checked_name(name: &str) -> Result<&Path, Failure> {
     Ok(Path::new(name))
 }
 
-/// A volume that is not there yet; `fills`: the command being run is the one that fills it.
+/// Prepares a volume that does not exist yet. `is_init_command` is true if the current command initializes
+/// it.
 fn create(
     volumes: Stored,
     volume: &Persistent,
@@ -159,7 +162,7 @@ fn create(
     })
 }
 
-/// Waits as long as another process fills a volume; false when it is still to be filled then.
+/// Returns whether the volume `name` is initialized. Blocks while another process is initializing it.
 pub fn is_filled(storage: &Storage, name: &str) -> Result<bool, Failure> {
     checked_name(name)?;
     let volumes = storage.base.join(".volumes");

@@ -1,8 +1,9 @@
-//! Namespaces that exist before the containers that live in them: a network, and what it belongs to.
+//! Starts containers in existing namespaces, such as a shared network namespace and the user namespace that
+//! owns it.
 //!
-//! They are kept by descriptors only. Each container is forked by a *spawner* that enters them, makes the
-//! first process a child of the launcher, and ends: containers may start at any time, again and again, and no
-//! process waits for that.
+//! Only file descriptors keep these namespaces alive. For each container, a short-lived *spawner* process
+//! enters them, forks the init process as a child of the launcher, and exits. Containers can therefore start
+//! and restart at any time without a long-running helper process.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -19,16 +20,15 @@ use crate::vagga::run::watch::launcher::{Launcher, Running};
 use crate::vagga::run::watch::link::{Link, Order};
 use crate::vagga::run::watch::terminal::SIGNALS;
 
-/// Where a single command is started instead of in the host's network.
+/// An existing network that a single command joins instead of the host's network.
 #[derive(Debug)]
 pub struct Inside {
-    /// The namespaces.
     pub place: Place,
-    /// How names are found there; `None`: as on the host.
+    /// The name resolution files of the network. If `None`, the host's files are used.
     pub lookup: Option<Lookup>,
 }
 
-/// Starts a process in these namespaces. Errors: exit 121.
+/// Starts `process` in the namespaces of `network`. Fails with exit code 121.
 pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Result<Running, Failure> {
     let (ours, theirs) = Link::pair().map_err(error)?;
     let (pid, report) = process::pipe().map_err(error)?;
@@ -49,7 +49,7 @@ pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Resul
             let told = File::from(pid).read_exact(&mut number);
             let end = process::wait(Some(spawner.pid), WaitOptions::default()).map_err(error)?;
             match end {
-                // Whatever was started dies with its link.
+                // On failure, an init process that was already forked exits when its channel is closed.
                 Some((_, Status::Exited(0))) => told.map_err(error)?,
                 _ => {
                     return Err(Failure::new(
@@ -65,7 +65,8 @@ pub fn start(place: &Place, launcher: &Launcher, process: &ProcessSpec) -> Resul
     }
 }
 
-/// The spawner: forks the first process, tells its id, writes its maps and lets it begin.
+/// Runs in the spawner process. Forks the init process, reports its PID, writes its ID maps and sends it the
+/// start message.
 fn spawn(
     place: &Place,
     launcher: &Launcher,

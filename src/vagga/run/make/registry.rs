@@ -1,12 +1,14 @@
-//! What runs in a project: `.running` beside the volumes has a file for each group.
+//! The registry of a project's running commands and service groups. It is stored in the `.running` directory,
+//! next to the volumes.
 //!
-//! | file | what |
+//! | File | Purpose |
 //! |---|---|
-//! | `lock` | held while somebody looks, decides and writes |
-//! | `PROCESS.json` | a [`Running`]; locked by the process that runs the group, so that the lock dies with it. A file that nobody has locked is left over, and removed by whoever finds it |
+//! | `lock` | Held while a process reads the registry, checks for conflicts and registers itself. |
+//! | `PID.json` | The record of one group. The group's process keeps it locked, so an unlocked file is stale and any reader removes it. |
 //!
-//! A group is reached through a socket in a directory that containers do not see, named by device and inode
-//! of its file: they can write the file, and must not be able to lead us into their namespaces.
+//! The control socket of a group is in a directory that containers cannot see, and is named after the device
+//! and inode of the registry file. The path is not stored in the file, because containers can write to the
+//! file and must not be able to redirect vagga into their namespaces.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -22,39 +24,39 @@ use crate::vagga::network::gateway::check_owner;
 use crate::vagga::run::decide::running::Running;
 use crate::vagga::storage::Storage;
 
-/// Longest file, bytes.
+/// Maximum number of bytes read from a registry file.
 const LONGEST: u64 = 1 << 20;
 
-/// The list of what runs. Nobody else changes it meanwhile.
+/// The registry of running service groups, locked for exclusive access while this value exists.
 #[derive(Debug)]
 pub struct Registry {
     dir: PathBuf,
     lock: Lock,
 }
 
-/// A group that runs.
+/// A running service group or command that was found in the registry.
 #[derive(Debug)]
 pub struct Found {
-    /// What it says.
+    /// The contents of the group's registry file.
     pub running: Running,
     file: PathBuf,
     socket: PathBuf,
 }
 
-/// The file of a group that this process runs. It goes when this is dropped.
+/// The registry file of a group that this process runs. Dropping this value unregisters the group.
 #[derive(Debug)]
 pub struct Entry {
     file: PathBuf,
     socket: PathBuf,
-    /// Where others come in, if that could be made.
+    /// The control socket for other vagga commands, or `None` if it could not be created.
     pub listener: Option<UnixListener>,
     _lock: Lock,
-    /// Keep the volumes from being cleaned away.
+    /// Locks that prevent `vagga _clean` from removing the group's volumes.
     _volumes: Vec<Lock>,
 }
 
 impl Registry {
-    /// Opens the list of a project.
+    /// Opens and locks the registry of a project.
     pub fn open(storage: &Storage) -> Result<Registry, Failure> {
         Registry::open_saying(storage, &|path| {
             crate::tell!(
@@ -63,7 +65,7 @@ impl Registry {
         })
     }
 
-    /// The same; `say` is called if it takes time.
+    /// Opens and locks the registry of a project, calling `on_wait` if it has to wait for the lock.
     pub fn open_saying(storage: &Storage, say: &dyn Fn(&Path)) -> Result<Registry, Failure> {
         let dir = storage.base.join(".running");
         for dir in [&dir, &storage.base.join(".volumes")] {
@@ -75,7 +77,7 @@ impl Registry {
         Ok(Registry { dir, lock })
     }
 
-    /// All groups that run.
+    /// Returns all running groups and commands.
     pub fn running(&self) -> io::Result<Vec<Found>> {
         let mut all = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
@@ -94,7 +96,8 @@ impl Registry {
         Ok(all)
     }
 
-    /// Adds what this process runs. Where that fails others do not know of it: for a group that is a warning.
+    /// Registers a group or command that this process runs. On failure, logs the error and returns `None`, so
+    /// other commands will not find the group.
     pub fn enter(self, running: &Running) -> Option<Entry> {
         let entry = self.write(running);
         let name = &running.command;
@@ -135,7 +138,7 @@ impl Registry {
         })
     }
 
-    /// Locks the volumes of a group as `_clean` expects it.
+    /// Locks the volumes of a group, so that `vagga _clean` treats them as in use.
     fn hold(&self, running: &Running) -> Vec<Lock> {
         let names = running.children.values().flat_map(|child| &child.volumes);
         let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
@@ -147,7 +150,8 @@ impl Registry {
         held.flatten().collect()
     }
 
-    /// A new file. Another PID namespace may have the same number.
+    /// Creates a new registry file. Adds a counter to the name if a process in another PID namespace has the
+    /// same PID.
     fn create(&self, process: u32) -> io::Result<(PathBuf, File)> {
         let mut n = 0;
         loop {
@@ -169,14 +173,16 @@ impl Registry {
     }
 }
 
-/// Held open by a process that is to write into the list.
+/// Exposes the lock's file descriptor, which a forked process must keep open until it has registered its
+/// group.
 impl AsFd for Registry {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.lock.as_fd()
     }
 }
 
-/// How much it matters that others do not know of something.
+/// Returns the log level for a registration failure, which matters more for a group than for a single
+/// command.
 fn weight(running: &Running) -> log::Level {
     match running.single {
         true => log::Level::Info,
@@ -193,7 +199,7 @@ fn open_entry(path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// Reads a file, or removes it when nobody has locked it.
+/// Reads a registry file. If the file is not locked, removes it as stale and returns `None`.
 fn look(path: &Path) -> io::Result<Option<Found>> {
     let Some(file) = open_entry(path)? else {
         return Ok(None);
@@ -214,7 +220,7 @@ fn look(path: &Path) -> io::Result<Option<Found>> {
 }
 
 impl Found {
-    /// Whether the group's process still holds the lock on its registry file.
+    /// Returns whether the group's process still holds the lock on its registry file.
     pub fn is_running(&self) -> io::Result<bool> {
         match open_entry(&self.file)? {
             Some(file) if socket_of(&file)? == self.socket => Ok(lock_file(file, false)?.is_none()),
@@ -222,7 +228,7 @@ impl Found {
         }
     }
 
-    /// A connection to who runs it.
+    /// Connects to the group's control socket.
     pub fn connect(&self) -> io::Result<UnixStream> {
         check_owner(self.socket.parent().unwrap_or(Path::new("/")))?;
         UnixStream::connect(&self.socket)
@@ -235,22 +241,24 @@ impl Drop for Entry {
     }
 }
 
-/// Without the file nobody looks for the socket any more.
+/// Removes a registry file and its socket. The file is removed first, so that no process looks for the socket
+/// afterwards.
 fn remove(file: &Path, socket: &Path) {
     let _ = fs::remove_file(file);
     let _ = fs::remove_file(socket);
-    // As long as others have sockets there it stays.
+    // This fails, as intended, while the directory contains sockets of other groups.
     let _ = socket.parent().map(fs::remove_dir);
 }
 
-/// The socket that belongs to a file. Every terminal of a user finds the same one, whatever its variables.
+/// Returns the control socket path for a registry file. The path does not depend on environment variables, so
+/// it is the same in all terminals of a user.
 fn socket_of(file: &File) -> io::Result<PathBuf> {
     let meta = file.metadata()?;
     let user = nix::unistd::geteuid();
     Ok(format!("/tmp/vagga-{user}/run.{:x}.{:x}", meta.dev(), meta.ino()).into())
 }
 
-/// Listens there. What a killed process has left is in the way.
+/// Listens on `socket`, replacing any stale socket left by a killed process.
 fn listen(socket: &Path) -> io::Result<UnixListener> {
     let dir = socket.parent().unwrap_or(Path::new("/"));
     let mut tries = 0;
@@ -263,7 +271,7 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
         let listener = check_owner(dir).and_then(|()| UnixListener::bind(socket));
         tries += 1;
         match listener {
-            // Another group has just ended, and taken the empty directory away.
+            // Another group has just exited and removed the empty directory, so retry.
             Err(e) if e.kind() == io::ErrorKind::NotFound && tries < 10 => {}
             Err(e) => return Err(e),
             Ok(listener) => {
@@ -301,7 +309,7 @@ mod tests {
         found[0].connect().unwrap();
         drop(first);
         assert_eq!(open().running().unwrap().len(), 1);
-        // As after kill -9: the lock goes, the file stays.
+        // Simulate `kill -9`, which releases the lock but leaves the file.
         let path = second.file.clone();
         let text = fs::read(&path).unwrap();
         drop(second);

@@ -1,4 +1,5 @@
-//! `pass-tcp-socket`: a listening socket made in the namespaces of the host and handed to the command.
+//! Implements `pass-tcp-socket`, which creates a listening socket in the host's network namespace and passes
+//! it to the command.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -7,19 +8,20 @@ use std::os::fd::OwnedFd;
 use crate::sys::names;
 use crate::vagga::failure::Failure;
 
-/// Where to listen.
+/// A parsed `pass-tcp-socket` address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Address {
-    /// Known at once.
+    /// An IP address and port that need no name resolution.
     Numeric(SocketAddr),
-    /// A name, to be resolved, and a port.
+    /// A host name that must be resolved, and a port.
     Named(String, u16),
 }
 
-/// Why a port is refused.
+/// Error message for an invalid port.
 const BAD_PORT: &str = "the port must be a number up to 65535";
 
-/// Binds and listens (SO_REUSEADDR, close-on-exec). Errors: exit 121 with the value and the reason.
+/// Creates a listening socket for the address `value`, with `SO_REUSEADDR` and close-on-exec. Fails with exit
+/// code 121.
 pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
     let fail = |why: String| {
         let text = format!("cannot listen on {value:?}: {why}");
@@ -45,7 +47,7 @@ pub fn listen(value: &str) -> Result<OwnedFd, Failure> {
     Ok(listener.into())
 }
 
-/// What to do where only root may take a port.
+/// Returns the hint shown when the user is not allowed to bind a privileged port.
 fn low_port(port: u16) -> String {
     let setting = format!("net.ipv4.ip_unprivileged_port_start={port}");
     format!(
@@ -54,7 +56,7 @@ fn low_port(port: u16) -> String {
     )
 }
 
-/// `8080`, `*:8080`, `192.0.2.1:8080`, `[2001:db8::1]:8080`, `name:8080`.
+/// Parses an address such as `8080`, `*:8080`, `192.0.2.1:8080`, `[2001:db8::1]:8080` or `name:8080`.
 fn parse(value: &str) -> Result<Address, &'static str> {
     if let Ok(port) = value.parse::<u16>() {
         return Ok(Address::Numeric(([127, 0, 0, 1], port).into()));

@@ -1,8 +1,8 @@
-//! Paths of the storage, as seen by somebody who does not trust them.
+//! Resolves storage paths without trusting the symlinks in them.
 //!
-//! The storage of a project usually is `PROJECT/.vagga`, and the project is writable in every container: a
-//! program may replace any directory of it by a link to somewhere else. So these paths are resolved beneath a
-//! directory that programs cannot reach from above, and links cannot lead out of it.
+//! A project's storage is usually `PROJECT/.vagga`, and every container can write to the project. A program
+//! could therefore replace a storage directory with a symlink to any location. To prevent escapes, paths are
+//! resolved beneath an anchor directory that containers cannot replace.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::container::Source;
 use crate::sys::path::Root;
 use crate::vagga::storage::Storage;
 
-/// A path of the storage: `path` beneath `anchor`.
+/// A path in the project's storage that is resolved beneath `anchor` and cannot escape from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     anchor: PathBuf,
@@ -19,8 +19,8 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// `path` must be below the storage (or it is taken as it is). The anchor is the project, if the storage
-    /// is in it.
+    /// Confines `path` to the project directory if it is inside the project, or else to the storage
+    /// directory. Any other path becomes its own anchor.
     pub fn new(project: &Path, storage: &Storage, path: &Path) -> Stored {
         for anchor in [project, &storage.base] {
             if let Ok(rest) = path.strip_prefix(anchor) {
@@ -36,7 +36,7 @@ impl Stored {
         }
     }
 
-    /// What lies below.
+    /// Appends `name` to the path, keeping the same anchor.
     pub fn join(&self, name: impl AsRef<Path>) -> Stored {
         Stored {
             anchor: self.anchor.clone(),
@@ -44,12 +44,12 @@ impl Stored {
         }
     }
 
-    /// The directory itself, opened.
+    /// Opens the directory at this path.
     pub fn open(&self) -> io::Result<Root> {
         Root::open(&self.anchor)?.sub(&self.path)
     }
 
-    /// As source of a mount.
+    /// Returns this path as a mount source.
     pub fn source(&self) -> Source {
         Source::Beneath {
             dir: self.anchor.clone(),
@@ -57,7 +57,7 @@ impl Stored {
         }
     }
 
-    /// For messages.
+    /// Returns the full host path without confinement, for example for error messages.
     pub fn full(&self) -> PathBuf {
         self.anchor.join(&self.path)
     }

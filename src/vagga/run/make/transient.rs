@@ -1,8 +1,8 @@
-//! Private writable views of images: `write-mode: transient-hard-link-copy` and `_run -W`.
+//! Private writable views of images, for `write-mode: transient-hard-link-copy` and `_run -W`.
 //!
-//! The name of the mode is history: hard links would let a write in place damage the image. Changes go to the
-//! upper layer of an overlay where the kernel allows that, else the image is copied (sharing blocks where
-//! possible).
+//! Despite the name of the mode, hard links are not used, because an in-place write would corrupt the image.
+//! Changes go to the upper layer of an overlay if the kernel allows it. Otherwise the image is copied, using
+//! reflinks where possible.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -19,21 +19,21 @@ use crate::vagga::storage::{Image, Storage};
 use super::chore::Chore;
 use super::stored::Stored;
 
-/// A transient directory, removed when dropped.
+/// A temporary writable root file system for one command. Its directory is removed on drop.
 #[derive(Debug)]
 pub struct Transient {
     all: Stored,
     name: PathBuf,
     image: Stored,
     overlay: bool,
-    /// The process that made it: forked children must not remove it.
+    /// PID of the process that created the directory. Forked children must not remove it on drop.
     owner: u32,
     _lock: Option<Lock>,
 }
 
 impl Transient {
-    /// Makes `.transient/NAME.HASH8.PID` (`.N.PID` for further ones of this process) and removes those of
-    /// processes that are gone.
+    /// Creates the directory `.transient/NAME.HASH8.PID`, or `NAME.HASH8.N.PID` if that name is taken. Also
+    /// removes the directories of processes that have exited.
     pub fn create(project: &Path, storage: &Storage, image: &Image) -> Result<Transient, Failure> {
         let path = storage.base.join(".transient");
         storage.create_dir(&path)?;
@@ -55,7 +55,7 @@ impl Transient {
         Ok(transient)
     }
 
-    /// The root to mount.
+    /// Returns the base mount for the container's root.
     pub fn base(&self) -> Base {
         match self.overlay {
             true => Base::Overlay {
@@ -67,7 +67,7 @@ impl Transient {
         }
     }
 
-    /// Work to be done before the root is mounted.
+    /// Returns the task that must run before the root is mounted.
     pub fn chore(&self) -> Chore {
         Chore::Resemble {
             dir: if self.overlay { self.upper() } else { self.copy() },
@@ -75,7 +75,7 @@ impl Transient {
         }
     }
 
-    /// The root to mount when there is no overlay: [`Transient::fill_copy`] must have been called.
+    /// Returns the base mount to use without an overlay. [`TransientRoot::copy_image`] must be called first.
     pub fn copied_base(&self) -> Base {
         Base::Bind {
             source: self.copy().source(),
@@ -83,12 +83,13 @@ impl Transient {
         }
     }
 
-    /// True when the root is an overlay (as far as one can tell before mounting it).
+    /// Returns whether the root is expected to be an overlay. Mounting the overlay can still fail.
     pub fn is_overlay(&self) -> bool {
         self.overlay
     }
 
-    /// Copies the image; in the first process of the container, which has its ids.
+    /// Copies the image into the transient directory. Must be called in the container's init process, which
+    /// has the container's IDs.
     pub fn fill_copy(&self) -> Result<(), Failure> {
         let copy = || {
             let (from, to) = (self.image.open()?, self.copy().open()?);
@@ -124,7 +125,8 @@ impl Transient {
         self.dir().join("root")
     }
 
-    /// Directories of both ways; true when an overlay can keep its records (`user.*` attributes) there.
+    /// Creates the directories for both the overlay and the fallback copy. Returns whether the file system
+    /// supports the `user.*` extended attributes that an overlay needs.
     fn make_layers(&self) -> io::Result<bool> {
         let dir = self.dir().open()?;
         for name in ["upper", "work", "root"] {
@@ -143,7 +145,7 @@ impl Drop for Transient {
     }
 }
 
-/// Makes a directory with a name of its own.
+/// Creates a uniquely named directory in `parent_dir` and returns its name.
 fn make_dir(all: &Stored, version: &str) -> io::Result<PathBuf> {
     let root = all.open()?;
     let pid = std::process::id();
@@ -160,7 +162,7 @@ fn make_dir(all: &Stored, version: &str) -> io::Result<PathBuf> {
     }
 }
 
-/// Removes what processes that were killed have left behind.
+/// Removes the transient directories left behind by killed processes.
 fn sweep(all: &Stored) {
     let Ok(entries) = all.open().and_then(|root| root.read_dir("/")) else {
         return;
@@ -172,7 +174,7 @@ fn sweep(all: &Stored) {
             pid.parse::<i32>().ok()
         });
         let alive = pid.is_none_or(|pid| process::kill(pid, 0).is_ok());
-        // The lock decides: the process id may be of another PID namespace, or used again.
+        // Also check the lock, because the PID may belong to another PID namespace or may have been reused.
         if !alive && entry.kind == Kind::Dir {
             if let Ok(Some(_held)) = lock(&all.join(&name).full(), true, false) {
                 remove(all, &name);
@@ -181,7 +183,8 @@ fn sweep(all: &Stored) {
     }
 }
 
-/// Removes a directory that holds files of any id of a container. Failure is a warning: `_clean` tries again.
+/// Removes a directory whose files may belong to any container ID. A failure is only logged, because `vagga
+/// _clean` can retry later.
 fn remove(all: &Stored, name: &Path) {
     let removed = all.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
@@ -194,7 +197,8 @@ fn remove(all: &Stored, name: &Path) {
     }
 }
 
-/// Removes in a child that is root over all ids of the user.
+/// Removes a directory from a child process that is root in a user namespace with all of the user's
+/// subordinate IDs.
 fn remove_with_ids(all: &Stored, name: &Path) -> Result<(), String> {
     let maps = ids::maximal().map_err(|e| e.report())?;
     let (read, write) = process::pipe().map_err(|e| e.to_string())?;

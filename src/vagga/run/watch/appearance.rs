@@ -1,8 +1,7 @@
-//! Waiting for a file to appear, without looking again and again where the kernel can tell (inotify).
+//! Waits for a file to appear, using inotify instead of polling where possible.
 //!
-//! All directories above the file that exist are watched. Where something is in the way that could change
-//! unseen (a link, a file system of the network or of the kernel itself) nothing is watched, and the caller
-//! looks now and then.
+//! All existing ancestor directories of the file are watched. inotify can miss changes if the path contains a
+//! symlink, a network file system or a kernel file system. In those cases the caller has to poll.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -15,7 +14,8 @@ use nix::sys::statfs::{self, FsType};
 use crate::sys::inotify::Watch;
 use crate::sys::poll;
 
-/// File systems whose changes all come from this kernel (linux/magic.h; 0x2fc1_2fc1 is ZFS).
+/// Local file systems, on which inotify reports every change. The magic numbers are from `linux/magic.h`,
+/// except for 0x2fc1_2fc1, which is ZFS.
 const LOCAL: [FsType; 7] = [
     statfs::TMPFS_MAGIC,
     statfs::EXT4_SUPER_MAGIC,
@@ -25,11 +25,13 @@ const LOCAL: [FsType; 7] = [
     FsType(0xf2f5_2010),
     FsType(0x2fc1_2fc1),
 ];
-/// What happens in a busy directory meanwhile is one event.
+/// Delay after an inotify event, so that a burst of events in a busy directory causes only one check.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// Sleeps until `path`, an absolute one, may have appeared since the call of `exists` before which nothing
-/// was missed. Returns `Ok(true)` once it exists, `Ok(false)` where the kernel cannot tell.
+/// Blocks until `exists` returns true for the absolute path `path`. The watches are added before each call to
+/// `exists`, so no change is missed.
+///
+/// Returns `Ok(true)` once the file exists, or `Ok(false)` if inotify cannot be used for this path.
 pub fn wait(path: &Path, exists: &dyn Fn() -> bool) -> io::Result<bool> {
     loop {
         let Ok(Some(mut watch)) = watch_above(path) else {
@@ -44,7 +46,7 @@ pub fn wait(path: &Path, exists: &dyn Fn() -> bool) -> io::Result<bool> {
     }
 }
 
-/// Watches the directories above; `None` where that tells nothing.
+/// Watches all existing ancestors of `path`. Returns `None` if inotify could miss changes to this path.
 fn watch_above(path: &Path) -> io::Result<Option<Watch>> {
     let watch = Watch::new()?;
     let plain = |c: &Component<'_>| matches!(c, Component::RootDir | Component::Normal(_));
@@ -56,9 +58,9 @@ fn watch_above(path: &Path) -> io::Result<Option<Watch>> {
     for place in above {
         match place.symlink_metadata() {
             Ok(meta) if meta.is_dir() => {}
-            // A link leads to places that are not watched.
+            // The target of a symlink would not be watched.
             Ok(meta) if meta.is_symlink() => return Ok(None),
-            // It is there, or something in its way that will have to go.
+            // This is the file itself, or a non-directory that must be removed before the file can appear.
             Ok(_) => break,
             Err(e) if e.kind() == io::ErrorKind::NotFound => break,
             Err(e) => return Err(e),

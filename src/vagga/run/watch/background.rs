@@ -1,9 +1,9 @@
-//! A group of services behind the command that needs them: it runs beside it from the moment all are ready,
-//! in a launcher of its own, and ends with its last user.
+//! Runs a service group in the background as a prerequisite of other commands. A dependent command starts
+//! once all services are ready, and the group stops when its last dependent command exits.
 //!
-//! That launcher is a forked process in a session of its own, so that neither the keys of the terminal nor
-//! its input reach the services. What holds them is a connection of each user, see [`super::door`]: when a
-//! user ends, however that happens, the others keep their services.
+//! The group has its own launcher, which is forked into a new session so that terminal signals and input do
+//! not reach the services. Each dependent command holds a connection to the group's control socket. If one
+//! command exits or is killed, the services keep running for the others.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -28,11 +28,11 @@ use super::door::{Door, STAYS};
 use super::relay::{Relay, Streams};
 use super::terminal::SIGNALS;
 
-/// A wait for services of another terminal that takes longer is worth a line.
+/// Delay before printing a message while waiting for services that another terminal has started.
 const LONG_WAIT: Duration = Duration::from_secs(1);
 
-/// True for a group that can stand behind another command: all of its children tell when they are ready, or
-/// have ended by then.
+/// Returns whether `command` is a service group that can run in the background as a prerequisite. This
+/// requires that every service has a readiness check or is a job.
 pub fn is_services(command: &MainCommand) -> bool {
     let all_ready = |group: &SuperviseInfo| {
         !group.children.is_empty()
@@ -44,11 +44,11 @@ pub fn is_services(command: &MainCommand) -> bool {
     matches!(command, MainCommand::Supervise(group) if all_ready(group))
 }
 
-/// Services that run, and that we use until this is dropped.
+/// A connection to a background service group. The group keeps running at least until this value is dropped.
 #[derive(Debug)]
 pub struct Services {
     name: String,
-    /// Who runs them, if that is not us.
+    /// PID of the group's launcher if another command started the group.
     process: Option<u32>,
     line: Passage,
     place: Option<Place>,
@@ -57,33 +57,34 @@ pub struct Services {
     left: bool,
 }
 
-/// How the start of services ended.
+/// The outcome of starting or joining a background service group.
 #[derive(Debug)]
 pub enum Begun {
-    /// All are ready.
+    /// All services are ready.
     Ready(Services),
-    /// The group has come to its end before, or we were asked to end: the status for the shell.
+    /// The group exited before it became ready, or vagga received a termination signal. Contains vagga's exit
+    /// code.
     Ended(u8),
 }
 
-/// What a command finds when it starts.
+/// The running prerequisite services of a command, and the network that they use.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Behind<'a> {
-    /// The services that it needs.
+    /// The background service groups that the command depends on.
     pub services: &'a [&'a Services],
-    /// The network to be in, if that is not the machine's or one of its own.
+    /// The network that the command must join. If `None`, the command uses the host's network or its own.
     pub place: Option<&'a Place>,
 }
 
-/// How the wait for services ended.
+/// The event that ended the wait for services to become ready.
 enum First {
     Ready,
     Ended,
     Signal(i32),
 }
 
-/// Starts the group `name` by `run`, which gets the door for users, and waits until all are ready. With a
-/// `claim` others may use it, too.
+/// Forks a background launcher that calls `run` with the control socket of the group `name`, and waits until
+/// all services are ready. If `claim` is given, the group is registered so that other commands can share it.
 pub fn start(
     name: &str,
     claim: Option<(Registry, Running)>,
@@ -122,7 +123,7 @@ pub fn start(
     }
 }
 
-/// Uses a group that runs already. `None`: it has ended before it was ready.
+/// Joins a running group and waits until it is ready. Returns `None` if the group exits first.
 pub fn join(name: &str, found: &Found) -> io::Result<Option<Begun>> {
     let signals = Signals::new(&SIGNALS)?;
     let services = Services {
@@ -137,7 +138,7 @@ pub fn join(name: &str, found: &Found) -> io::Result<Option<Begun>> {
     Ok(services.begin(&signals)?.ok())
 }
 
-/// The life of the launcher in the background.
+/// Runs the background launcher in the forked child and returns its exit code.
 fn lead(
     first: Passage,
     claim: Option<(Registry, Running)>,
@@ -157,7 +158,8 @@ fn lead(
         let entry = match claim {
             Some((registry, running)) => {
                 if outlives {
-                    // Nothing of the terminal stays open here when its command has ended.
+                    // Close inherited file descriptors, so that the caller's terminal is not held open after
+                    // the caller exits.
                     let mut keep = vec![first.as_fd(), registry.as_fd()];
                     keep.extend(behind.fds());
                     descriptors::close_all_but(3, &keep)?;
@@ -188,7 +190,7 @@ fn detach(streams: Option<Streams>) -> io::Result<()> {
 }
 
 impl Services {
-    /// Waits until all are ready. The inner error is the status for the shell.
+    /// Waits until all services are ready. If the group exits first, the inner error contains its exit code.
     fn begin(mut self, signals: &Signals) -> io::Result<Result<Begun, u8>> {
         Ok(match self.wait_until_ready(signals)? {
             First::Ready => Ok(Begun::Ready(self)),
@@ -231,18 +233,18 @@ impl Services {
         }
     }
 
-    /// Its name in the configuration.
+    /// Returns the name of the group in the configuration.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Who runs them.
+    /// Returns the PID of the group's launcher.
     pub fn process(&self) -> u32 {
         let own = self.launcher.as_ref().map(|l| l.pid.unsigned_abs());
         self.process.or(own).unwrap_or_default()
     }
 
-    /// Errors: exit 121 when the services are gone, although somebody still needs them.
+    /// Fails with exit code 121 if the services have exited while they are still needed.
     pub fn check(&mut self) -> Result<(), Failure> {
         match poll::wait(&[self.line.as_fd()], Some(Instant::now())) {
             Ok(ended) if ended == [true] => Err(Failure::new(self.farewell())),
@@ -250,7 +252,7 @@ impl Services {
         }
     }
 
-    /// What is to be said when they have ended although somebody still needs them.
+    /// Returns the message to print if the services exit while they are still needed.
     pub fn farewell(&self) -> String {
         let Services { name, process, .. } = self;
         match process {
@@ -264,18 +266,18 @@ impl Services {
         }
     }
 
-    /// The connection of a user: it is readable when the services have ended.
+    /// Returns the connection to the group, which becomes readable when the group exits.
     pub fn line(&self) -> BorrowedFd<'_> {
         self.line.as_fd()
     }
 
-    /// Does not need them any more, and waits for their end unless others do. Returns their status for the
-    /// shell; what is not known counts as good.
+    /// Disconnects from the group, and waits for it to exit unless other commands still use it. Returns the
+    /// group's exit code, or 0 if it is unknown.
     fn leave(&mut self) -> io::Result<u8> {
         if std::mem::replace(&mut self.left, true) {
             return Ok(0);
         }
-        // An error means that they have ended.
+        // An error means that the group has already exited.
         let _ = shutdown(self.line.as_fd().as_raw_fd(), Shutdown::Write);
         let mut stay = false;
         while let (false, Ok(_)) = (stay, poll::wait(&[self.line.as_fd()], None)) {
@@ -295,7 +297,7 @@ impl Services {
     }
 }
 
-/// Status for the shell; that of a process that was reaped elsewhere is not known.
+/// Waits for the launcher and returns its exit code, or 0 if it has already been reaped elsewhere.
 fn wait_for_end(launcher: &Child) -> io::Result<u8> {
     match process::wait(Some(launcher.pid), WaitOptions::default()) {
         Ok(found) => Ok(found.map_or(0, |(_, status): (i32, Status)| status.exit_code())),
@@ -316,7 +318,7 @@ impl Drop for Services {
     }
 }
 
-/// The network of services, from the namespaces that they have sent.
+/// Builds the network of a service group from the user and network namespaces that the group sent.
 fn place(namespaces: Vec<OwnedFd>) -> io::Result<Option<Place>> {
     let mut namespaces = namespaces.into_iter();
     let (Some(user), Some(net)) = (namespaces.next(), namespaces.next()) else {
@@ -332,7 +334,8 @@ fn place(namespaces: Vec<OwnedFd>) -> io::Result<Option<Place>> {
 }
 
 impl<'a> Behind<'a> {
-    /// Where a command with these services has to be. Errors: exit 121 when they are not all in one network.
+    /// Determines the network that a command must join to reach `services`. Fails with exit code 121 if they
+    /// use different networks.
     pub fn new(services: &'a [&'a Services]) -> Result<Behind<'a>, Failure> {
         let mut first: Option<(&Services, Option<u64>)> = None;
         for &one in services {
@@ -355,7 +358,7 @@ impl<'a> Behind<'a> {
         })
     }
 
-    /// Descriptors that its start needs.
+    /// Returns the file descriptors that must stay open to start a command with these prerequisites.
     fn fds(&self) -> impl Iterator<Item = BorrowedFd<'a>> {
         let user = self.place.and_then(|place| place.user.as_ref());
         let net = self.place.map(|place| &place.net);
@@ -364,7 +367,7 @@ impl<'a> Behind<'a> {
     }
 }
 
-/// Stands for a network: that of the machine is `None`.
+/// Returns the inode number that identifies the group's network namespace, or `None` for the host's network.
 fn network_of(services: &Services) -> io::Result<Option<u64>> {
     let file = |place: &Place| Ok(std::fs::File::from(place.net.try_clone()?).metadata()?.ino());
     services.place.as_ref().map(file).transpose()

@@ -1,7 +1,8 @@
-//! What other terminals ask of a group while it runs (`_ps`, `_logs`, `_restart`, `_stop`), and its answers. They
-//! come in through the [`Door`](super::door) like the commands that use the group, but send a line of JSON; the
-//! answer is one, too, and ends the connection. Releases add fields and requests, and ignore those that they do not
-//! know.
+//! The control protocol that `_ps`, `_logs`, `_restart` and `_stop` use to talk to a running service group.
+//!
+//! Clients connect to the same control socket as dependent commands, but send a JSON request. The group sends
+//! one JSON response and closes the connection. Newer releases may add fields and requests, so unknown fields
+//! are ignored.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -15,79 +16,79 @@ use crate::sys::passing::Passage;
 use super::group::{Group, Wish};
 use super::log::{Line, Log, Wanted};
 
-/// Longest wait for who does not read the answer.
+/// Maximum time to wait for a client that does not read its response.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What is asked.
+/// A request to a running service group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// How the children are.
+    /// Returns the status of all services.
     Children,
-    /// What they have printed.
+    /// Returns buffered output of the services.
     Log(Wanted),
-    /// End this child, and leave the others.
+    /// Stops the named service and leaves the others running.
     Stop(String),
-    /// Start this child again. The answer comes when it is ready, or has ended.
+    /// Restarts the named service. The response is sent once the service is ready or has exited.
     Restart(String),
-    /// End the group. There is no answer but the end.
+    /// Stops the whole group. There is no response: the connection closes when the group exits.
     End,
 }
 
-/// What is answered: the fields that belong to the request.
+/// The response of a running service group to a control request. Only the fields relevant to the request are
+/// set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Answer {
-    /// Why there is no answer.
+    /// The reason why the request was rejected.
     pub error: Option<String>,
-    /// All children.
+    /// The status of all services.
     pub children: Vec<Child>,
-    /// Lines of children.
+    /// Output lines of the services.
     pub lines: Vec<Line>,
 }
 
-/// How a child is.
+/// The status of one service in a control response.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Child {
-    /// Its name.
     pub name: String,
-    /// What it does, in words.
+    /// Human-readable description of the service's state.
     pub state: String,
-    /// The first process of its container, if it runs.
+    /// PID of the container's init process, if the service is running.
     pub pid: Option<i32>,
-    /// Its last process has failed, or it has been stopped.
+    /// Whether the service's last process failed or was stopped.
     pub is_down: bool,
-    /// It runs since then, seconds since 1970.
+    /// Start time of the running process, in seconds since the Unix epoch.
     pub since: Option<u64>,
-    /// How often it has been started again.
+    /// Number of times the service has been restarted.
     pub restarts: u32,
 }
 
-/// Somebody who waits for an answer.
+/// A client connection with a control request that has not been answered yet.
 #[derive(Debug)]
 pub struct Asker {
     stream: UnixStream,
     request: Option<Request>,
-    /// What was asked has been begun.
+    /// Whether the requested action has already been triggered.
     begun: bool,
 }
 
-/// What is to be done about a request.
+/// The next step in handling a control request.
 #[derive(Debug)]
 pub enum Reaction {
-    /// Nothing for the moment.
+    /// The response is not available yet.
     Wait,
-    /// This.
+    /// Send this response.
     Answer(Answer),
-    /// Make a child stop or start again.
+    /// Stop or restart the service with this index.
     Wish(usize, Wish),
-    /// End the group.
+    /// Stop the whole group.
     End,
 }
 
 impl Asker {
-    /// Who has sent this text.
+    /// Parses the request `text` that a client sent on `connection`.
     pub fn new(line: Passage, text: &[u8]) -> Asker {
         Asker {
             stream: OwnedFd::from(line).into(),
@@ -96,17 +97,18 @@ impl Asker {
         }
     }
 
-    /// Readable when it has gone.
+    /// Returns the connection, which becomes readable when the client disconnects.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.stream.as_fd()
     }
 
-    /// Whether nobody waits any more.
+    /// Returns whether the client has disconnected.
     pub fn has_gone(&self) -> bool {
         !matches!((&self.stream).read(&mut [0]), Err(e) if e.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// What to do now, for a group in this state. What is begun is asked for once. A command alone has no `log`.
+    /// Returns the next step for this request, given the current state of `group`. A stop or restart action
+    /// is returned only once. `log` is `None` for a single command.
     pub fn react(&mut self, group: &Group, log: Option<&Log>) -> Reaction {
         let begun = std::mem::replace(&mut self.begun, true);
         let named = |name: &str| {
@@ -151,7 +153,7 @@ impl Asker {
         }
     }
 
-    /// Who has gone meanwhile needs no answer.
+    /// Sends the response. Errors are ignored, because the client may have disconnected.
     pub fn answer(self, answer: &Answer) {
         let send = || -> io::Result<()> {
             self.stream.set_nonblocking(false)?;
@@ -189,19 +191,20 @@ fn children(group: &Group) -> Answer {
     }
 }
 
-/// Asks a group.
+/// Sends `request` to a running group.
 pub fn send(mut stream: &UnixStream, request: &Request) -> io::Result<()> {
     stream.write_all(&serde_json::to_vec(request)?)
 }
 
-/// Waits for the answer. `None`: the group has ended.
+/// Waits for the response to a request. Returns `None` if the group exited without responding.
 pub fn receive(mut stream: UnixStream) -> io::Result<Option<Answer>> {
     let mut text = Vec::new();
     match stream.read_to_end(&mut text) {
         Err(e) if e.kind() != io::ErrorKind::ConnectionReset => return Err(e),
         _ => {}
     }
-    // Before it was read the group may have said that it is ready, as to those who use it.
+    // Skip any readiness byte. The group may have treated this client as a dependent command before reading
+    // its request.
     let begin = text.iter().position(|b| *b == b'{').unwrap_or(text.len());
     match text.get(begin..) {
         None | Some([]) => Ok(None),

@@ -1,16 +1,17 @@
-//! Where other commands come in that use a group of services, as the group's launcher sees it.
+//! The launcher's side of a service group's control socket, through which other commands use the group.
 //!
-//! Each user holds a connection as long as it needs the services, so that the kernel tells of its end, however
-//! that comes. Over it goes:
+//! Each dependent command keeps a connection open while it needs the services, so the kernel reports its exit
+//! even if it is killed. The protocol is:
 //!
-//! | from | what | meaning |
+//! | Sender | Message | Meaning |
 //! |---|---|---|
-//! | services | [`READY`], with the namespaces of their network if that is isolated | all children are ready |
-//! | user | end of its half | it does not need them any more |
-//! | services | [`STAYS`] | others still need them: nothing to wait for |
-//! | services | end | they have ended |
+//! | group | [`READY_MESSAGE`], with the namespace descriptors if the network is isolated | All services are ready. |
+//! | client | write shutdown | The client no longer needs the services. |
+//! | group | [`STILL_IN_USE_MESSAGE`] | Other clients need the services, so do not wait for them to exit. |
+//! | group | connection closed | The group has exited. |
 //!
-//! Who sends a text instead is no user, but [asks](super::control) something.
+//! A client that sends data is making a [control request](super::control) and does not count as a dependent
+//! command.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -22,24 +23,26 @@ use crate::vagga::run::make::registry::Entry;
 
 use super::control::Asker;
 
-/// All children are ready.
+/// Sent to a dependent command when all services are ready.
 pub const READY: u8 = b'r';
-/// The services go on without this user.
+/// Sent to a disconnecting command when the group keeps running without it.
 pub const STAYS: u8 = b's';
 
-/// The users of a group.
+/// The control socket of a service group, with its client connections.
 #[derive(Debug)]
 pub struct Door {
-    /// Dropped first: who sees the connection end must not find the group again.
+    /// The group's registration. This field is dropped first, so that a client whose connection closes no
+    /// longer finds the group in the registry.
     entry: Option<Entry>,
     users: Vec<User>,
-    /// Those who have asked something, and have no answer yet.
+    /// Control requests that have not been answered yet.
     pub askers: Vec<Asker>,
-    /// The last user waits here for the end of the group.
+    /// The last clients to disconnect. Their connections stay open until the group exits, so that they can
+    /// wait for it.
     last: Vec<User>,
-    /// The group ends by itself, not with its users.
+    /// Whether the group keeps running when it has no clients.
     lasting: bool,
-    /// User and network namespace of the children.
+    /// The user and network namespaces of the services.
     network: Option<(OwnedFd, OwnedFd)>,
 }
 
@@ -50,7 +53,7 @@ struct User {
 }
 
 impl Door {
-    /// Of a group that somebody has typed.
+    /// Creates the control socket of a group or command that the user started directly.
     pub fn of_typed(entry: Entry) -> Door {
         Door {
             entry: Some(entry),
@@ -62,7 +65,8 @@ impl Door {
         }
     }
 
-    /// Of services that end with their last user; without `entry` the first is the only one.
+    /// Creates the control socket of a prerequisite group, which stops when its last client disconnects.
+    /// Without a `registration`, no other clients can connect.
     pub fn of_services(first: Passage, entry: Option<Entry>) -> Door {
         Door {
             entry,
@@ -77,12 +81,12 @@ impl Door {
         }
     }
 
-    /// Whether the group is there for other commands only.
+    /// Returns whether the group runs only as a prerequisite of other commands.
     pub fn is_of_services(&self) -> bool {
         !self.lasting
     }
 
-    /// Where users are to be started.
+    /// Sets the network that dependent commands must join.
     pub fn set_network(&mut self, place: &Place) -> io::Result<()> {
         if let Some(user) = &place.user {
             self.network = Some((user.try_clone()?, place.net.try_clone()?));
@@ -90,7 +94,7 @@ impl Door {
         Ok(())
     }
 
-    /// Readable when there is something to do.
+    /// Returns the file descriptors to poll for new connections and client messages.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let listener = self.entry.as_ref().and_then(|e| e.listener.as_ref());
         let users = self.users.iter().map(|u| u.line.as_fd());
@@ -98,10 +102,13 @@ impl Door {
         listener.map(AsFd::as_fd).into_iter().chain(users).chain(askers)
     }
 
-    /// Lets users in and out; true once the services have no user any more. `ready`: all children are.
+    /// Accepts new connections and processes client messages. `ready` indicates whether all services are
+    /// ready.
+    ///
+    /// Returns `true` once a prerequisite group has no clients left.
     pub fn attend(&mut self, ready: bool) -> bool {
         while let Some(stream) = self.next_visitor() {
-            // Who has gone again needs no answer.
+            // Ignore errors, because a client that has already disconnected needs no response.
             let line = Passage::inherited(stream.into());
             self.users
                 .extend(line.ok().map(|line| User { line, told: false }));
@@ -138,7 +145,7 @@ impl Door {
             .flat_map(|(user, net)| [user.as_fd(), net.as_fd()])
             .collect();
         for user in self.users.iter_mut().filter(|user| !user.told) {
-            // An error means that it has left.
+            // An error means that the client has disconnected.
             let _ = user.line.send(&[READY], &fds);
             user.told = true;
         }
@@ -175,7 +182,7 @@ mod tests {
         assert!(!door.attend(true));
         assert_eq!(first.receive().unwrap().unwrap().0, [STAYS]);
         assert!(first.receive().unwrap().is_none());
-        // As by kill -9.
+        // Simulate `kill -9`.
         drop(second);
         assert!(door.attend(true));
     }

@@ -1,5 +1,5 @@
-//! The launcher's side: starts first processes of containers and executes what [`Group`] decides until all
-//! have ended. One poll loop; nothing wakes up unless something happened.
+//! The launcher starts the init process of each container and performs the actions of the group state machine
+//! until all containers have exited. It uses a single poll loop that only wakes up for events and deadlines.
 
 use std::cell::RefCell;
 use std::io;
@@ -29,20 +29,20 @@ use super::terminal::{Terminal, SIGNALS};
 use crate::vagga::run::decide::spec::ProcessSpec;
 use crate::vagga::run::make::first_process;
 
-/// Signals that end vagga, after the children have ended.
+/// Signals that make vagga exit after its children have exited.
 const FATAL: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
 
-/// How a child of a group is started, by its index.
+/// A callback that starts the service with the given index.
 pub type Starter<'a> = dyn FnMut(&Launcher, usize) -> Result<Running, Failure> + 'a;
 
-/// The children of a group: how each is started, and those that run, in the group's order.
+/// The processes of a group's services, by service index, and the callback that starts them.
 pub struct Roster<'a> {
     starter: &'a mut Starter<'a>,
     running: Vec<Running>,
 }
 
 impl<'a> Roster<'a> {
-    /// So many children, none of them started yet.
+    /// Creates a table for `count` services that have not been started yet.
     pub fn new(number: usize, starter: &'a mut Starter<'a>) -> Roster<'a> {
         Roster {
             starter,
@@ -51,32 +51,32 @@ impl<'a> Roster<'a> {
     }
 }
 
-/// Signals, terminal, text to be shown: what lives as long as a command.
+/// The event loop state of one running command: signal handling, the terminal and output.
 #[derive(Debug)]
 pub struct Launcher {
     signals: Signals,
     terminal: Terminal,
-    /// Texts to be shown, and when.
+    /// Banners that have not been printed yet, with their due times.
     banners: Vec<(Instant, String)>,
     fatal: Option<i32>,
-    /// Where other commands come in that use the children.
+    /// The socket through which other commands use or control the services.
     door: Option<Door>,
-    /// Connections to services that the children need, and what is to be said when they end.
+    /// The connection to each prerequisite group, and the message to print if that group exits.
     needed: Vec<(OwnedFd, String)>,
-    /// How the children are, on the screen.
+    /// The status display at the bottom of the terminal.
     block: RefCell<Option<Block>>,
-    /// What the children print; `None`: they write to our streams themselves.
+    /// The captured output of the services. If `None`, they write directly to vagga's streams.
     output: RefCell<Option<Output>>,
-    /// Streams of the child that is about to start.
+    /// The stdout and stderr of the service that is about to start.
     streams: RefCell<Streams>,
 }
 
 impl Launcher {
-    /// From now on signals are collected. A `block` shows how the children are; their `output` comes through
-    /// here.
+    /// Creates a launcher and starts collecting signals. If given, `status_block` displays the state of the
+    /// services and `output` captures their output.
     pub fn new(block: Option<Block>, output: Option<Output>) -> Result<Launcher, Failure> {
         let mut signals = SIGNALS.to_vec();
-        // The end of a terminal is none of ours under nohup(1): then it is not collected.
+        // Under nohup(1), SIGHUP is ignored and is therefore not collected.
         signals.extend([libc::SIGUSR1, libc::SIGUSR2]);
         signals.extend(output.is_some().then_some(libc::SIGWINCH));
         let signals = Signals::new(&signals).map_err(|e| {
@@ -98,31 +98,32 @@ impl Launcher {
         })
     }
 
-    /// Text for stderr at a time, unless the shutdown begins before.
+    /// Schedules `text` to be printed to stderr at the time `at`, unless the shutdown begins first.
     pub fn add_banner(&mut self, at: Instant, text: String) {
         self.banners.push((at, text));
     }
 
-    /// Other commands use the children from now on.
+    /// Sets the socket through which other commands can use or control the services.
     pub fn set_door(&mut self, door: Option<Door>) {
         self.door = door;
     }
 
-    /// The end of these services is worth a line.
+    /// Monitors the prerequisite groups `services`, and prints a message if one of them exits.
     pub fn set_needed(&mut self, services: &[&Services]) {
         let line = |one: &&Services| Some((one.line().try_clone_to_owned().ok()?, one.farewell()));
         self.needed = services.iter().filter_map(line).collect();
     }
 
-    /// Lets the only command of a group have the terminal from its beginning, if it may.
+    /// Lets a single command start as the terminal's foreground process group, if possible.
     pub fn lend_terminal(&self, process: &ProcessSpec, group: &mut Group) {
-        // Keys are for all processes of a container that waits for all.
+        // With `wait-all-children`, terminal signals must reach all processes of the container, so vagga
+        // keeps the terminal.
         if process.pid1 == Pid1Mode::wait && self.terminal.lend() {
             group.lend_terminal(0);
         }
     }
 
-    /// Starts a process in its own namespaces. Errors: exit 121.
+    /// Starts `process` in new namespaces. Fails with exit code 121.
     pub fn start(&self, process: &ProcessSpec) -> Result<Running, Failure> {
         let fail = |what: &str, e: &io::Error| Failure::new(format!("{what}: {e}"));
         let (ours, theirs) = Link::pair().map_err(|e| {
@@ -151,7 +152,7 @@ impl Launcher {
             })
         });
         if let Err(e) = begun {
-            // It ends by itself when its link is closed.
+            // The init process exits when its channel is closed.
             drop(ours);
             let _ = process::wait(Some(child.pid), WaitOptions::default());
             return Err(e);
@@ -159,12 +160,12 @@ impl Launcher {
         Ok(Running::new(process, child, ours))
     }
 
-    /// In a forked child: its life as first process of a container. It never returns into the launcher's
-    /// code.
+    /// Runs the container's init process in a forked child. Never returns to the launcher's code, even on a
+    /// panic.
     pub fn become_first(&self, process: &ProcessSpec, link: Link) -> ! {
         for (stream, numbers) in self.streams.borrow().iter() {
             for number in numbers {
-                // Else it has ours.
+                // If this fails, the container keeps vagga's stream.
                 let _ = process::dup_to(stream.as_fd(), *number);
             }
         }
@@ -174,8 +175,7 @@ impl Launcher {
         process::exit_now(code.unwrap_or(exit::SETUP).into())
     }
 
-    /// Starts the children as the group decides and attends to them until all have ended. Returns the status
-    /// for the shell.
+    /// Starts and supervises the services of `group` until all have exited. Returns the exit code for vagga.
     pub fn attend(&mut self, group: &mut Group, roster: &mut Roster<'_>) -> Result<u8, Failure> {
         let fail = |e: io::Error| {
             Failure::new(format!(
@@ -186,8 +186,8 @@ impl Launcher {
         self.refresh_block(group);
         self.event(group, roster, Event::Begin);
         if roster.running.iter().any(|r| r.direct) && roster.running.len() == 1 && self.terminal.is_ours() {
-            // The kernel does not stop a first process that reads from the background: it must own the
-            // terminal.
+            // The kernel does not suspend a PID 1 that reads from the terminal in the background, so the
+            // process must own the terminal from the start.
             self.execute(group, roster, vec![Action::GiveTerminal(0)]);
         }
         loop {
@@ -254,7 +254,8 @@ impl Launcher {
         }
     }
 
-    /// Services without a user are asked to stop, without a word of a signal that was never sent.
+    /// Serves the control socket. A prerequisite group without clients is shut down, without the message
+    /// about a received signal.
     fn attend_users(&mut self, group: &mut Group, roster: &mut Roster<'_>) {
         let ready = group.is_ready();
         let abandoned = self.door.as_mut().is_some_and(|door| door.attend(ready));
@@ -264,7 +265,7 @@ impl Launcher {
         self.answer(group, roster);
     }
 
-    /// Does what other terminals ask for.
+    /// Handles the pending control requests from other terminals.
     fn answer(&mut self, group: &mut Group, roster: &mut Roster<'_>) {
         let askers = self.door.as_mut().map(|door| std::mem::take(&mut door.askers));
         for mut asker in askers.into_iter().flatten() {
@@ -309,7 +310,7 @@ impl Launcher {
         }
     }
 
-    /// Reads what first processes have to say.
+    /// Handles the pending reports from the containers' init processes.
     fn reports(&self, group: &mut Group, roster: &mut Roster<'_>) {
         for index in 0..roster.running.len() {
             while let Some(report) = next_report(roster.running.get_mut(index)) {
@@ -327,7 +328,8 @@ impl Launcher {
         }
     }
 
-    /// Reaps first processes; a stop of one that is the command itself is an event too.
+    /// Reaps exited init processes. If an init process is the command itself, its suspension is also reported
+    /// to the group.
     fn reap(&self, group: &mut Group, roster: &mut Roster<'_>) -> io::Result<()> {
         let options = WaitOptions {
             nohang: true,
@@ -352,7 +354,7 @@ impl Launcher {
                 }
                 Status::Continued => {}
                 ended => {
-                    // Its last words came before its end.
+                    // Forward the remaining output and reports before handling the exit.
                     if let Some(output) = self.output.borrow_mut().as_mut() {
                         output.finish(index, group.user_of_terminal());
                     }
@@ -367,7 +369,7 @@ impl Launcher {
         }
     }
 
-    /// Executes what the group decides about an event.
+    /// Passes `event` to the group and performs the resulting actions.
     fn event(&self, group: &mut Group, roster: &mut Roster<'_>, event: Event) {
         let asks_for_terminal = matches!(event, Event::Stopped(..) | Event::Signal(libc::SIGCONT));
         let foreground = asks_for_terminal && self.terminal.is_ours();
@@ -411,7 +413,8 @@ impl Launcher {
         }
     }
 
-    /// Lines of our own, as they stand among those of the children.
+    /// Prepends a newline to vagga's own message `text` if a service has left an unfinished line on the
+    /// stream `to`.
     fn among(&self, to: BorrowedFd<'_>, text: &str) -> String {
         let mut output = self.output.borrow_mut();
         let end = output.as_mut().map_or("", |output| output.line_end(to));
@@ -434,7 +437,7 @@ impl Launcher {
                 .unwrap_or_default();
         }
         let started = (roster.starter)(self, index);
-        // The child has its own copies, and we see their end.
+        // Close our copies of the write ends, so that we see EOF when the service exits.
         self.streams.borrow_mut().clear();
         let event = match started {
             Ok(running) => {
@@ -455,7 +458,7 @@ impl Launcher {
     fn stop(&self, group: &mut Group, roster: &mut Roster<'_>, signal: i32, whole_group: bool) {
         self.hide_block();
         let _ = tty::suspend(signal, whole_group);
-        // A continuation shows up as a signal; without one the kernel has not stopped us.
+        // A resumed process receives SIGCONT. Without that signal, the kernel did not suspend us.
         let signals = self.signals.drain().unwrap_or_default();
         let continued = signals.contains(&libc::SIGCONT);
         if !continued {
@@ -467,13 +470,14 @@ impl Launcher {
         }
     }
 
-    /// The signal that is to end vagga as soon as the caller has removed what must be removed.
+    /// Returns the fatal signal that vagga received, if any. The caller must clean up and then exit.
     pub fn fatal(&self) -> Option<i32> {
         self.fatal
     }
 }
 
-/// One line about a child. It is written at once, so that it stays whole among what children print.
+/// Formats a status message about a service. The line is built as one string so that it is not interleaved
+/// with service output.
 fn note(name: &str, text: &str, watched: bool) -> String {
     match watched {
         true => format!("vagga: \x1b[1m{name}\x1b[0m: {text}\n"),

@@ -1,4 +1,5 @@
-//! What launcher and first process of a container tell each other, over a socket pair that dies with either.
+//! The protocol between the launcher and a container's init process. It runs over a socket pair, so each side
+//! notices when the other exits.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -6,50 +7,51 @@ use std::os::unix::net::UnixStream;
 
 use crate::sys::process::Status;
 
-/// Bytes of every message: its kind and one number.
+/// Size of every message: one byte for the kind and one for the argument.
 const SIZE: usize = 2;
 
-/// From the launcher.
+/// A message from the launcher to a container's init process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// The id maps are written: begin.
+    /// The ID maps have been written, so the container setup can start.
     Begin,
-    /// The command may have the terminal and is to continue.
+    /// Give the terminal to the command and resume it.
     GrantTerminal,
-    /// The command had time enough to end.
+    /// Kill the command, because its grace period has expired.
     Kill,
 }
 
-/// To the launcher.
+/// A message from a container's init process to the launcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Report {
-    /// Others may rely on the command.
+    /// The command passed its readiness check.
     Ready,
-    /// Another program of this machine has the port at which the command is expected.
+    /// Another program on the host is listening on the port of the readiness check.
     Taken,
-    /// The command was stopped by this signal.
+    /// The command was suspended by this signal.
     Stopped(i32),
-    /// The command has ended.
+    /// The command exited with this status.
     Ended(Status),
 }
 
-/// One end of the link.
+/// One end of the socket pair between the launcher and a container's init process.
 #[derive(Debug)]
 pub struct Link(UnixStream);
 
 impl Link {
-    /// Both ends, close-on-exec.
+    /// Creates both ends of a channel, with close-on-exec set.
     pub fn pair() -> io::Result<(Link, Link)> {
         let (a, b) = UnixStream::pair()?;
         Ok((Link(a), Link(b)))
     }
 
-    /// Readable when a message has come or the other end is gone.
+    /// Returns the socket, which becomes readable when a message arrives or the peer exits.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 
-    /// Sends an order. Errors: EPIPE when the other end is gone (SIGPIPE must be ignored, as Rust does).
+    /// Sends a message to the init process. Fails with `EPIPE` if that process has exited. SIGPIPE must be
+    /// ignored, which is Rust's default.
     pub fn order(&self, order: Order) -> io::Result<()> {
         let kind = match order {
             Order::Begin => b'b',
@@ -59,7 +61,7 @@ impl Link {
         self.send([kind, 0])
     }
 
-    /// Sends a report.
+    /// Sends a message to the launcher.
     pub fn report(&self, report: Report) -> io::Result<()> {
         self.send(match report {
             Report::Ready => [b'r', 0],
@@ -70,7 +72,7 @@ impl Link {
         })
     }
 
-    /// Waits for an order; `None` = the launcher is gone.
+    /// Waits for a message from the launcher. Returns `None` if the launcher has exited.
     pub fn next_order(&self) -> io::Result<Option<Order>> {
         match self.receive()? {
             None => Ok(None),
@@ -81,7 +83,7 @@ impl Link {
         }
     }
 
-    /// Waits for a report; `None` = the other end is gone.
+    /// Waits for a message from the init process. Returns `None` if that process has exited.
     pub fn next_report(&self) -> io::Result<Option<Report>> {
         match self.receive()? {
             None => Ok(None),

@@ -1,45 +1,45 @@
-//! The last lines of each child of a group, in memory as long as the group runs: nothing of it is on disk, where it
-//! would outlive those whose passwords may be in it.
+//! An in-memory buffer of the recent output of each service in a group. The output is never written to disk,
+//! because it may contain passwords and would outlive the group there.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_derive::{Deserialize, Serialize};
 
-/// Bytes that are kept of each child.
+/// Maximum size of the buffered output of each service.
 const KEPT: usize = 256 << 10;
-/// Longer lines are kept in pieces.
+/// Maximum line length. Longer lines are split.
 const LONGEST: usize = 8 << 10;
-/// What a line costs besides its text.
+/// Estimated memory overhead of a line, in addition to its text.
 const OVERHEAD: usize = 64;
-/// Bytes of one answer.
+/// Approximate maximum size of the lines in one response.
 const ANSWER: usize = 64 << 10;
 
-/// Lines that somebody wants to see.
+/// A query for the buffered output lines of services.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Wanted {
-    /// Only of these children; none: of all.
+    /// Names of the services to include. An empty list selects all services.
     pub children: Vec<String>,
-    /// Only those with a higher number.
+    /// Only lines with a higher sequence number are returned.
     pub after: u64,
-    /// Only so many, the last ones.
+    /// If set, only this many of the most recent lines are returned.
     pub last: Option<usize>,
-    /// If there are none, wait for one.
+    /// Whether to wait for a new line if no lines match.
     pub wait: bool,
 }
 
-/// A line of a child.
+/// One line of a service's output.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// The lines of all children are numbered in the order in which they have come.
+    /// Sequence number. Lines are numbered in order of arrival, across all services.
     pub number: u64,
-    /// Whose it is.
+    /// Name of the service that printed the line.
     pub child: String,
-    /// Without its end.
+    /// The text without the line ending.
     pub text: String,
 }
 
-/// The lines of a group.
+/// The recent output lines of all services in a group.
 #[derive(Debug)]
 pub struct Log {
     children: Vec<Kept>,
@@ -51,12 +51,12 @@ struct Kept {
     name: String,
     lines: VecDeque<(u64, Box<[u8]>)>,
     size: usize,
-    /// Lines that have only begun, by stream.
+    /// Incomplete lines, by file descriptor number.
     begun: BTreeMap<i32, Vec<u8>>,
 }
 
 impl Log {
-    /// For children with these names.
+    /// Creates an empty log for the services with the given names.
     pub fn new(children: &[&str]) -> Log {
         let kept = |name: &&str| Kept {
             name: name.to_string(),
@@ -68,7 +68,7 @@ impl Log {
         }
     }
 
-    /// A child has printed this on a stream.
+    /// Appends output that the service `child` wrote to `stream`.
     pub fn add(&mut self, child: usize, stream: i32, text: &[u8]) {
         let lines = text.split_inclusive(|b| *b == b'\n');
         for part in lines.flat_map(|line| line.chunks(LONGEST)) {
@@ -83,7 +83,8 @@ impl Log {
         }
     }
 
-    /// What has been begun on a stream is a line.
+    /// Stores the incomplete line of `stream` as a complete line, and evicts the oldest lines if the buffer
+    /// is full.
     pub fn end_line(&mut self, child: usize, stream: i32) {
         let Some(kept) = self.children.get_mut(child) else {
             return;
@@ -108,7 +109,7 @@ impl Log {
         }
     }
 
-    /// The lines that are there, the oldest first: as many as fit into one answer.
+    /// Returns the lines that match `query`, oldest first, limited to the size of one response.
     pub fn lines(&self, wanted: &Wanted) -> Vec<Line> {
         let is_wanted = |kept: &&Kept| wanted.children.is_empty() || wanted.children.contains(&kept.name);
         let of_child = |kept: &'_ Kept| {

@@ -1,5 +1,8 @@
-//! Processes while they run: [`launcher`] is the loop outside of the containers, [`link`] its line to the
-//! first process of each. What to do is decided by two pure tables, [`group`] outside and [`pid1`] inside.
+//! Supervises running processes.
+//!
+//! [`launcher`] is the event loop outside of the containers, and [`init_channel`] connects it to each
+//! container's init process. Decisions are made by two state machines without I/O: [`group`] in the launcher
+//! and [`pid1`] in the init process.
 
 mod appearance;
 pub mod background;

@@ -1,28 +1,30 @@
-//! Text of several children on one terminal: before each line stands whose it is. Pure.
+//! Prefixes each output line with the name of its service when several services share a terminal. This module
+//! does no I/O.
 
-/// Colours of names, by their numbers in ECMA-48. Red is left to those who have an error to show.
+/// ECMA-48 color codes for service names. Red is reserved for errors.
 const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
-/// What has been written last, and what the names look like.
+/// Adds service name labels to output lines and tracks the cursor position between writes.
 #[derive(Debug)]
 pub struct Names {
     labels: Vec<String>,
     line: Line,
 }
 
-/// Where the cursor is.
+/// The position of the cursor within the current output line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Line {
-    /// At the beginning of a new line.
+    /// The cursor is at the start of a new line.
     New,
-    /// In a line of this child.
+    /// The cursor is in an unfinished line of the service with this index.
     Of(usize),
-    /// At the beginning of a line that this child has written already, and may write over.
+    /// A carriage return has moved the cursor to the start of a line that this service may overwrite.
     Again(usize),
 }
 
 impl Names {
-    /// For children with these names, which come from the configuration: what could move the cursor becomes `?`.
+    /// Creates labels for the given service names. The names come from the configuration, so control
+    /// characters are replaced with `?`.
     pub fn new(children: &[&str], coloured: bool) -> Names {
         let label = |(index, label): (usize, String)| {
             if !coloured {
@@ -37,7 +39,8 @@ impl Names {
         }
     }
 
-    /// The text of a child with its name before each line. Lines that others have begun are ended.
+    /// Returns `text` with the service's label before each line. An unfinished line of another service is
+    /// terminated first.
     pub fn put(&mut self, child: usize, text: &[u8]) -> Vec<u8> {
         let label = self.labels.get(child).map_or(&b""[..], |label| label.as_bytes());
         let mut out = Vec::with_capacity(text.len() + 2 * label.len());
@@ -61,12 +64,13 @@ impl Names {
         out
     }
 
-    /// Ends the line of a child, so that something else can be written. False: there is none.
+    /// Resets the cursor state before other output is written. Returns `true` if a service's line was
+    /// unfinished, in which case the caller must write a newline.
     pub fn end_line(&mut self) -> bool {
         std::mem::replace(&mut self.line, Line::New) != Line::New
     }
 
-    /// A child has written this itself, without names.
+    /// Updates the cursor state for `text` that was written without labels.
     pub fn pass(&mut self, child: usize, text: &[u8]) {
         self.line = match text.last() {
             Some(b'\n') => Line::New,
@@ -76,7 +80,7 @@ impl Names {
     }
 }
 
-/// `NAME | `, all equally wide.
+/// Formats each name as `NAME | `, padded to the same width.
 fn labels(children: &[&str]) -> Vec<String> {
     let plain = |name: &&str| name.replace(char::is_control, "?");
     let names: Vec<String> = children.iter().map(plain).collect();

@@ -1,8 +1,9 @@
-//! A program beside one that runs in a container, as `vagga _exec` starts it: in the same namespaces, as the same
-//! user, with the same environment and directory, but on our terminal.
+//! Implements `vagga _exec`, which starts a program in a running container. The program has the same
+//! namespaces, user, environment and working directory as the container's command, but uses the caller's
+//! terminal.
 //!
-//! It must not get more than the one it joins: neither mounts, if that may not mount, nor descriptors of the host,
-//! nor keys of the user, nor a way to type into the terminal.
+//! The program must not be more privileged than that command. It cannot mount unless the command can. It gets
+//! no host file descriptors, no access to the user's keyring and no way to inject terminal input.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -29,11 +30,12 @@ use super::group::{Group, Policy, Rules};
 use super::launcher::{Launcher, Roster, Running};
 use super::terminal::SIGNALS;
 
-/// The capability that mounts.
+/// The number of the capability that allows mounting.
 const SYS_ADMIN: u32 = 21;
-/// An id that means nothing in a user namespace (`/proc/sys/kernel/overflowuid`).
+/// The ID shown for users and groups that are not mapped in a user namespace
+/// (`/proc/sys/kernel/overflowuid`).
 const NOBODY: u64 = 65534;
-/// Namespaces by their names in `/proc/PID/ns`.
+/// The namespaces to enter, with their file names in `/proc/PID/ns`.
 const KINDS: [(&str, Namespaces); 5] = [
     ("net", Namespaces::NET),
     ("uts", Namespaces::UTS),
@@ -42,20 +44,20 @@ const KINDS: [(&str, Namespaces); 5] = [
     ("mnt", Namespaces::MOUNT),
 ];
 
-/// Everything about the process that is joined, opened before we go there.
+/// The namespaces and attributes of the process that `vagga _exec` joins. They are opened before any
+/// namespace is entered.
 struct Place {
-    /// What to enter, in this order.
+    /// The namespaces to enter, in order.
     entries: Vec<(OwnedFd, Namespaces)>,
-    /// Its directory in `/proc`.
+    /// The directory `/proc/PID` of the process.
     about: OwnedFd,
     work_dir: OwnedFd,
     environ: Variables,
-    /// It may not mount.
+    /// Whether the process is not allowed to mount.
     fixed_mounts: bool,
 }
 
-/// Runs a program beside the command of the container with this first process. The result is its status for the
-/// shell.
+/// Runs `argv` in the container whose init process is `init_pid`, and returns its exit code.
 pub fn run(first: i32, argv: &[String]) -> Result<u8, Failure> {
     let fail = |e: io::Error| {
         Failure::new(format!(
@@ -72,7 +74,8 @@ pub fn run(first: i32, argv: &[String]) -> Result<u8, Failure> {
     launcher.attend(&mut group, &mut Roster::new(1, &mut starter))
 }
 
-/// The process that a container is there for: it leads a group, and was started before all others that do.
+/// Returns the PID of the container's command: the oldest child of the init process that leads a process
+/// group.
 fn command_of(first: i32) -> io::Result<u32> {
     let first = first.unsigned_abs();
     let mut proc = Proc::open(Path::new("/proc"))?;
@@ -86,7 +89,7 @@ fn command_of(first: i32) -> io::Result<u32> {
             found = Some((stat.start, pid));
         }
     }
-    // With `pid1mode: exec` it is the first process itself.
+    // With `pid1mode: exec`, the init process is the command.
     Ok(found.map_or(first, |(_, pid)| pid))
 }
 
@@ -108,8 +111,8 @@ impl Place {
         }
         let user = open("ns/user")?;
         found.push((depth(&user)?, user, None));
-        // Who enters a namespace needs all rights in the user namespace that it belongs to, and loses them by going on
-        // into one inside of that.
+        // Enter the outermost namespaces first. Entering a namespace requires capabilities in the user
+        // namespace that owns it, and those are lost on entering a nested user namespace.
         found.sort_by_key(|(depth, ..)| *depth);
         let mut entries: Vec<(OwnedFd, Namespaces)> = Vec::new();
         let mut inside = 0;
@@ -135,7 +138,7 @@ impl Place {
     }
 }
 
-/// How many user namespaces there are from ours to this one.
+/// Returns the nesting depth of the user namespace `user`, relative to our own.
 fn depth(user: &File) -> io::Result<usize> {
     let own = identity(&File::open("/proc/self/ns/user")?)?;
     let mut above = user.try_clone()?;
@@ -147,7 +150,7 @@ fn depth(user: &File) -> io::Result<usize> {
     Ok(depth)
 }
 
-/// Stands for a namespace.
+/// Returns the inode number that identifies `namespace`.
 fn identity(namespace: &File) -> io::Result<u64> {
     Ok(namespace.metadata()?.ino())
 }
@@ -162,7 +165,8 @@ fn variables(text: &[u8]) -> Variables {
     all
 }
 
-/// Forks a spawner that enters the namespaces, makes the program a child of ours, and ends.
+/// Forks a short-lived spawner process that enters the namespaces and starts `program` as a child of this
+/// process.
 fn start(place: &Place, program: &Program) -> io::Result<Running> {
     let (pid, report) = process::pipe()?;
     match process::fork(Namespaces::empty())? {
@@ -193,7 +197,8 @@ fn start(place: &Place, program: &Program) -> io::Result<Running> {
 }
 
 fn spawn(place: &Place, program: &Program, mut report: File) -> io::Result<()> {
-    // From here on we can be seen from inside.
+    // From here on, processes in the container can see this process, so block their access to it through
+    // `/proc` and ptrace.
     descriptors::hide()?;
     for (namespace, kind) in &place.entries {
         setns(namespace.as_fd(), *kind)?;
@@ -218,11 +223,11 @@ fn spawn(place: &Place, program: &Program, mut report: File) -> io::Result<()> {
     }
 }
 
-/// Everything but the program.
+/// Adopts the working directory, IDs and restrictions of the target process before the exec.
 fn become_neighbour(place: &Place) -> Result<(), Failure> {
     process::set_process_group(0, 0)?;
     nix::unistd::fchdir(place.work_dir.as_fd()).map_err(io::Error::from)?;
-    // Read from here the ids are those of the container.
+    // Read the status inside the user namespace, so that it shows the container's IDs.
     let status = at::open(place.about.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)?;
     let mut text = Vec::new();
     File::from(status).read_to_end(&mut text)?;
@@ -232,7 +237,7 @@ fn become_neighbour(place: &Place) -> Result<(), Failure> {
     let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
     let groups = ids("Groups").filter(|id| *id != NOBODY);
     let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
-    // Groups of the host are those that we have ourselves.
+    // Unmapped groups are host groups that this process already has, so root keeps its current groups.
     let keeps = uid == 0 && groups.is_empty();
     if place.fixed_mounts {
         capability::forbid_mounting()?;
@@ -243,7 +248,7 @@ fn become_neighbour(place: &Place) -> Result<(), Failure> {
     command::leave((uid, gid, (!keeps).then_some(groups.as_slice())), true, 3)
 }
 
-/// The environment of the process, but for the name of the terminal, which is ours.
+/// Returns the environment of the target process, with `TERM` set for the caller's terminal.
 fn environment(place: &Place) -> Variables {
     let mut environ = place.environ.clone();
     if let Some(name) = std::env::var_os("TERM") {

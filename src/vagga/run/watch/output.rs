@@ -1,9 +1,9 @@
-//! What the children of a group print. It goes through here on its way to our own streams, so that on a terminal
-//! each line carries the name of its child, and the last lines of each can be read from another terminal.
+//! Captures the output of a group's services and forwards it to vagga's stdout and stderr. On a terminal,
+//! each line is prefixed with its service's name. Recent lines are buffered for `vagga _logs`.
 //!
-//! In the place of a terminal children have a terminal, elsewhere a pipe. Nothing is read that could not be
-//! written: who prints faster than it is read has to wait, as without us. A child that has the terminal for its
-//! keys has the screen as it is, without names.
+//! A service gets a pseudo-terminal if vagga's stream is a terminal, and a pipe otherwise. Output is only
+//! read when it can be written, so a slow reader blocks the service as it would without vagga. Output of the
+//! service that owns the terminal is not prefixed.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -16,28 +16,28 @@ use super::log::Log;
 use super::names::Names;
 use super::relay::{streams, Source, Streams};
 
-/// Bytes that a pipe takes without waiting when it takes any.
+/// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF`).
 const PART: usize = 4096;
-/// The last words of a process that has ended are there at once; longer waits mean that others print there.
+/// Maximum time to drain the output of an exited service. Its own output is available immediately, so a
+/// longer wait means that other processes still hold the stream open.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Number of the standard output.
 const STDOUT: i32 = 1;
 
-/// The output of a group.
+/// Forwards and buffers the output of all services in a group.
 #[derive(Debug)]
 pub struct Output {
     sources: Vec<(usize, Source)>,
-    /// Children that have changed the settings of their terminal.
+    /// Indices of the services that have changed the settings of their pseudo-terminal.
     changed: BTreeSet<usize>,
     names: Names,
-    /// Elsewhere than on a terminal: a child has begun a line on our standard output.
+    /// Whether a service has left an unfinished line on stdout. Only tracked if stdout is not a terminal.
     begun: bool,
-    /// The last lines.
+    /// The recent output lines of the services.
     pub log: Log,
 }
 
 impl Output {
-    /// For children with these names.
+    /// Creates a forwarder for the services with the given names.
     pub fn new(children: &[&str]) -> Output {
         Output {
             sources: Vec::new(),
@@ -48,7 +48,7 @@ impl Output {
         }
     }
 
-    /// What a child gets as standard output and error when it starts.
+    /// Creates the stdout and stderr streams for a service that is about to start.
     pub fn open(&mut self, child: usize) -> io::Result<Streams> {
         self.finish(child, None);
         self.changed.remove(&child);
@@ -61,7 +61,7 @@ impl Output {
         Ok(streams)
     }
 
-    /// What there is to read, and can be written.
+    /// Returns the service streams to poll for reading, which are those whose destination is writable.
     pub fn readable(&self) -> Vec<BorrowedFd<'_>> {
         let free = self
             .sources
@@ -70,14 +70,14 @@ impl Output {
         free.map(|(_, s)| s.from.as_fd()).collect()
     }
 
-    /// Streams of ours that take nothing at the moment.
+    /// Returns the destination streams that are currently not writable.
     pub fn blocked(&self) -> Vec<BorrowedFd<'_>> {
         let to = self.sources.iter().map(|(_, s)| s.to.as_fd());
         to.filter(|to| !poll::is_writable(*to)).collect()
     }
 
-    /// A child gets the terminal for its keys: programs that draw on the screen have made their settings at what they
-    /// take for it.
+    /// Prepares for giving the terminal to `child`. Full-screen programs configure their pseudo-terminal, so
+    /// its settings are copied to the real terminal.
     pub fn lend_terminal(&mut self, child: usize) {
         self.carry(None);
         for (_, source) in self.sources.iter().filter(|(index, _)| *index == child) {
@@ -87,7 +87,8 @@ impl Output {
         }
     }
 
-    /// What to write before a line of our own: a child may have begun one there.
+    /// Returns the newline to write before vagga's own message if a service has left an unfinished line on
+    /// `to`, or else an empty string.
     pub fn line_end(&mut self, to: BorrowedFd<'_>) -> &'static str {
         let begun = match tty::is_terminal(to) {
             true => self.names.end_line(),
@@ -99,17 +100,18 @@ impl Output {
         }
     }
 
-    /// Our terminal has another size.
+    /// Copies the size of the real terminal to the services' pseudo-terminals.
     pub fn resize(&self) {
         for (_, source) in &self.sources {
             if let Some(size) = tty::size(source.to.as_fd()) {
-                // Pipes have none.
+                // This fails for pipes, which have no size.
                 let _ = tty::set_size(source.from.as_fd(), size);
             }
         }
     }
 
-    /// Passes on what there is. `user`: the child that has the terminal.
+    /// Forwards the available output without blocking. `terminal_owner` is the service that owns the
+    /// terminal.
     pub fn carry(&mut self, user: Option<usize>) {
         let mut sources = std::mem::take(&mut self.sources);
         sources.retain_mut(|(child, source)| {
@@ -120,7 +122,7 @@ impl Output {
         self.sources = sources;
     }
 
-    /// A child has ended: passes on its last words.
+    /// Forwards the remaining output of a service that has exited.
     pub fn finish(&mut self, child: usize, user: Option<usize>) {
         let sources = std::mem::take(&mut self.sources);
         let (ended, others) = sources.into_iter().partition(|(index, _)| *index == child);
@@ -132,7 +134,8 @@ impl Output {
         }
     }
 
-    /// False at the end, and when nobody reads any more: then who prints has to learn of it.
+    /// Forwards one chunk of output. Returns `false` at EOF or if the destination is closed. The caller must
+    /// then close the source, so that the service's writes fail.
     fn pass(&mut self, child: usize, source: &mut Source, user: Option<usize>) -> bool {
         let mut part = [0; PART];
         let text = match source.from.read(&mut part) {
@@ -149,7 +152,7 @@ impl Output {
             },
             Ok(length @ 1..) => part.get(..length).unwrap_or_default(),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => return true,
-            // A terminal that nobody has open any more is an error.
+            // Reading a pseudo-terminal fails when all writers have closed it, so treat errors as EOF.
             _ => return false,
         };
         self.log.add(child, source.number, text);
@@ -170,7 +173,8 @@ impl Output {
     }
 }
 
-/// Where that is impossible the program draws on a terminal that echoes.
+/// Copies the settings of a service's pseudo-terminal to the real terminal. If this fails, the real terminal
+/// keeps echoing input.
 fn adopt(source: &Source) {
     let _ = tty::adopt_settings(source.from.as_fd(), source.to.as_fd());
 }

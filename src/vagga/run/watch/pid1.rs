@@ -1,76 +1,77 @@
-//! What the first process of a container does: a pure table of its state and what happens.
+//! The state machine of a container's init process. It does no I/O.
 //!
-//! | event | `wait` | `wait-all-children` |
+//! | Event | `wait` | `wait-all-children` |
 //! |---|---|---|
-//! | `INT`, `QUIT`, `HUP` | to the command's group | to every process |
-//! | `TERM` | to the command | to every process |
-//! | `TSTP`, `TTIN`, `TTOU` | `TSTP` to the command's group | same |
-//! | `CONT` | to the command's group | same |
-//! | command stopped | the launcher hears of it unless it asked for it | same |
-//! | launcher's patience is over | `KILL` to the command | |
-//! | command ended | `TERM` to whoever is left | wait for the others |
-//! | nobody is left | end with the command's status | same |
-//! | time of those who are left is over | the same; the kernel kills them | |
-//! | terminal granted | command's group into the foreground, `CONT` | same |
+//! | `INT`, `QUIT`, `HUP` | forward to the command's process group | forward to all processes |
+//! | `TERM` | forward to the command | forward to all processes |
+//! | `TSTP`, `TTIN`, `TTOU` | send `TSTP` to the command's process group | same |
+//! | `CONT` | forward to the command's process group | same |
+//! | command is suspended | report to the launcher, unless it requested the suspension | same |
+//! | launcher's grace period expires | send `KILL` to the command | |
+//! | command exits | send `TERM` to the remaining processes | wait for the remaining processes |
+//! | no processes remain | exit with the command's status | same |
+//! | grace period of the remaining processes expires | exit, so that the kernel kills them | |
+//! | terminal is granted | move the command's process group to the foreground and send `CONT` | same |
 //!
-//! The command is asked alone at first: it may have workers that it wants to end in its own order. A shell does
-//! not pass on what it gets, so that what it has started hears of the end when the shell has ended.
+//! SIGTERM goes only to the command at first, because the command may want to stop its workers in a
+//! particular order. A shell does not forward signals, so its children receive SIGTERM after the shell has
+//! exited.
 
 use crate::sys::process::Status;
 
-/// Something happened.
+/// An input to the state machine of a container's init process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// A signal to this process.
+    /// The init process received this signal.
     Signal(i32),
-    /// The command was stopped by a signal.
+    /// The command was suspended by this signal.
     Stopped(i32),
-    /// The command has ended.
+    /// The command exited with this status.
     Ended(Status),
     /// No process is left in the container.
     NoneLeft,
-    /// The launcher has waited long enough for the command.
+    /// The launcher requested that the command be killed, because its grace period has expired.
     Condemned,
-    /// Those who were asked after the command's end had time enough.
+    /// The grace period of the processes that outlived the command has expired.
     Deadline,
-    /// The launcher lets the command have the terminal.
+    /// The launcher granted the terminal to the command.
     TerminalGranted,
 }
 
-/// What to do, in order.
+/// An action for a container's init process to perform. Actions are performed in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Send to the process group of the command.
+    /// Send this signal to the command's process group.
     SignalGroup(i32),
-    /// Send to the command alone.
+    /// Send this signal to the command only.
     SignalCommand(i32),
-    /// Send to every process of the container.
+    /// Send this signal to every process in the container.
     SignalAll(i32),
-    /// Ask every process to end, also those that are stopped, and report the deadline.
+    /// Send SIGTERM to all remaining processes, including suspended ones, and start their grace period.
     AskRest,
-    /// Make the command's group the foreground group.
+    /// Make the command's process group the terminal's foreground group.
     TakeTerminal,
-    /// Tell the launcher that the command is stopped.
+    /// Report to the launcher that the command was suspended by this signal.
     ReportStop(i32),
-    /// Tell the launcher how the command ended.
+    /// Report the command's exit status to the launcher.
     ReportEnd(Status),
-    /// End with this status.
+    /// Exit with this code.
     Exit(u8),
 }
 
-/// State of the first process.
+/// The state machine of a container's init process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pid1 {
-    /// Wait for every process rather than for the command.
+    /// Whether to wait for all processes rather than only for the command.
     all: bool,
-    /// How the command ended.
+    /// The command's exit status, once it has exited.
     ended: Option<Status>,
-    /// The launcher has asked for the stop.
+    /// Whether the launcher requested that the command be suspended.
     stop_asked: bool,
 }
 
 impl Pid1 {
-    /// `all`: `pid1mode: wait-all-children`.
+    /// Creates the state machine. `wait_for_all` corresponds to `pid1mode: wait-all-children`.
     pub fn new(all: bool) -> Pid1 {
         Pid1 {
             all,
@@ -79,7 +80,7 @@ impl Pid1 {
         }
     }
 
-    /// One step.
+    /// Handles `event` and returns the actions to perform.
     pub fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Signal(signal) => self.signal(signal).into_iter().collect(),

@@ -1,9 +1,10 @@
-//! Finding out from inside a container whether its command is ready: a process of its own beside the command,
-//! in all of its namespaces, that tries, pauses, and ends with its one report. The launcher sleeps meanwhile,
-//! and so does the prober of a file until the kernel tells of it.
+//! Runs readiness checks inside a container.
 //!
-//! It decides nothing but the length of its pauses; what follows from being ready or late is the business of
-//! [`super::group`].
+//! The prober is a separate process in the command's namespaces. It retries the check until it passes,
+//! reports to the launcher and exits. The launcher does not poll in the meantime, and file checks use inotify
+//! where possible.
+//!
+//! Timeouts and the consequences of readiness are handled by [`super::group`].
 
 use std::fs::OpenOptions;
 use std::io;
@@ -26,35 +27,35 @@ use super::appearance;
 use super::link::{Link, Report};
 use crate::vagga::program::Program;
 
-/// First pause between two attempts.
+/// Delay before the first retry of a readiness check.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Longest wait for one connection.
+/// Timeout of one TCP connection attempt.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// What to try.
+/// The condition that a readiness check tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// The container accepts connections at one of these.
+    /// The container accepts TCP connections on one of these addresses.
     Tcp(Vec<SocketAddr>),
     /// This path exists.
     File(PathBuf),
-    /// This program ends with status 0.
+    /// This program exits with code 0.
     Program(Program),
 }
 
-/// What to try, and how often.
+/// A readiness check and its retry interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
-    /// What.
     pub condition: Condition,
-    /// Longest pause between two attempts.
+    /// Maximum delay between two attempts.
     pub interval: Duration,
 }
 
 impl Probe {
-    /// The probe of a child; `shell` is the container's `default-shell`.
+    /// Builds the readiness check of a service. `shell` is the container's `default-shell`.
     ///
-    /// Errors: exit 121 for what the configuration should have refused.
+    /// Fails with exit code 121 for an invalid check, which configuration validation should already have
+    /// rejected.
     pub fn new(ready: &Ready, info: &CommandInfo, shell: &[String]) -> Result<Probe, Failure> {
         let own: Option<IpAddr> = info.network.as_ref().and_then(|n| n.ip.parse().ok());
         let condition = match ready {
@@ -72,14 +73,14 @@ impl Probe {
     }
 }
 
-/// Forks the prober. `start` starts a program as the command of the container is
-/// started; its standard streams are the null device.
+/// Forks the prober process, with its standard streams redirected to `/dev/null`. The `start` callback starts
+/// a check program with the same settings as the container's command.
 pub fn start(
     probe: &Probe,
     link: &Link,
     start: &dyn Fn(&Program) -> Result<i32, Failure>,
 ) -> io::Result<Child> {
-    // Before the command begins.
+    // Record any existing socket before the command starts, so that it is not mistaken for a new one.
     let left = match &probe.condition {
         Condition::File(path) => socket(path),
         _ => None,
@@ -87,7 +88,7 @@ pub fn start(
     match process::fork(Namespaces::empty())? {
         Fork::Parent(child) => Ok(child),
         Fork::Child => {
-            // A container without a null device hears the probes.
+            // If the container has no `/dev/null`, the output of the checks remains visible.
             let _ = silence();
             let result = process::set_parent_death_signal(libc::SIGKILL)
                 .and_then(|()| crate::sys::descriptors::hide())
@@ -97,14 +98,15 @@ pub fn start(
     }
 }
 
-/// What a probe prints again and again would only hide what the command prints.
+/// Redirects the standard streams to `/dev/null`, so that repeated check output does not drown out the
+/// command's output.
 fn silence() -> io::Result<()> {
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     (0..3).try_for_each(|fd| process::dup_to(null.as_fd(), fd))
 }
 
-/// Tries until it succeeds; whoever is no longer interested ends this process. `left`: the socket that a
-/// server which was killed has left at the path.
+/// Retries the check until it passes or this process is killed. `stale_socket` is a socket that a killed
+/// server left at the checked path.
 fn watch(
     probe: &Probe,
     left: Option<Stat>,
@@ -147,23 +149,24 @@ fn holds(condition: &Condition, start: &dyn Fn(&Program) -> Result<i32, Failure>
     })
 }
 
-/// The socket at a path, if there is one.
+/// Returns the metadata of the Unix socket at `path`, if there is one.
 fn socket(path: &Path) -> Option<Stat> {
     let stat = Root::open("/").and_then(|root| root.stat(path)).ok()?;
-    // Its times of access tell nothing.
+    // Ignore the access time, because it can change while the socket stays the same.
     (stat.kind() == Kind::Socket).then_some(Stat {
         atime: stat.ctime,
         ..stat
     })
 }
 
-/// Another program of this machine has the port, perhaps a server of the same kind.
+/// Returns whether another program on the host is listening on the checked port, such as another instance of
+/// the same server.
 fn is_taken(condition: &Condition) -> bool {
     matches!(condition, Condition::Tcp(addresses) if addresses.iter().any(|a| holder(a) == Holder::Other))
 }
 
-/// True when it is the container that listens there. Who answers from elsewhere does so only at an address of
-/// elsewhere.
+/// Returns whether the container is listening on `address`. Falls back to a connection attempt if the
+/// listener's owner is unknown, or if a non-loopback address has no local listener.
 fn serves(address: &SocketAddr) -> bool {
     match holder(address) {
         Holder::Ours => true,

@@ -1,8 +1,11 @@
-//! What services print that may outlive the command that started them: a process of its own carries it to the
-//! streams of that command, as long as it runs. So its terminal is free afterwards, who reads its output sees
-//! the end of it, and services do not fail when that terminal is closed.
+//! Relays the output of background services, which may outlive the command that started them.
 //!
-//! In the place of a terminal they get a terminal, in the place of a pipe a pipe; files they get themselves.
+//! A separate process copies the output to the command's streams until the command exits, and discards it
+//! afterwards. This releases the command's terminal, lets readers of its output see EOF, and keeps the
+//! services from failing when the terminal is closed.
+//!
+//! A terminal is replaced by a pseudo-terminal, and a pipe by another pipe. Regular files are passed to the
+//! services directly.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -18,35 +21,36 @@ use nix::sys::termios::{tcgetattr, OutputFlags};
 use crate::sys::process::{self, Fork, Namespaces};
 use crate::sys::{descriptors, poll, tty};
 
-/// Bytes that are copied at once: as much as a pipe holds.
+/// Number of bytes copied at a time, equal to the capacity of a pipe.
 const PART: usize = 1 << 16;
-/// Parts that are still copied when the command ends and services go on printing.
+/// Maximum number of chunks copied after the command exits, in case the services keep writing.
 const LAST_PARTS: usize = 64;
-/// Longest wait for them.
+/// Maximum time to wait for the relay to copy the remaining output.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The process, as the command sees it: it prints as long as this is there.
+/// A handle to the relay process. Output is forwarded until the handle is dropped.
 #[derive(Debug)]
 pub struct Relay(UnixStream);
 
-/// What services get instead of standard output and error, by number.
+/// Replacement stdout and stderr streams for services, each with the file descriptor numbers that it
+/// replaces.
 pub type Streams = Vec<(OwnedFd, Vec<i32>)>;
 
-/// A stream of services, and where it goes.
+/// The read end of a service output stream, and the destination that it is copied to.
 #[derive(Debug)]
 pub struct Source {
-    /// Where they write.
+    /// The read end of the pipe or pseudo-terminal that the services write to.
     pub from: File,
-    /// The stream of ours.
+    /// The stdout or stderr of vagga that receives the output.
     pub to: File,
-    /// Its number.
+    /// File descriptor number of the destination (1 or 2).
     pub number: i32,
-    /// They have a terminal.
+    /// Whether the services write to a pseudo-terminal.
     pub is_terminal: bool,
 }
 
 impl Relay {
-    /// Starts it.
+    /// Forks the relay process. Returns its handle and the streams to give to the services.
     pub fn start() -> io::Result<(Relay, Streams)> {
         let (ours, theirs) = UnixStream::pair()?;
         let (streams, sources) = streams(false)?;
@@ -62,15 +66,17 @@ impl Relay {
         Ok((Relay(ours), streams))
     }
 
-    /// The command ends: waits until what was printed by now is out.
+    /// Waits until the output written so far has been forwarded. Call this before the command exits.
     pub fn finish(self) {
         let _ = self.0.shutdown(Shutdown::Write);
         let _ = poll::wait(&[self.0.as_fd()], Some(Instant::now() + PATIENCE));
     }
 }
 
-/// Both ends for standard output and error. Where both are the same they stay that, so that lines keep their
-/// order. `all`: also for files, which have no ends.
+/// Creates replacements for stdout and stderr, and returns their write and read ends.
+///
+/// If stdout and stderr are the same file, they share one replacement, which preserves the order of lines.
+/// Regular files are only replaced if `include_files` is true.
 pub fn streams(all: bool) -> io::Result<(Streams, Vec<Source>)> {
     let mut streams = Streams::new();
     let mut sources = Vec::new();
@@ -97,7 +103,8 @@ pub fn streams(all: bool) -> io::Result<(Streams, Vec<Source>)> {
     Ok((streams, sources))
 }
 
-/// The reading and the writing end of what stands in for a stream; `None`: it can be used as it is.
+/// Returns the read and write ends of a replacement for the stream `fd`, or `None` if the stream can be used
+/// directly.
 fn instead_of(fd: BorrowedFd<'_>, mode: SFlag, all: bool) -> io::Result<Option<(File, OwnedFd)>> {
     if tty::is_terminal(fd) {
         if let Ok((from, into)) = terminal_like(fd) {
@@ -112,7 +119,8 @@ fn instead_of(fd: BorrowedFd<'_>, mode: SFlag, all: bool) -> io::Result<Option<(
     Ok(Some((from.into(), into)))
 }
 
-/// A terminal of the same size that changes nothing: the real one does that.
+/// Opens a pseudo-terminal with the size and settings of `fd`. Output processing is disabled, because the
+/// real terminal already does it.
 fn terminal_like(fd: BorrowedFd<'_>) -> io::Result<(File, OwnedFd)> {
     let mut settings = tcgetattr(fd)?;
     settings.output_flags.remove(OutputFlags::OPOST);
@@ -126,7 +134,7 @@ fn terminal_like(fd: BorrowedFd<'_>) -> io::Result<(File, OwnedFd)> {
     Ok((pair.master.into(), pair.slave))
 }
 
-/// Copies until all services have ended, for nobody once the command has.
+/// Copies output until all services have exited. Output is discarded after the command has exited.
 fn carry(command: UnixStream, mut sources: Vec<Source>) -> io::Result<()> {
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     process::dup_to(null.as_fd(), 0)?;
@@ -162,7 +170,8 @@ fn carry(command: UnixStream, mut sources: Vec<Source>) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a part of each source that has something, and forgets those at their end. False: there was nothing.
+/// Copies one chunk from each readable source and removes the sources that have reached EOF. Returns `false`
+/// if there was nothing to do.
 fn copy(sources: &mut Vec<Source>) -> io::Result<bool> {
     let fds: Vec<BorrowedFd<'_>> = sources.iter().map(|s| s.from.as_fd()).collect();
     let mut ready = poll::wait(&fds, Some(Instant::now()))?.into_iter();
@@ -173,9 +182,9 @@ fn copy(sources: &mut Vec<Source>) -> io::Result<bool> {
         if ready.next() != Some(true) {
             return true;
         }
-        // A terminal that nobody has open any more is an error.
+        // Reading a pseudo-terminal fails when all writers have closed it, so treat errors as EOF.
         let length = source.from.read(&mut part).unwrap_or(0);
-        // Who does not read any more must not stop the services.
+        // Ignore write errors, because a closed reader must not stop the services.
         let _ = source.to.write_all(part.get(..length).unwrap_or_default());
         copied |= length > 0;
         length > 0

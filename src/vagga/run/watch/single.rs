@@ -1,4 +1,4 @@
-//! One process from its start to its end, and what every run does around its processes.
+//! Runs a single command. Also contains the banner and cleanup code that is shared with service groups.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ use super::door::Door;
 use super::group::{Group, Policy, Rules};
 use super::launcher::{Launcher, Roster};
 
-/// Runs one process to its end. Other terminals ask for it at the door that `mention` gives, once it has begun.
+/// Runs `process` and returns its exit code. `register` is called after the start, and returns the control
+/// socket through which other terminals reach the command.
 pub fn run(
     mut process: ProcessSpec,
     common: &Common,
@@ -23,7 +24,7 @@ pub fn run(
 ) -> Result<u8, Failure> {
     let mut launcher = Launcher::new(None, None)?;
     launcher.set_needed(behind.services);
-    // A network that others are in is up already.
+    // When joining the network of a prerequisite, do not create another one.
     process.isolate &= behind.place.is_none();
     if !behind.services.is_empty() {
         process.environ.reach_directly(&LOOPBACK);
@@ -35,7 +36,7 @@ pub fn run(
         Some(place) => place::start(place, &launcher, &process)?,
         None => launcher.start(&process)?,
     });
-    // The command has its own copy.
+    // Close our copy of the socket, now that the command has inherited it.
     process.socket = None;
     set_banner(&mut launcher, common);
     launcher.set_door(mention());
@@ -48,7 +49,7 @@ pub fn run(
     finish(&launcher, vec![process], result)
 }
 
-/// Shows the banner when the processes have been started.
+/// Schedules the command's banner, which is printed `banner-delay` seconds from now.
 pub fn set_banner(launcher: &mut Launcher, common: &Common) {
     if let Some(text) = &common.banner {
         let delay = Duration::from_secs(common.banner_delay.unwrap_or(0).into());
@@ -56,8 +57,11 @@ pub fn set_banner(launcher: &mut Launcher, common: &Common) {
     }
 }
 
-/// After the end: volumes that were filled come into being, private copies go. A signal that was to end vagga
-/// is the result, so that the services behind the command can end, too.
+/// Cleans up after all processes have exited. Removes transient roots, and commits initialized volumes if the
+/// command succeeded.
+///
+/// A fatal signal is returned as an exit code rather than raised, so that the caller can also stop the
+/// prerequisite services.
 pub fn finish(
     launcher: &Launcher,
     processes: Vec<ProcessSpec>,
@@ -65,7 +69,7 @@ pub fn finish(
 ) -> Result<u8, Failure> {
     let mut fillings = Vec::new();
     for process in processes {
-        // Dropping the rest removes private copies.
+        // Dropping the rest of `process` removes its transient root.
         fillings.extend(process.fillings);
     }
     if let Some(signal) = launcher.fatal() {

@@ -1,4 +1,4 @@
-//! A process that the launcher has started: how it is told something, and how it reports.
+//! The launcher's handle to a started container, used to send signals and receive reports.
 
 use std::cell::Cell;
 use std::io;
@@ -12,34 +12,35 @@ use crate::vagga::run::decide::spec::ProcessSpec;
 use super::link::{Link, Order, Report};
 use super::terminal::Terminal;
 
-/// A started process.
+/// The launcher's handle to the init process of a started container.
 #[derive(Debug)]
 pub struct Running {
     child: Child,
-    /// Its line; `None` once it has ended.
+    /// The channel to the init process, or `None` after that process has exited.
     pub(super) link: Option<Link>,
-    /// Status of the command, which may differ from that of the first process.
+    /// Exit status of the command, which may differ from that of the init process.
     pub(super) status: Option<Status>,
-    /// The first process is the command itself.
+    /// Whether this process is the command itself, without a separate init process.
     pub(super) direct: bool,
-    /// Those whom the command has started have been asked, too.
+    /// Whether the command's descendants have also been sent SIGTERM, so that the next SIGKILL targets the
+    /// whole container.
     condemned: Cell<bool>,
 }
 
 impl Running {
-    /// A first process whose link's other end is `link`.
+    /// Creates a handle for the init process `child`, which is connected through `channel`.
     pub fn new(process: &ProcessSpec, child: Child, link: Link) -> Running {
         Running {
             child,
             link: Some(link),
             status: None,
             direct: process.pid1 == Pid1Mode::exec,
-            // All of them are asked at once.
+            // With `wait-all-children`, the first SIGTERM already reaches all processes.
             condemned: Cell::new(process.pid1 == Pid1Mode::wait_all_children),
         }
     }
 
-    /// A process that is the command itself.
+    /// Creates a handle for a process that is the command itself.
     pub fn direct(child: Child) -> Running {
         Running {
             child,
@@ -48,7 +49,7 @@ impl Running {
         }
     }
 
-    /// A process that could not be started.
+    /// Creates a placeholder for a process that has not been started.
     pub fn absent() -> Running {
         Running {
             child: Child { pid: 0, pidfd: None },
@@ -59,19 +60,21 @@ impl Running {
         }
     }
 
-    /// Process id of the container's first process on the host.
+    /// Returns the host PID of the container's init process.
     pub fn pid(&self) -> i32 {
         self.child.pid
     }
 
-    /// Sends a signal. The first `KILL` is for the command, the next one for all of its container.
+    /// Sends a signal to the container. The first SIGKILL targets the command, and the second targets the
+    /// whole container.
     pub fn signal(&self, signal: i32) {
         if self.child.pid == 0 {
             return;
         }
         if signal == libc::SIGKILL && !self.condemned.replace(true) {
             let told = match &self.link {
-                // A shell that is the first process does not even hear what it has no handler for.
+                // A shell running as PID 1 does not receive signals that it has no handler for, so signal the
+                // other processes directly.
                 _ if self.direct => process::kill_others(self.child.pid, libc::SIGTERM),
                 Some(link) => link.order(Order::Kill),
                 None => Err(io::ErrorKind::NotConnected.into()),
@@ -80,7 +83,7 @@ impl Running {
                 return;
             }
         }
-        // An error means that it has just ended.
+        // An error means that the process has just exited.
         let to_group = self.direct && signal != libc::SIGTERM && signal != libc::SIGKILL;
         let _ = match to_group {
             true => process::kill_group(self.child.pid, signal),
@@ -88,7 +91,7 @@ impl Running {
         };
     }
 
-    /// Makes its group the foreground group of the terminal and lets it continue.
+    /// Makes the command's process group the terminal's foreground group, and resumes it.
     pub fn give_terminal(&self, terminal: &Terminal) {
         match &self.link {
             Some(link) if !self.direct => {
@@ -102,7 +105,7 @@ impl Running {
     }
 }
 
-/// The next report if one is waiting; a closed link is forgotten.
+/// Returns the next report from the init process without blocking. Drops the channel if it has been closed.
 pub fn next_report(running: Option<&mut Running>) -> Option<Report> {
     let running = running?;
     let link = running.link.as_ref()?;

@@ -1,4 +1,4 @@
-//! `!Supervise`: several processes, each in its own container, that begin and end together.
+//! Runs a `!Supervise` command: a group of services that start and stop together, each in its own container.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,8 +22,8 @@ use crate::vagga::run::make::networked::{keys, Networked};
 use crate::vagga::run::make::{isolated, place, socket};
 use crate::vagga::run::Arguments;
 
-/// Runs the group to its end; the result is the status for the shell. Other commands that use the children
-/// come in through the `door`.
+/// Runs the service group and returns its exit code. Other commands that depend on the services connect
+/// through `control_socket`.
 pub fn run(
     context: &Context<'_>,
     name: &str,
@@ -44,7 +44,8 @@ pub fn run(
     let mut processes = prepared(context, name, &children, network.as_ref(), &args.variables)?;
     let grace = Duration::from_secs(info.kill_unresponsive_after.into());
     processes.iter_mut().for_each(|process| process.grace = grace);
-    // Networks of children are the group's own, also when services behind it have one.
+    // If services define their own networks, the group uses those instead of joining the network of its
+    // prerequisites.
     let joined = behind.place.filter(|_| network.is_none());
     let own = (isolate && joined.is_none())
         .then(isolated::network)
@@ -68,7 +69,7 @@ pub fn run(
         }
         None => (Vec::new(), None),
     };
-    // Who serves another command leaves the terminal to it.
+    // A prerequisite group leaves the terminal to the command that depends on it.
     let serves = door.as_ref().is_some_and(Door::is_of_services);
     let watched = !serves && context.project.settings.status_block;
     let status = watched.then(|| Status::new(name)).flatten();
@@ -88,7 +89,8 @@ pub fn run(
         let own = places.get(index).and_then(Option::as_ref);
         let common = children.get(index).map(|(_, child)| &child.info().common);
         if let (None, Some(address)) = (&process.socket, common.and_then(|c| c.pass_tcp_socket.as_ref())) {
-            // It starts again although it need not by itself.
+            // The socket was closed after the first start, but a service without a restart policy can still
+            // be restarted on request.
             process.socket = Some(socket::listen(address)?);
         }
         let running = match own.or(shared) {
@@ -99,7 +101,7 @@ pub fn run(
             .get(index)
             .is_none_or(|(_, c)| c.info().restart == Restart::never);
         if final_end {
-            // The child has its own copy.
+            // Close our copy of the socket, now that the service has inherited it.
             process.socket = None;
         }
         running
@@ -109,7 +111,7 @@ pub fn run(
     finish(&launcher, processes, result)
 }
 
-/// What each child will be, its place in the group's network known.
+/// Builds the process spec of each service, including its name resolution for the group's network.
 fn prepared(
     context: &Context<'_>,
     name: &str,
@@ -133,7 +135,7 @@ fn prepared(
         }
         .process(&keys(command), &[], &fixed)?;
         process.environ.reach_directly(&neighbours);
-        // The group decides about its network.
+        // Network isolation applies to the group as a whole, not to individual services.
         Ok(ProcessSpec {
             isolate: false,
             ..process
@@ -142,7 +144,7 @@ fn prepared(
     children.iter().enumerate().map(one).collect()
 }
 
-/// What no proxy of a company can reach: the names and addresses that children have for one another.
+/// Returns the names and addresses that the services use to reach each other. These must bypass any proxy.
 fn neighbours<'a>(children: &[(&'a str, &'a ChildCommand)]) -> Vec<&'a str> {
     let mut all = LOOPBACK.to_vec();
     for (name, command) in children {
@@ -158,7 +160,7 @@ fn neighbours<'a>(children: &[(&'a str, &'a ChildCommand)]) -> Vec<&'a str> {
     all
 }
 
-/// Children find one another by name where they have one network.
+/// Returns a hosts file that lets services in a shared network resolve each other by name.
 fn in_one_network(children: &[(&str, &ChildCommand)]) -> Option<Lookup> {
     let hosts = shared_hosts(&hosts::text(), children.iter().map(|(name, _)| *name))?;
     Some(Lookup {
@@ -178,7 +180,8 @@ fn grouped(info: &SuperviseInfo, grace: Duration, children: &[(&str, &ChildComma
     group
 }
 
-/// What the configuration says about a child. Siblings that are not selected are not waited for.
+/// Returns the supervision rules of a service. Dependencies that are not among the selected services are
+/// ignored.
 fn rules(info: &CommandInfo, children: &[(&str, &ChildCommand)]) -> Rules {
     let index = |name: &String| children.iter().position(|(n, _)| n == name);
     Rules {
@@ -190,7 +193,8 @@ fn rules(info: &CommandInfo, children: &[(&str, &ChildCommand)]) -> Rules {
     }
 }
 
-/// Children by name or tag: those in `only`, else all but those in `exclude`.
+/// Selects services by name or tag. Returns the services that match `only` if it is not empty, or else all
+/// that do not match `exclude`.
 pub fn selected<'a>(
     children: &'a BTreeMap<String, ChildCommand>,
     only: &[String],
@@ -210,7 +214,8 @@ pub fn selected<'a>(
         .collect()
 }
 
-/// Names of the group and the child, after the parsed options.
+/// Returns the variables of the parsed options, followed by `VAGGA_COMMAND` (the group) and
+/// `VAGGA_SUBCOMMAND` (the service).
 fn child_variables(name: &str, child: &str, options: &[(String, String)]) -> Vec<(String, String)> {
     let mut variables = options.to_vec();
     variables.push(("VAGGA_COMMAND".into(), name.into()));

@@ -1,4 +1,4 @@
-//! The controlling terminal as the launcher and the first process of a container see it.
+//! Job control on the controlling terminal, used by the launcher and by each container's init process.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -8,8 +8,8 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use crate::sys::{poll, process, tty};
 
-/// Signals that are not left to their default action, by the launcher nor by the first process of a
-/// container: both watch their children, and pass on what the terminal or the user sends.
+/// The signals that both the launcher and a container's init process handle. Both monitor their children and
+/// forward signals from the terminal or the user.
 pub const SIGNALS: [i32; 9] = [
     libc::SIGCHLD,
     libc::SIGHUP,
@@ -22,17 +22,17 @@ pub const SIGNALS: [i32; 9] = [
     libc::SIGCONT,
 ];
 
-/// The controlling terminal, if there is one, and our process group.
+/// The controlling terminal, if there is one, and vagga's process group.
 #[derive(Debug)]
 pub struct Terminal {
     file: Option<File>,
     group: i32,
-    /// The command is to have it from its first moment on.
+    /// Whether the command starts as the terminal's foreground process group.
     lent: Cell<bool>,
 }
 
 impl Terminal {
-    /// Opens `/dev/tty`, so that redirections of 0, 1 and 2 do not matter.
+    /// Opens `/dev/tty`, which works even if the standard streams are redirected.
     pub fn open() -> Terminal {
         let file = OpenOptions::new()
             .read(true)
@@ -47,11 +47,12 @@ impl Terminal {
         }
     }
 
-    /// Lends the terminal to the command that is about to start, if nobody else needs its keys: vagga is a
-    /// job of its own in a shell, and what the command reads and writes is the terminal. True when it does.
+    /// Arranges for the next command to start in the terminal's foreground. This requires that vagga leads
+    /// the foreground process group and that stdin and stdout are terminals. Returns whether the terminal is
+    /// lent.
     ///
-    /// Else the command gets it when it asks, by a stop and a continuation, which some programs cannot stand
-    /// while they begin (Python's prompt).
+    /// Otherwise the command is suspended on its first terminal access, given the terminal and resumed. Some
+    /// programs, such as the Python REPL, cannot handle that during startup.
     pub fn lend(&self) -> bool {
         let is_leader = i32::try_from(std::process::id()) == Ok(self.group);
         let interactive = tty::is_terminal(io::stdin().as_fd()) && tty::is_terminal(io::stdout().as_fd());
@@ -59,32 +60,34 @@ impl Terminal {
         self.lent.get()
     }
 
-    /// For the first process, just before the command: whom the user has stopped meanwhile has no terminal to
-    /// lend.
+    /// Cancels lending the terminal if the user has suspended vagga in the meantime. The init process calls
+    /// this just before it starts the command.
     pub fn reconsider(&self) {
         if self.lent.get() && poll::is_pending(&[libc::SIGTSTP]) {
             self.lent.set(false);
         }
     }
 
-    /// For the command itself, which leads its group.
+    /// Moves the calling process's group to the foreground if the terminal was lent. The command's process
+    /// calls this after becoming a group leader.
     pub fn take_lent(&self) {
         if self.lent.get() {
             self.give(tty::own_group());
         }
     }
 
-    /// True when there is a controlling terminal.
+    /// Returns whether there is a controlling terminal.
     pub fn exists(&self) -> bool {
         self.file.is_some()
     }
 
-    /// Descriptor to be kept open in a child.
+    /// Returns the terminal's file descriptor, which a forked child must keep open.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.file.as_ref().map(|f| f.as_fd())
     }
 
-    /// True when our group is in the foreground, or a group of which no process is left.
+    /// Returns whether vagga's process group is in the foreground, or the foreground group has no processes
+    /// left.
     pub fn is_ours(&self) -> bool {
         let Some(group) = self.fd().and_then(|fd| tty::foreground(fd).ok()) else {
             return false;
@@ -92,12 +95,13 @@ impl Terminal {
         group == self.group || (group > 1 && !group_exists(group))
     }
 
-    /// Makes our group the foreground group. Failure means that there is no terminal any more.
+    /// Moves vagga's process group to the foreground. Errors are ignored, because they mean that the terminal
+    /// is gone.
     pub fn take(&self) {
         self.give(self.group);
     }
 
-    /// Takes the terminal back from a group of which no process is left.
+    /// Moves vagga's process group to the foreground if the current foreground group has no processes left.
     pub fn reclaim(&self) {
         let group = self.fd().and_then(|fd| tty::foreground(fd).ok());
         if group.is_some_and(|group| group != self.group) && self.is_ours() {
@@ -105,7 +109,7 @@ impl Terminal {
         }
     }
 
-    /// Makes a group of this session the foreground group.
+    /// Makes `group`, a process group of this session, the terminal's foreground group.
     pub fn give(&self, group: i32) {
         if let Some(fd) = self.fd() {
             let _ = tty::set_foreground(fd, group);

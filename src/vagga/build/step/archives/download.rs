@@ -1,4 +1,4 @@
-//! `!Download`
+//! The `!Download` build step.
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -32,7 +32,7 @@ impl BuildStep for Download {
         Ok(())
     }
 
-    /// Links are followed inside the root.
+    /// Symlinks in the destination path are resolved inside the root filesystem.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let source = b.fetch(std::slice::from_ref(&self.url), self.sha256.as_deref())?;
         let mut from = File::open(&source).at("open", &source)?;

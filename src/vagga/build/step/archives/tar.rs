@@ -1,4 +1,4 @@
-//! `!Tar`
+//! The `!Tar` build step.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +31,7 @@ impl BuildStep for Tar {
         Ok(())
     }
 
-    /// Everything belongs to root.
+    /// All unpacked files are owned by root.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let options = Options {
             subdir: self.subdir.clone(),

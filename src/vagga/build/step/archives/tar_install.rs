@@ -1,4 +1,4 @@
-//! `!TarInstall`
+//! The `!TarInstall` build step.
 
 use std::path::{Path, PathBuf};
 
@@ -31,7 +31,7 @@ impl BuildStep for TarInstall {
         Ok(())
     }
 
-    /// The place is below `/tmp`, which is emptied at the end of the build.
+    /// Unpacks the archive under `/tmp`, which is emptied at the end of the build.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let source = (&self.url, self.sha256.as_deref());
         let (dir, summary) = unpack::fetched(b, source, |b, source| {
@@ -68,7 +68,8 @@ impl BuildStep for TarInstall {
 }
 
 impl TarInstall {
-    /// The directory to run in: `subdir`, else the only visible one at the top.
+    /// Returns the directory to run the script in: `subdir` if set, otherwise the archive's only top-level
+    /// entry that is not hidden.
     fn directory(&self, summary: &Summary) -> Result<PathBuf, Failure> {
         if let Some(subdir) = &self.subdir {
             return Ok(subdir.clone());

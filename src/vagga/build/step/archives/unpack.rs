@@ -1,4 +1,4 @@
-//! What the steps that unpack archives share.
+//! Helpers for the build steps that unpack archives.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,8 +10,8 @@ use crate::vagga::archive::{decompress_ahead, unpack_tar, ArchiveError, Options,
 use crate::vagga::build::step::{Builder, Encoder, Failure, IoContext, VersionError};
 use crate::vagga::fetch::local_path;
 
-/// Fetches an archive and unpacks it by `unpack`. What an earlier build has left in the cache may be damaged, or the
-/// page of an error: if it cannot be unpacked, it is fetched again.
+/// Fetches an archive and calls `unpack` on it. If a file cached by an earlier build cannot be unpacked, it
+/// is downloaded again, because it may be corrupt or a server's error page.
 pub fn fetched<T>(
     b: &mut Builder,
     (url, sha256): (&String, Option<&str>),
@@ -40,7 +40,7 @@ pub fn fetched<T>(
     }
 }
 
-/// Unpacks the file `source` of the host to `path` of the root.
+/// Unpacks the tar file `source` on the host to `path` in the root filesystem.
 pub fn tar(b: &mut Builder, source: &Path, path: &Path, options: &Options) -> Result<Summary, Failure> {
     let file = File::open(source).at("open", source)?;
     let run = || -> Result<Summary, ArchiveError> {
@@ -57,7 +57,7 @@ pub fn tar(b: &mut Builder, source: &Path, path: &Path, options: &Options) -> Re
     Ok(summary)
 }
 
-/// Unpacks the file `source` of the host into a directory that is not part of the root.
+/// Unpacks the tar file `source` on the host into `dir`, which is outside the root filesystem.
 pub fn tar_beside(dir: &Root, source: &Path, limit: u64) -> Result<(), Failure> {
     let file = File::open(source).at("open", source)?;
     let options = Options {
@@ -71,12 +71,12 @@ pub fn tar_beside(dir: &Root, source: &Path, limit: u64) -> Result<(), Failure> 
     run().map_err(|e| failed(&e)).map(|_| ())
 }
 
-/// Why an archive could not be unpacked; a full disk comes with its remedy.
+/// Converts an archive error to a `Failure`, which includes a hint if the disk is full.
 pub fn failed(error: &ArchiveError) -> Failure {
     Failure::from(io::Error::new(error.1, error.to_string()))
 }
 
-/// Says how many device nodes were left out.
+/// Warns about the number of device nodes that were skipped, if any.
 pub fn report_devices(b: &mut Builder, devices: u64) {
     if devices > 0 {
         b.progress.warn(&format!(
@@ -86,12 +86,13 @@ pub fn report_devices(b: &mut Builder, devices: u64) {
     }
 }
 
-/// The file of the project that a step fetches, if it is one.
+/// Returns the path of the project file that `url` refers to, or `None` if it is not a project file.
 pub fn in_project(url: &str) -> Option<PathBuf> {
     url.starts_with("./").then(|| url.into())
 }
 
-/// With a digest the place of a download does not matter. The contents of an archive of this machine are beside the version.
+/// Adds an archive's source to the version hash. If `sha256` is given, the URL is not hashed. The contents of
+/// a local archive are hashed as an extra input, separately from the version.
 pub fn hash_source(e: &mut Encoder, url: &str, sha256: &Option<String>) {
     match sha256 {
         Some(digest) => e.field("hash", digest),

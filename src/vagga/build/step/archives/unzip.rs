@@ -1,4 +1,4 @@
-//! `!Unzip`
+//! The `!Unzip` build step.
 
 use std::fs::File;
 use std::path::{Component, Path, PathBuf};
@@ -31,11 +31,11 @@ impl BuildStep for Unzip {
         Ok(())
     }
 
-    /// Everything belongs to root.
+    /// All unpacked files are owned by root.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let fail = |e: ArchiveError| unpack::failed(&e).about(&self.url);
         if is_dotted(&self.subdir) {
-            // Names in zip files are compared as they are written, and none of them begins with a dot.
+            // Zip entry names are compared literally, and they never start with `./`.
             return Err(fail(ArchiveError::new(format!(
                 "directory {:?} not found in the archive; write `subdir` without the leading `./`",
                 self.subdir
@@ -69,7 +69,8 @@ impl BuildStep for Unzip {
     }
 }
 
-/// `./dir`, which is not the same as `dir` here; a lone `.` means everything.
+/// Returns whether `subdir` starts with `./`, which does not match zip entry names. A lone `.` is allowed and
+/// selects the whole archive.
 fn is_dotted(subdir: &Path) -> bool {
     subdir != Path::new(".") && subdir.components().next() == Some(Component::CurDir)
 }

@@ -1,4 +1,4 @@
-//! `!Build`
+//! The `!Build` build step.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,10 +32,11 @@ keys! {
 }
 
 impl BuildStep for Build {
-    /// The other container's steps, or with `content-hash` what is taken from its image.
+    /// Hashes the source container's steps or, with `content-hash`, the files that are taken from its image.
     ///
-    /// `source` and `path` never entered the hash, which the recorded hashes show; `rules` are added (with
-    /// both) because nothing else tells two selections of one container apart.
+    /// For compatibility with existing hashes, `source` and `path` are normally not hashed. They are hashed
+    /// together with `rules` if there are any, because nothing else distinguishes two selections from the
+    /// same container.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         if self.content_hash {
             return self.hash_files(e);

@@ -1,4 +1,4 @@
-//! `!Container`
+//! The `!Container` build step, which uses another container as the base.
 
 use std::path::{Path, PathBuf};
 
@@ -20,11 +20,11 @@ impl BuildStep for Container {
         e.steps_of(&self.0)
     }
 
-    /// Starts from the image's layers, or copies it into the root, and restores the settings that its steps
-    /// had made.
+    /// Starts from the base image's layers, or copies the image into the root, and then restores the build
+    /// settings made by the base container's steps.
     ///
-    /// The tree comes first: settings mount caches, and their mount points must lie where the image says
-    /// (`/var` may be a link in it).
+    /// The files must be in place first. Restoring the settings mounts caches, and their mount points must be
+    /// resolved in the base image, where `/var` may be a symlink.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let image = b.image(&self.0)?;
         let _held = b.storage.use_image(&image);
@@ -84,7 +84,8 @@ impl Container {
     }
 }
 
-/// Directories of the root, relative to it, that show something of the host during the build.
+/// Returns the directories that are mounted into the build root during the build, as paths relative to that
+/// root.
 fn mount_points(b: &Builder) -> Vec<PathBuf> {
     let standard = ["/work", "/run"].map(Path::new);
     let all = b.mounted.iter().map(|m| m.at.as_path()).chain(standard);

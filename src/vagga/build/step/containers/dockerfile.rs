@@ -1,4 +1,4 @@
-//! `!Dockerfile`, and the instructions that stand in its place when a project has been loaded.
+//! The `!Dockerfile` build step, and the per-instruction steps that replace it when the project is loaded.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,7 +29,8 @@ keys! {
     }
 }
 
-/// Where it is still there it could not be read: [`dockerfile::expand_all`] has replaced all others.
+/// [`dockerfile::expand_all`] replaces every usable `!Dockerfile` step with its instructions. A step that
+/// remains could not be expanded, so hashing and building it always fail.
 impl BuildStep for Dockerfile {
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         Err(VersionError::failed(self.fault(&e.project.root)))
@@ -56,26 +57,27 @@ impl Dockerfile {
     }
 }
 
-/// An instruction of a Dockerfile.
+/// A build step that executes one Dockerfile instruction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Instruction {
-    /// What it does.
+    /// The parsed operation and its arguments.
     pub op: Op,
-    /// What makes a sign lose its meaning.
+    /// The Dockerfile's escape character, which removes the special meaning of the next character.
     pub escape: char,
-    /// File and line; another place is no other instruction.
+    /// File name and line number, for error messages. Not serialized, because moving an instruction does not
+    /// change it.
     #[serde(skip)]
     pub place: String,
-    /// As it is written.
+    /// Source text of the instruction, shown as the title of the step.
     #[serde(skip)]
     pub title: String,
-    /// Where its files are.
+    /// The build context from which the instruction reads files.
     #[serde(skip)]
     pub context: Context,
 }
 
 impl BuildStep for Instruction {
-    /// What it says and the files that it reads.
+    /// Hashes the instruction and the files that it reads.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         let at = |error: VersionError| match error {
             VersionError::Failed(failure) => VersionError::Failed(failure.about(&self.place)),
@@ -95,14 +97,14 @@ impl BuildStep for Instruction {
 
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let done = match &self.op {
-            // Which sees to it itself.
+            // `FROM` unmounts `/work` and `/run` itself while it unpacks the image.
             Op::From { .. } => self.carry_out(b),
             _ => alone(b, |b| self.carry_out(b)),
         };
         done.map_err(|e| e.about(&self.place))
     }
 
-    /// Earlier versions dropped the volumes of the base image.
+    /// `FROM` is at revision 1 because earlier vagga versions dropped the volumes of the base image.
     fn revision(&self) -> u32 {
         u32::from(matches!(self.op, Op::From { .. }))
     }
@@ -125,7 +127,7 @@ impl BuildStep for Instruction {
     }
 }
 
-/// The image that is nothing.
+/// Docker's reserved name for the empty base image.
 const SCRATCH: &str = "scratch";
 
 fn from_image(image: &str, platform: &Option<String>) -> FromImage {
@@ -202,7 +204,8 @@ impl Instruction {
                 let document = |b: &Builder, text: &str| self.document(b, text);
                 dockerfile::copy(b, copy, &self.context, &word, &document)?;
             }
-            // Carried out where a stage begins with this one.
+            // `ONBUILD` runs only in a stage that is based on this one. `Need` only declares a dependency on
+            // another container.
             Op::OnBuild(_) | Op::Need(_) => {}
         }
         Ok(())
@@ -228,7 +231,7 @@ impl Instruction {
         argv
     }
 
-    /// A word with the values that variables have now.
+    /// Expands the variables in `text` with their current values.
     fn word(&self, b: &Builder, text: &str) -> Result<String, Failure> {
         dockerfile::expand(text, self.escape, &Budget::default(), &mut |name| {
             variable(b, name)
@@ -244,7 +247,8 @@ impl Instruction {
     }
 }
 
-/// Variables of the image win over those of `ARG`.
+/// Returns the value of a Dockerfile variable. The image's environment variables take precedence over `ARG`
+/// values.
 fn variable(b: &Builder, name: &str) -> Option<String> {
     let arguments = b.state.docker.as_ref().map(|docker| &docker.arguments);
     let own = b.state.image_environ.get(name);

@@ -1,4 +1,4 @@
-//! `!FromImage`
+//! The `!FromImage` build step, which uses a Docker or OCI image as the base.
 
 use std::fs;
 use std::io::Read;
@@ -31,8 +31,8 @@ keys! {
 }
 
 impl BuildStep for FromImage {
-    /// By the digest of the archive if there is one, else by name. A directory is read: its index names all
-    /// of it.
+    /// Hashes the archive's checksum if one is configured, and otherwise the image name. For an image
+    /// directory, also hashes the index file, which identifies all of its contents.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         match &self.sha256 {
             Some(digest) => e.field("hash", digest),
@@ -60,7 +60,7 @@ impl BuildStep for FromImage {
         b.refresh_resolver()
     }
 
-    /// Earlier versions dropped the image's entry point (revision 0) and its volumes (revision 1).
+    /// Earlier vagga versions dropped the image's entry point (revision 0) and its volumes (revision 1).
     fn revision(&self) -> u32 {
         2
     }
@@ -79,7 +79,8 @@ impl BuildStep for FromImage {
 }
 
 impl FromImage {
-    /// An image in a directory of the host: its index, which holds the digests of everything.
+    /// Hashes the index of an image that is stored in a host directory. The index contains the digests of all
+    /// other files.
     fn hash_index(&self, e: &mut Encoder) -> Result<(), VersionError> {
         let volumes = &e.project.settings.external_volumes;
         let Some(path) = fetch::local_path(&self.image, &e.project.root, volumes) else {
@@ -104,7 +105,8 @@ impl FromImage {
         Ok(())
     }
 
-    /// A directory is read where it is; an archive is unpacked beside the cache for the time of the step.
+    /// Unpacks an image from a directory or an archive. A directory is read in place. An archive is first
+    /// extracted to a temporary directory in the cache.
     fn unpack_file(&self, b: &mut Builder, address: &str, platform: &Platform) -> Result<(), Failure> {
         let urls = [address.to_owned()];
         let remote = !address.starts_with(['.', '/']);
@@ -138,7 +140,8 @@ impl FromImage {
     }
 }
 
-/// The first of several places that has an image. The last is the one that is meant, and its answer is shown.
+/// Pulls the image from the first candidate that has it. If all fail, returns the error of the last
+/// candidate, which is the image that the user named.
 fn from_registries(b: &mut Builder, places: &[Name], platform: &Platform) -> Result<Image, Failure> {
     let mut failure = Failure::new(
         "no registry is configured for this image; include the registry host in the image name, or \
@@ -162,7 +165,7 @@ fn from_registry(b: &mut Builder, name: &Name, platform: &Platform) -> Result<Im
     let (manifest, configuration) = match (registry.resolve(platform), &behind) {
         (Err(e), Some(behind)) if registry.is_none() => {
             registry = Registry::new(proxies, behind);
-            // Where nothing is behind it, the first answer is the one to show.
+            // If the fallback is not a registry either, report the original error.
             registry
                 .resolve(platform)
                 .map_err(|other| if registry.is_none() { e } else { other })?
@@ -174,7 +177,7 @@ fn from_registry(b: &mut Builder, name: &Name, platform: &Platform) -> Result<Im
     registry.layers(&manifest, configuration, &cache, &mut show)
 }
 
-/// A new directory in the cache, of this process.
+/// Creates a temporary directory in the cache for this process.
 fn scratch(cache: &Path) -> Result<Scratch, Failure> {
     let dir = cache.join("oci");
     fs::create_dir_all(&dir).at("create directory", &dir)?;
@@ -187,14 +190,16 @@ fn unpack_image(b: &mut Builder, image: &Image) -> Result<(), Failure> {
         false => Owners::Keep,
     };
     let limit = b.project.settings.max_unpacked_size;
-    // What the image has in `/run` is part of it, and what it has in `/work` is none of the project's.
+    // Unmount `/run` and `/work` first: the image's files under these paths belong in the image and must not
+    // be written to the project.
     let done = alone(b, |b| oci::unpack(image, &b.root, owners, limit))?;
     unpack::report_devices(b, done.devices);
     take_configuration(b, &image.configuration);
     Ok(())
 }
 
-/// The image's variables are those of later steps and of commands; how it starts is for `run: !Image`.
+/// Applies the image's configuration. Its environment variables apply to later steps and to commands. Its
+/// startup settings are saved for `run: !Image`.
 fn take_configuration(b: &mut Builder, configuration: &Configuration) {
     let environ = configuration.environ();
     b.environ.extend(environ.clone());

@@ -1,4 +1,4 @@
-//! `!SubConfig`
+//! The `!SubConfig` build step, which includes the steps of a container from another configuration file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -68,7 +68,7 @@ impl BuildStep for SubConfig {
         e.steps(&steps)
     }
 
-    /// Runs the included steps as if they were written here.
+    /// Runs the included steps as if they were part of this container's setup.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         for step in &self.included(b)? {
             step.carry_out(b)
@@ -114,7 +114,8 @@ impl SubConfig {
         })
     }
 
-    /// Loads the file from the project, an image or a repository and takes the steps of the named container.
+    /// Loads the configuration file from `root` (the project, an image or a Git checkout) and returns the
+    /// steps of the named container.
     pub fn steps(&self, root: &Root) -> Result<Vec<Step>, VersionError> {
         if let Err(error) = root.stat(&self.path) {
             return Err(VersionError::missing_or_failed(
@@ -137,7 +138,7 @@ impl SubConfig {
 fn load(root: &Root, path: &Path) -> Result<Config, VersionError> {
     let unreadable = |error: io::Error| VersionError::failed(format!("cannot read {path:?}: {error}"));
     let top = root.path().canonicalize().map_err(unreadable)?;
-    // What it includes is beside the file itself, not beside a link to it.
+    // Resolve symlinks first, so that includes are relative to the real file and not to a symlink.
     let file = root.path_inside(path).map_err(|e| match leads_out(&e) {
         true => VersionError::failed(outside(path, &top)),
         false => unreadable(e),

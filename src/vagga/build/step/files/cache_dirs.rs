@@ -1,4 +1,4 @@
-//! `!CacheDirs`
+//! The `!CacheDirs` build step, which mounts persistent cache directories.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

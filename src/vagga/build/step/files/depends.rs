@@ -1,4 +1,4 @@
-//! `!Depends`
+//! The `!Depends` build step, which makes the container's version depend on project files.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ keys! {
 }
 
 impl BuildStep for Depends {
-    /// Names, executable flags, contents.
+    /// Hashes the names, executable bits and contents of the selected files.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         let selection = Selection::new(&self.filter).map_err(VersionError::failed)?;
         let root = e.project_root()?;
@@ -28,7 +28,8 @@ impl BuildStep for Depends {
             attributes: Attributes::Executable,
         };
         tree.hash(e, &selection)?;
-        // Of a link only where it leads to is in the version.
+        // For a symlink, the version hash covers only the target path. Track the target's contents
+        // separately.
         if let Some(target) = link_target(&root, &self.path) {
             let source = &target;
             e.beside(|e| Tree { source, ..tree }.hash(e, &selection));
@@ -36,7 +37,7 @@ impl BuildStep for Depends {
         Ok(())
     }
 
-    /// Only the filter is checked.
+    /// Validates the filter. Nothing is copied.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let selection = Selection::new(&self.filter).map_err(Failure::new)?;
         if let Some(warning) = selection.warning() {

@@ -1,4 +1,4 @@
-//! `!EmptyDir`
+//! The `!EmptyDir` build step, which removes the contents of a directory.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ impl BuildStep for EmptyDir {
         Ok(())
     }
 
-    /// A missing directory, or something else in its place, is fine.
+    /// Empties the directory. Does nothing if the path is missing or is not a directory.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let path = &self.0;
         b.state.empty.insert(path.clone());

@@ -1,4 +1,4 @@
-//! `!EnsureDir`
+//! The `!EnsureDir` build step, which creates a directory.
 
 use std::path::PathBuf;
 

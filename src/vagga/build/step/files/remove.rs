@@ -1,6 +1,7 @@
-//! `!Remove`
+//! The `!Remove` build step, which removes a file or directory.
 //!
-//! What is mounted in the root (the project, caches) is spared: it is no part of the image.
+//! Mounts in the build root (the project and caches) are left untouched because they are not part of the
+//! image.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -23,7 +24,7 @@ impl BuildStep for Remove {
         Ok(())
     }
 
-    /// A missing path is fine.
+    /// Removes the path. A missing path is not an error.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let path = &self.0;
         b.state.remove.insert(path.clone());
@@ -43,7 +44,8 @@ impl BuildStep for Remove {
     }
 }
 
-/// Removes a tree but for what is mounted in it; the end of the build, when nothing is, removes the rest.
+/// Removes a directory tree, except for mounts inside it. The remainder is removed at the end of the build,
+/// after everything has been unmounted.
 pub fn remove_now(root: &Root, path: &Path) -> Result<(), Failure> {
     match root.remove_all(path) {
         Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Ok(()),
@@ -51,7 +53,7 @@ pub fn remove_now(root: &Root, path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// True when the directory belongs to the image; one that is missing does.
+/// Returns true if `dir` is on the image's own mount or does not exist.
 pub fn in_image(root: &Root, dir: &Path) -> Result<bool, Failure> {
     match root.open_dir(dir) {
         Ok(fd) => same_mount(root.as_fd(), fd.as_fd()).at("read", dir),

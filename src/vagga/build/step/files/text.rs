@@ -1,4 +1,4 @@
-//! `!Text`
+//! The `!Text` build step, which writes text files.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -23,7 +23,7 @@ impl BuildStep for Text {
         Ok(())
     }
 
-    /// Files have mode 0644 and belong to user 0. Links are followed inside the root.
+    /// Writes the files with mode 0644, owned by root. Symlinks are resolved inside the build root.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         for (path, text) in &self.0 {
             make_parent(&b.root, path)?;

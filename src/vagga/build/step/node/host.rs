@@ -1,11 +1,12 @@
-//! The registry the host's npm is configured for: builds use the same. Credentials stay on the host, since a
-//! build runs scripts of everybody whose packages it installs.
+//! Reads the host's npm registry settings so that builds use the same registry.
+//!
+//! Credentials are not passed on, because a build runs the install scripts of third-party packages.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Lines of an `.npmrc` for the container, from the caller's environment and the host's configuration files.
-/// See npmrc(5) for the files and their order.
+/// Returns the contents of an `.npmrc` for the container, based on the caller's environment and the host's
+/// configuration files. See npmrc(5) for the files and their precedence.
 pub fn registry_settings() -> String {
     let variable = |name: &str| std::env::var(name).ok();
     let texts = files(&variable)
@@ -14,7 +15,7 @@ pub fn registry_settings() -> String {
     settings(texts, &variable)
 }
 
-/// The host's files, the weakest first.
+/// Returns the paths of the host's npm configuration files, lowest precedence first.
 fn files(variable: &dyn Fn(&str) -> Option<String>) -> Vec<PathBuf> {
     let chosen = |name: &str| {
         let lower = format!("npm_config_{name}");
@@ -45,7 +46,8 @@ fn settings(texts: impl Iterator<Item = String>, variable: &dyn Fn(&str) -> Opti
         .collect()
 }
 
-/// What of a file makes sense in a container: `registry`, `@scope:registry`, `strict-ssl`.
+/// Parses an `.npmrc` and keeps the settings that apply in a container: `registry`, `@scope:registry` and
+/// `strict-ssl`.
 fn parse(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
     text.trim_start_matches('\u{feff}')
         .lines()
@@ -58,7 +60,7 @@ fn parse(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> BTreeMap<Stri
         .collect()
 }
 
-/// A value without its quotes, or without the comment behind it.
+/// Strips the quotes from a quoted value, or the trailing comment from an unquoted one.
 fn plain(value: &str) -> &str {
     match value.starts_with(['"', '\'']) {
         true => value.trim_matches(['"', '\'']),
@@ -70,7 +72,8 @@ fn is_taken(name: &str) -> bool {
     name == "registry" || name == "strict-ssl" || (name.starts_with('@') && name.ends_with(":registry"))
 }
 
-/// Replaces `${NAME}` by the variable, as npm does; an unknown one stays.
+/// Replaces `${NAME}` with the value of the environment variable, as npm does. References to unset variables
+/// are left unchanged.
 fn expand(value: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     let Some((before, rest)) = value.split_once("${") else {
         return value.to_string();

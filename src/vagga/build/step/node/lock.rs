@@ -1,11 +1,12 @@
-//! npm's lock file as data (format: npm documentation, package-lock.json): cutting it down to what is wanted.
-//! Nothing is read or run here.
+//! Inspects and prunes a parsed npm lock file. This module does no I/O.
+//!
+//! The format is described in the npm documentation under "package-lock.json".
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-/// Members of an entry that name other packages.
+/// Keys of a lock file entry that list its dependencies.
 const NEEDS: [&str; 4] = [
     "dependencies",
     "devDependencies",
@@ -13,7 +14,7 @@ const NEEDS: [&str; 4] = [
     "peerDependencies",
 ];
 
-/// True when the lock file refers to directories of the project: workspaces, `file:`, `link:`.
+/// Returns true if the lock file refers to directories of the project (workspaces, `file:` or `link:`).
 pub fn has_local_packages(lock: &Value) -> bool {
     let is_local = |text: Option<&Value>| {
         text.and_then(Value::as_str)
@@ -25,8 +26,8 @@ pub fn has_local_packages(lock: &Value) -> bool {
     linked || members("dependencies").any(|(_, entry)| is_local(entry.get("version")))
 }
 
-/// Removes every package that the root entry does not lead to (npm would install it). Lock files of version
-/// 1, which have no root entry, stay as they are.
+/// Removes every package that is not reachable from the root entry, because npm would still install it.
+/// Version 1 lock files have no root entry and are left unchanged.
 pub fn prune(lock: &mut Value) {
     let Some(packages) = lock.get_mut("packages").and_then(Value::as_object_mut) else {
         return;
@@ -38,7 +39,7 @@ pub fn prune(lock: &mut Value) {
     packages.retain(|path, _| needed.contains(path));
 }
 
-/// Paths of the entries that the root entry leads to, itself included.
+/// Returns the paths of the root entry and of all its transitive dependencies.
 fn reachable(packages: &Map<String, Value>) -> BTreeSet<String> {
     let mut found = BTreeSet::from([String::new()]);
     let mut open = vec![String::new()];
@@ -61,7 +62,8 @@ fn needs(entry: &Value) -> impl Iterator<Item = &String> {
         .flat_map(Map::keys)
 }
 
-/// Where a package finds another one: below itself, else beside one of the packages that it is in.
+/// Resolves the dependency `name` of the package at `from`. Searches the package's own `node_modules` first,
+/// then the `node_modules` of each enclosing package.
 fn resolve(packages: &Map<String, Value>, from: &str, name: &str) -> Option<String> {
     let mut at = from;
     loop {

@@ -1,4 +1,4 @@
-//! `package.json` as data: what of it, and of its lock file, a step wants. Nothing is read or run here.
+//! Selects dependency groups from a parsed `package.json` and its lock file. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,13 @@ use serde_json::Value;
 use super::lock;
 use crate::vagga::build::step::Failure;
 
-/// Groups of a `package.json`, and whether they are wanted.
+/// Dependency groups of a `package.json`, as pairs of an enabled flag and the group's key.
 pub type Groups = [(bool, &'static str)];
 
-/// Names and version specifications of one group, in byte order. Bundled dependencies are in reality an array
-/// of names that must stand in `dependencies` too; such an array adds nothing.
+/// Returns the names and version specifiers in one dependency group, sorted bytewise.
+///
+/// An array yields no entries: `bundledDependencies` is an array of names that must also appear in
+/// `dependencies`.
 pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, String> {
     match package.get(group) {
         None | Some(Value::Null | Value::Array(_) | Value::Bool(_)) => Ok(Vec::new()),
@@ -27,7 +29,7 @@ pub fn entries(package: &Value, group: &str) -> Result<Vec<(String, String)>, St
     }
 }
 
-/// `NAME@SPEC` of every package in the groups that are wanted, each once.
+/// Returns `NAME@SPEC` for every package in the enabled groups, without duplicates.
 pub fn specs(package: &Value, groups: &Groups) -> Result<Vec<String>, Failure> {
     let mut all: Vec<String> = Vec::new();
     for (_, group) in groups.iter().filter(|(wanted, _)| *wanted) {
@@ -42,7 +44,7 @@ pub fn specs(package: &Value, groups: &Groups) -> Result<Vec<String>, Failure> {
     Ok(all)
 }
 
-/// `NAME@SPEC` of every package that yarn may install.
+/// Returns `NAME@SPEC` for every package that Yarn may install.
 pub fn all_specs(package: &Value) -> Vec<String> {
     let groups = ["dependencies", "devDependencies", "optionalDependencies"];
     let entries = groups.iter().filter_map(|group| entries(package, group).ok());
@@ -52,7 +54,8 @@ pub fn all_specs(package: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Both files without the groups that are not wanted. Scripts of the project do not run without the project.
+/// Removes the disabled groups from both `package.json` and the lock file. Also removes the project's
+/// scripts, which cannot run without the project's files.
 pub fn select(mut package: Value, mut lock: Value, groups: &Groups) -> (Value, Value) {
     let root = lock
         .get_mut("packages")
@@ -68,8 +71,8 @@ pub fn select(mut package: Value, mut lock: Value, groups: &Groups) -> (Value, V
     (package, lock)
 }
 
-/// True for a package that npm fetches with git: `git+https://…`, `git://…`, `github:user/repo`, `user/repo`,
-/// perhaps after `NAME@`.
+/// Returns true if npm fetches the package with Git: `git+https://…`, `git://…`, `github:user/repo` or
+/// `user/repo`, optionally prefixed with `NAME@`.
 pub fn from_git(spec: &str) -> bool {
     const SCHEMES: [&str; 6] = ["git+", "git://", "git@", "github:", "gitlab:", "bitbucket:"];
     let is_git = |place: &str| SCHEMES.iter().any(|s| place.starts_with(s));
@@ -131,7 +134,7 @@ mod tests {
         assert_eq!(package.get("devDependencies"), None);
         assert_eq!(package.get("scripts"), None);
         assert!(package.get("dependencies").is_some() && package.get("bundledDependencies").is_some());
-        // What is not an object is left for npm to complain of.
+        // Values that are not JSON objects are passed through, so that npm reports the error.
         assert_eq!(
             select(json!([]), json!(1), &wanted().groups()),
             (json!([]), json!(1))

@@ -1,5 +1,5 @@
-//! The global directory of packages: moving packages there, linking their programs, the name
-//! `/usr/lib/node_modules`.
+//! Manages npm's global package directory: moves packages into it, links their executables and makes it
+//! reachable as `/usr/lib/node_modules`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,13 +9,14 @@ use crate::vagga::build::builder::Builder;
 use crate::vagga::build::finish;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Where projects look for packages, whatever the prefix of npm.
+/// Path at which projects expect global packages, regardless of npm's prefix.
 const KNOWN: &str = "/usr/lib/node_modules";
 
-/// Where Node looks last for what a file imports.
+/// The last directory that Node.js searches when it resolves an import.
 pub const ABOVE_ALL: &str = "/node_modules";
 
-/// Makes the global directory, and a link to it where projects look for it.
+/// Creates the global package directory `modules` and, if necessary, a symlink to it at
+/// `/usr/lib/node_modules`.
 pub fn make_known(b: &mut Builder, modules: &Path) -> Result<(), Failure> {
     finish::ensure_dir(&b.root, modules)?;
     if modules == Path::new(KNOWN) || b.root.lstat(KNOWN).is_ok() {
@@ -25,8 +26,8 @@ pub fn make_known(b: &mut Builder, modules: &Path) -> Result<(), Failure> {
     b.root.symlink(modules, KNOWN).at("create symlink", KNOWN)
 }
 
-/// Makes packages known to everything below `/`, the project included: `import` looks into the `node_modules`
-/// of each directory above the file and nowhere else, not even where `NODE_PATH` says.
+/// Links `/node_modules` to the global packages so that any file, including project files, can import them.
+/// `import` searches only the `node_modules` of a file's ancestor directories and ignores `NODE_PATH`.
 pub fn make_importable(b: &mut Builder) -> Result<(), Failure> {
     match b.root.lstat(ABOVE_ALL) {
         Ok(_) => Ok(()),
@@ -34,8 +35,8 @@ pub fn make_importable(b: &mut Builder) -> Result<(), Failure> {
     }
 }
 
-/// Moves the packages of a `node_modules` to the global directory, in the place of older ones, and links the
-/// programs in `.bin` in the directory of programs.
+/// Moves the packages in the `node_modules` directory `from` to the global directory, replacing older
+/// versions. Links the executables in `.bin` into `prefix/bin`.
 pub fn publish(b: &mut Builder, from: &Path, prefix: &Path) -> Result<(), Failure> {
     let to = prefix.join("lib/node_modules");
     if !b.root.exists(from) {
@@ -54,7 +55,7 @@ pub fn publish(b: &mut Builder, from: &Path, prefix: &Path) -> Result<(), Failur
     Ok(())
 }
 
-/// Packages `@scope/…`: others of the scope stay.
+/// Moves the packages of one `@scope` directory. Other installed packages of that scope are kept.
 fn move_scope(b: &mut Builder, from: &Path, to: &Path) -> Result<(), Failure> {
     finish::ensure_dir(&b.root, to)?;
     for entry in b.root.read_dir(from).at("read", from)? {
@@ -80,7 +81,7 @@ fn link_programs(b: &mut Builder, from: &Path, modules: &Path, bin: &Path) -> Re
         let Ok(target) = b.root.read_link(&source) else {
             continue;
         };
-        // `../PACKAGE/…`, seen from `.bin`.
+        // The target has the form `../PACKAGE/…`, relative to `.bin`.
         let Ok(inside) = target.strip_prefix("..") else {
             continue;
         };
@@ -89,7 +90,8 @@ fn link_programs(b: &mut Builder, from: &Path, modules: &Path, bin: &Path) -> Re
     Ok(())
 }
 
-/// A program of the base system stays; a link is replaced.
+/// Creates a symlink to an executable. Replaces an existing symlink, but keeps any other file, such as a
+/// program of the base system.
 fn link(b: &mut Builder, target: &Path, at: &Path) -> Result<(), Failure> {
     match b.root.lstat(at) {
         Ok(stat) if stat.kind() != Kind::Symlink => {

@@ -1,7 +1,7 @@
-//! Node.js and npm, as the steps of this room need them.
+//! Sets up Node.js and npm for the Node.js build steps.
 //!
-//! Everything ends up in npm's global directory, which is `/usr/lib/node_modules` or reachable by that name.
-//! The cache is npm's own, kept between builds; the registry is that of the host, see `host`.
+//! All packages are installed in npm's global directory, which is `/usr/lib/node_modules` or is linked from
+//! there. npm's cache persists between builds. The registry settings come from the host (see `host_config`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,17 +17,18 @@ use crate::vagga::build::distro::Feature;
 use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
 use crate::vagga::version;
 
-/// Where npm keeps its cache in the container.
+/// Path of npm's cache in the container.
 const CACHE: &str = "/tmp/npm-cache";
 
-/// npm's user configuration during a build; in memory, so that what it says never gets into the image.
+/// Path of npm's user configuration during a build. It is on a tmpfs, so its contents never end up in the
+/// image.
 const USER_CONFIG: &str = "/run/vagga/npmrc";
 
-/// npm as it was found in this build.
+/// The npm installation that was detected in the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Npm {
     exe: String,
-    /// Directory above `bin` and `lib/node_modules`.
+    /// npm's global prefix: the directory that contains `bin` and `lib/node_modules`.
     pub prefix: PathBuf,
 }
 
@@ -39,7 +40,7 @@ impl Npm {
         command
     }
 
-    /// False after [`prepare_for_yarn`] where npm does not work.
+    /// Returns false if [`prepare_for_yarn`] skipped npm because it does not work on this base system.
     pub fn is_there(&self) -> bool {
         !self.exe.is_empty()
     }
@@ -49,7 +50,7 @@ impl Npm {
     }
 }
 
-/// Installs packages for the whole container; without any only node and npm.
+/// Installs `packages` globally. If the list is empty, installs only Node.js and npm.
 pub fn install(b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
     let npm = prepare(b, packages)?;
     if packages.is_empty() {
@@ -60,7 +61,8 @@ pub fn install(b: &mut Builder, packages: &[String]) -> Result<(), Failure> {
     b.run(&command)
 }
 
-/// A derived container has node already, but may have got its base system from the first of these steps.
+/// Restores the build state for a derived container. Node.js is already installed, but the first Node.js step
+/// may have set up the default base system.
 pub fn replay(b: &mut Builder) -> Result<(), Failure> {
     match config(b)?.install_node && b.state.distribution.is_none() {
         true => system::replay(b, repository::DEFAULT_VERSION),
@@ -68,12 +70,12 @@ pub fn replay(b: &mut Builder) -> Result<(), Failure> {
     }
 }
 
-/// Lists what is installed.
+/// Writes the list of installed packages to `npm-list.txt` in the image directory.
 pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     let Some(npm) = b.state.used.npm.clone() else {
         return Ok(());
     };
-    // npm lists everything and then complains of what it finds unusual by its exit code.
+    // `npm ls` prints the full list but exits with an error if it finds problems, so ignore its exit code.
     let mut command = GuestCommand::new(["/bin/sh", "-c", "\"$0\" ls --global || :", npm.exe.as_str()]);
     command.environ.extend(environ());
     match b.output_of(&command) {
@@ -91,12 +93,12 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     }
 }
 
-/// The settings in force.
+/// Returns the active `!NpmConfig` settings.
 pub fn config(b: &Builder) -> Result<NpmConfig, Failure> {
     settings(&b.state.npm)
 }
 
-/// Sees that node, npm, its cache and its configuration are there.
+/// Ensures that Node.js, npm, npm's cache and npm's configuration are available in the container.
 pub fn prepare(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
     let config = config(b)?;
     if config.install_node {
@@ -106,7 +108,8 @@ pub fn prepare(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
                 .note(&format!("no base system specified; using Alpine {version}"));
             system::bootstrap(b, version)?;
         }
-        // Node first: a release that is too old for it is refused before anything is fetched.
+        // Install Node.js first, so that a distribution release that is too old is rejected before anything
+        // is downloaded.
         b.provide(&[Feature::Node, Feature::BuildTools, Feature::NodeDev])?;
     }
     if b.state.distribution.is_some() && specs.iter().any(|spec| manifest::from_git(spec)) {
@@ -120,7 +123,8 @@ pub fn prepare(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
     Ok(npm)
 }
 
-/// The same for yarn, which comes from npm's registry, or from the base system where npm does not work.
+/// Like [`prepare`], but for Yarn. Yarn is normally installed from the npm registry. On base systems where
+/// npm does not work, this function installs the distribution's package instead.
 pub fn prepare_for_yarn(b: &mut Builder, specs: &[String]) -> Result<Npm, Failure> {
     let lacks_npm = b.state.distribution.as_ref().is_some_and(|d| d.lacks_npm());
     if !lacks_npm || !config(b)?.install_node {
@@ -182,7 +186,7 @@ fn write_user_config(b: &mut Builder) -> Result<(), Failure> {
         .at("write", USER_CONFIG)
 }
 
-/// Reads a JSON file of the project.
+/// Reads and parses a JSON file in the project.
 pub fn read_json(path: &Path) -> Result<Value, Failure> {
     let text = fs::read_to_string(path).at("read", path)?;
     version::parse_json(path, &text).map_err(Failure::new)

@@ -1,4 +1,4 @@
-//! `!NpmConfig`
+//! The `!NpmConfig` build step, which configures npm and Yarn.
 
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 

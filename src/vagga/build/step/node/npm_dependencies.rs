@@ -1,4 +1,4 @@
-//! `!NpmDependencies`
+//! The `!NpmDependencies` build step, which installs the dependencies in `package.json`.
 
 use std::path::{Path, PathBuf};
 
@@ -30,7 +30,8 @@ keys! {
 }
 
 impl BuildStep for NpmDependencies {
-    /// The dependencies; then the lock file, which the original did not know, if there is one.
+    /// Hashes the dependencies, followed by the lock file if one exists. The original vagga did not support
+    /// lock files.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         let package = e.read_json(&self.file)?;
         for (_, group) in self.groups().iter().filter(|(enabled, _)| *enabled) {
@@ -47,7 +48,8 @@ impl BuildStep for NpmDependencies {
         Ok(())
     }
 
-    /// Exactly what a lock file beside the file says, else whatever satisfies it today.
+    /// Installs the locked versions if there is a lock file next to `package.json`, and otherwise the latest
+    /// matching versions.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let package = read_json(&b.project.file(&self.file)?)?;
         let specs = manifest::specs(&package, &self.groups())?;
@@ -79,7 +81,7 @@ impl BuildStep for NpmDependencies {
 }
 
 impl NpmDependencies {
-    /// Groups of `package.json` in the order in which they are hashed, and whether they are wanted.
+    /// Returns the dependency groups of `package.json` in hashing order, each with its enabled flag.
     pub fn groups(&self) -> [(bool, &'static str); 6] {
         [
             (self.package, "dependencies"),
@@ -111,8 +113,8 @@ impl NpmDependencies {
         self.install_exactly(b, &npm, package, locked)
     }
 
-    /// `npm ci` in a place of its own, then everything moves to the global directory: npm knows no lock files
-    /// there.
+    /// Runs `npm ci` in a staging directory and then moves the packages to the global directory, because npm
+    /// does not support lock files for global installs.
     fn install_exactly(
         &self,
         b: &mut Builder,
@@ -146,7 +148,8 @@ impl NpmDependencies {
     }
 }
 
-/// Files that pin what a `package.json` asks for, relative to the project; the first that exists counts.
+/// Returns the possible lock files of a `package.json`, relative to the project. The first one that exists is
+/// used.
 fn lock_files(package: &Path) -> [PathBuf; 2] {
     ["npm-shrinkwrap.json", "package-lock.json"].map(|name| package.with_file_name(name))
 }

@@ -1,4 +1,4 @@
-//! `!NpmInstall`
+//! The `!NpmInstall` build step, which installs npm packages globally.
 
 use super::npm;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};

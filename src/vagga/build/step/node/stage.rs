@@ -1,5 +1,8 @@
-//! A directory in the container where packages are installed before they are moved to their places. It is
-//! gone at the end of the step, also of one that failed: it may hold a project's `.npmrc` with credentials.
+//! A staging directory in the container, where packages are installed before they are moved to their final
+//! location.
+//!
+//! The directory is removed at the end of the step, even after a failure, because it may contain a project's
+//! `.npmrc` with credentials.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,10 +12,10 @@ use crate::vagga::build::builder::Builder;
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Its path inside.
+/// Path of the staging directory in the container.
 const DIR: &str = "/tmp/vagga-node";
 
-/// The directory, empty at first.
+/// A handle to the staging directory for npm and Yarn installs, which starts out empty.
 pub struct Stage(());
 
 impl Stage {
@@ -24,7 +27,7 @@ impl Stage {
         Ok(Stage(()))
     }
 
-    /// Writes a file in it.
+    /// Writes a file in the staging directory.
     pub fn write(&self, b: &mut Builder, name: &str, data: &[u8]) -> Result<(), Failure> {
         let path = Path::new(DIR).join(name);
         b.root
@@ -33,19 +36,20 @@ impl Stage {
             .at("write", &path)
     }
 
-    /// npm, working in it.
+    /// Returns an npm command that runs in the staging directory.
     pub fn command(&self, npm: &Npm, arguments: &[&str]) -> GuestCommand {
         let mut command = npm.command(arguments);
         command.work_dir = DIR.into();
         command
     }
 
-    /// What was installed.
+    /// Returns the path of `node_modules` in the staging directory.
     pub fn modules(&self) -> PathBuf {
         Path::new(DIR).join("node_modules")
     }
 
-    /// Removes it; the result of the step is the one given, unless that was fine and removing is not.
+    /// Removes the staging directory. Returns the error in `result` if there is one, and otherwise the result
+    /// of the removal.
     pub fn remove(self, b: &mut Builder, result: Result<(), Failure>) -> Result<(), Failure> {
         let removed = b.root.remove_all(DIR).at("remove", DIR);
         result.and(removed)

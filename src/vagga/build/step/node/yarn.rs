@@ -1,4 +1,4 @@
-//! yarn 1, which comes from the npm registry.
+//! Installs Yarn 1 from the npm registry.
 
 use std::path::{Path, PathBuf};
 
@@ -7,21 +7,22 @@ use super::npm_config::NpmConfig;
 use super::stage::Stage;
 use crate::vagga::build::step::{Builder, Failure, IoContext};
 
-/// Where yarn is by default.
+/// Default path of the Yarn executable.
 pub const EXE: &str = "/usr/bin/yarn";
 
-/// Where yarn's files are; [`EXE`] links there.
+/// Yarn's installation directory. `DEFAULT_YARN_EXE` is a symlink into it.
 const HOME: &str = "/usr/share/yarn";
 
-/// Where yarn keeps its cache in the container.
+/// Path of Yarn's cache in the container.
 pub const CACHE: &str = "/tmp/yarn-cache";
 
-/// The last yarn 1, and the digest of its package: whatever registry it comes from, it is this one.
+/// The last Yarn 1 release. Its package is verified against `DEFAULT_INTEGRITY`, regardless of the registry.
 const DEFAULT_VERSION: &str = "1.22.22";
 const DEFAULT_INTEGRITY: &str =
     "sha512-prL3kGtyG7o9Z9Sv8IPfBNrWTDmXB4Qbes8A9rEzt6wkJV8mUvoirjU0Mp3GGAU06Y0XQyA3/2/RQFVuK7MTfg==";
 
-/// Sees that yarn is there: this version, unless one that is not from us.
+/// Installs this version of Yarn, unless it is already installed or the container has a Yarn that vagga did
+/// not install.
 pub fn install(b: &mut Builder, npm: &Npm, version: &str) -> Result<(), Failure> {
     match installed(b) {
         Some(found) if found == version => return Ok(()),
@@ -33,7 +34,7 @@ pub fn install(b: &mut Builder, npm: &Npm, version: &str) -> Result<(), Failure>
     stage.remove(b, result)
 }
 
-/// `None` when the project brings a yarn of its own.
+/// Returns the Yarn version to install, or `None` if the project provides its own Yarn.
 pub fn version_to_install(config: &NpmConfig) -> Result<Option<String>, Failure> {
     match config.yarn_exe == EXE || config.yarn_exe == "yarn" {
         true if config.install_yarn => version(config.yarn_version.as_deref()).map(Some),
@@ -41,7 +42,7 @@ pub fn version_to_install(config: &NpmConfig) -> Result<Option<String>, Failure>
     }
 }
 
-/// The version to install, without a leading `v`.
+/// Validates the requested Yarn version, or picks the default, and returns it without a leading `v`.
 fn version(asked: Option<&str>) -> Result<String, Failure> {
     let text = asked.unwrap_or(DEFAULT_VERSION);
     let plain = text.strip_prefix('v').unwrap_or(text);
@@ -57,7 +58,7 @@ fn version(asked: Option<&str>) -> Result<String, Failure> {
     }
 }
 
-/// The version of the yarn that an earlier step has put there.
+/// Returns the Yarn version that an earlier step installed.
 fn installed(b: &Builder) -> Option<String> {
     let file = b.root.open_read(Path::new(HOME).join("package.json")).ok()?;
     let package: serde_json::Value = serde_json::from_reader(file).ok()?;

@@ -1,4 +1,4 @@
-//! `!YarnDependencies`
+//! The `!YarnDependencies` build step, which installs the packages pinned in `yarn.lock`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,8 @@ keys! {
 }
 
 impl BuildStep for YarnDependencies {
-    /// `F(production)`, the groups that yarn installs, then the bytes of `yarn.lock`, which must cover them.
+    /// Hashes the `production` flag, the enabled dependency groups and then the raw contents of `yarn.lock`.
+    /// The lock file must list every dependency in these groups.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         e.field("production", self.production);
         let lock_path = self.dir.join("yarn.lock");
@@ -55,8 +56,8 @@ impl BuildStep for YarnDependencies {
         Ok(())
     }
 
-    /// yarn runs in the project, since it writes `yarn.lock` there when something is missing in it; the
-    /// project's own `node_modules` is hidden meanwhile.
+    /// Runs Yarn in the project directory, because Yarn updates `yarn.lock` there if entries are missing. The
+    /// project's own `node_modules` is hidden while Yarn runs.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let package = npm::read_json(&b.project.file(&self.dir.join("package.json"))?)?;
         let specs = manifest::all_specs(&package);
@@ -99,7 +100,8 @@ impl YarnDependencies {
         stage: &Stage,
     ) -> Result<GuestCommand, Failure> {
         let dir = Path::new("/work").join(&self.dir);
-        // yarn has a registry of its own by default; npm's is the one that the host has chosen.
+        // Yarn defaults to its own registry. Use npm's registry instead, which follows the host's
+        // configuration.
         let registry = match npm.is_there() {
             true => {
                 let mut asked = npm.command(&["config", "get", "registry"]);
@@ -126,7 +128,8 @@ impl YarnDependencies {
     }
 }
 
-/// The `name@spec` patterns of a yarn 1 lock file: lines `pattern[, pattern…]:`, patterns optionally quoted.
+/// Returns the `name@spec` patterns in a Yarn 1 lock file. They appear on lines of the form `pattern[,
+/// pattern…]:` and may be quoted.
 fn lock_patterns(lock: &str) -> BTreeSet<&str> {
     lock.lines()
         .filter(|line| !line.starts_with([' ', '\t', '#']))

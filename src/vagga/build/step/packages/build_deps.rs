@@ -1,4 +1,4 @@
-//! `!BuildDeps`
+//! The `!BuildDeps` build step, which installs distribution packages for the duration of the build.
 
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 

@@ -1,4 +1,4 @@
-//! `!Install`
+//! The `!Install` build step, which installs distribution packages.
 
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
@@ -17,7 +17,7 @@ impl BuildStep for Install {
         b.with_distribution(|d, b| d.install(b, &self.0))
     }
 
-    /// Only remembers that the packages are wanted.
+    /// Records the packages as explicitly installed, without installing anything.
     fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
         b.with_distribution(|d, _| {
             d.replay_install(&self.0);

@@ -1,4 +1,4 @@
-//! `!Repo`
+//! The `!Repo` build step, which enables a package repository of the distribution.
 
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 

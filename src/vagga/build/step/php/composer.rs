@@ -1,7 +1,8 @@
-//! PHP and composer, as the steps of this room need them.
+//! Sets up PHP and Composer for the PHP build steps.
 //!
-//! composer is the one that is in the container, else that of the base system: an installer fetched from the
-//! network could not be verified. It is gone at the end unless it is to be kept, or was there before.
+//! The steps use the container's Composer if there is one, and otherwise the distribution's package, because
+//! a downloaded installer could not be verified. Composer is removed at the end of the build unless
+//! `keep-composer` is set or it was already installed.
 
 use std::fs;
 use std::io::Write;
@@ -14,23 +15,24 @@ use crate::vagga::build::distro::Feature;
 use crate::vagga::build::guest;
 use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
 
-/// Where packages for the whole container are.
+/// Directory of the globally installed Composer packages.
 pub const HOME: &str = "/usr/local/lib/composer";
 const CACHE: &str = "/tmp/composer-cache";
 const BIN: &str = "/usr/local/bin";
 const PHP: &str = "/usr/bin/php";
 
-/// Directories that hold the directories of PHP's versions: Debian, Alpine.
+/// Parent directories of the per-version PHP configuration directories, on Debian and on Alpine.
 const CONFIGURATIONS: [&str; 2] = ["/etc/php", "/etc"];
 
-/// A derived container has everything but the variables.
+/// Restores Composer's environment variables for a derived container. Everything else is already in the
+/// image.
 pub fn replay(b: &mut Builder) -> Result<(), Failure> {
     let config = config(b)?;
     set_environment(b, &config);
     Ok(())
 }
 
-/// Lists what is installed.
+/// Writes the list of installed packages to `composer-list.txt` in the image directory.
 pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     let dirs = b.state.used.composer.clone();
     if dirs.is_empty() {
@@ -53,14 +55,14 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     fs::write(&path, text).at("write", &path)
 }
 
-/// composer and the interpreter that runs it.
+/// The Composer script and the PHP interpreter that runs it.
 pub struct Composer {
     php: String,
     script: PathBuf,
 }
 
 impl Composer {
-    /// A run of composer with these arguments.
+    /// Returns a command that runs Composer with `arguments`.
     pub fn command<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> GuestCommand {
         let mut command = GuestCommand::new([self.php.as_str()]);
         command.argv.push(self.script.clone().into());
@@ -69,12 +71,12 @@ impl Composer {
     }
 }
 
-/// The settings in force.
+/// Returns the active `!ComposerConfig` settings.
 fn config(b: &Builder) -> Result<ComposerConfig, Failure> {
     settings(&b.state.composer)
 }
 
-/// Sees that php, composer, its directories and its environment are there.
+/// Ensures that PHP, Composer, its cache and its environment variables are available in the container.
 pub fn prepare(b: &mut Builder) -> Result<Composer, Failure> {
     let config = config(b)?;
     let need = |b: &mut Builder, feature| b.provide(&[feature]);
@@ -99,7 +101,7 @@ pub fn prepare(b: &mut Builder) -> Result<Composer, Failure> {
 fn provide_composer(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure> {
     let found = find(b).map(|composer| composer.script);
     let feature = match (config.keep_composer, &found) {
-        // What the base system brought may be there for the build only.
+        // The distribution's package may have been installed as a build dependency only.
         (true, Ok(script)) if script == Path::new("/usr/bin/composer") => Feature::ComposerToKeep,
         (_, Ok(_)) => return Ok(()),
         (true, Err(_)) => Feature::ComposerToKeep,
@@ -125,7 +127,7 @@ fn find(b: &Builder) -> Result<Composer, Failure> {
     })
 }
 
-/// Variables of composer, for the steps that follow as well.
+/// Sets Composer's environment variables for this step and all later steps.
 fn set_environment(b: &mut Builder, config: &ComposerConfig) {
     let vendor = config
         .vendor_dir
@@ -142,7 +144,8 @@ fn set_environment(b: &mut Builder, config: &ComposerConfig) {
     }
 }
 
-/// Programs say `#!/usr/bin/env php`, or `/usr/bin/php`: a link if it has another name.
+/// Creates a `/usr/bin/php` symlink if the interpreter has another name. Scripts expect `#!/usr/bin/env php`
+/// or `#!/usr/bin/php` to work.
 fn link_runtime(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure> {
     if b.root.lstat(PHP).is_ok() {
         return Ok(());
@@ -153,7 +156,7 @@ fn link_runtime(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure>
     }
 }
 
-/// `/usr/bin/php84` of Alpine.
+/// Returns the newest versioned PHP executable, such as `/usr/bin/php84` on Alpine.
 fn newest_runtime(b: &Builder) -> Option<String> {
     let entries = b.root.read_dir("/usr/bin").ok()?;
     let number = |name: &str| name.strip_prefix("php")?.parse::<u32>().ok();
@@ -162,7 +165,7 @@ fn newest_runtime(b: &Builder) -> Option<String> {
     number(newest).map(|number| format!("/usr/bin/php{number}"))
 }
 
-/// `include_path` for every version and kind of php.
+/// Sets `include_path` for every installed PHP version and SAPI.
 fn write_settings(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failure> {
     let path = config
         .include_path
@@ -183,7 +186,7 @@ fn write_settings(b: &mut Builder, config: &ComposerConfig) -> Result<(), Failur
     Ok(())
 }
 
-/// `/etc/php/8.4/cli/conf.d`, `/etc/php84/conf.d`…
+/// Returns PHP's `conf.d` directories, such as `/etc/php/8.4/cli/conf.d` or `/etc/php84/conf.d`.
 fn settings_directories(b: &Builder) -> Vec<PathBuf> {
     let below = |dir: &Path| -> Vec<PathBuf> {
         let entries = b.root.read_dir(dir).unwrap_or_default();

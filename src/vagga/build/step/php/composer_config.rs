@@ -1,4 +1,4 @@
-//! `!ComposerConfig`
+//! The `!ComposerConfig` build step, which configures PHP and Composer.
 
 use std::path::PathBuf;
 

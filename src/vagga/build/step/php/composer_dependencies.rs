@@ -1,4 +1,4 @@
-//! `!ComposerDependencies`
+//! The `!ComposerDependencies` build step, which installs the packages pinned in `composer.lock`.
 
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,8 @@ keys! {
 }
 
 impl BuildStep for ComposerDependencies {
-    /// Members of both files as compact JSON with sorted keys; those that are missing are `null`.
+    /// Hashes selected keys of `composer.lock` and `composer.json` as compact JSON with sorted keys. Missing
+    /// keys are hashed as `null`.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         let dir = Path::new(self.working_dir.as_deref().unwrap_or(""));
         if let Some(lock) = self.lock(e)? {
@@ -63,7 +64,8 @@ impl BuildStep for ComposerDependencies {
         for key in PROJECT_KEYS {
             member(e, key, &project, key);
         }
-        // The title does not fit the member: a slip of the original that every existing hash contains.
+        // The label does not match the key. The original vagga has this mistake, and every existing hash
+        // depends on it.
         member(e, "require-dev", &project, "autoload-dev");
         self.hash_missed(e)
     }
@@ -104,9 +106,12 @@ impl BuildStep for ComposerDependencies {
 }
 
 impl ComposerDependencies {
-    /// What decides what is installed and the original did not see: pinned packages for development, options.
-    /// Each only when it differs from the default, so that everything else keeps its hash. (`require-dev` of
-    /// `composer.json` matters only as long as nothing is pinned, which the first build does.)
+    /// Hashes the inputs that the original vagga ignored: the locked development packages and the install
+    /// options.
+    ///
+    /// Each input is hashed only if it differs from the default, so that other containers keep their hash.
+    /// `require-dev` in `composer.json` is omitted because it matters only until the first build creates the
+    /// lock file.
     fn hash_missed(&self, e: &mut Encoder) -> Result<(), VersionError> {
         let lock = self.lock(e)?;
         let pinned = lock
@@ -139,7 +144,7 @@ impl ComposerDependencies {
         }
     }
 
-    /// Flags of `composer install`.
+    /// Returns the command-line flags for `composer install`.
     fn options(&self) -> Result<Vec<&'static str>, Failure> {
         let prefer = match self.prefer.as_deref() {
             None => None,

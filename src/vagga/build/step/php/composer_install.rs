@@ -1,4 +1,4 @@
-//! `!ComposerInstall`
+//! The `!ComposerInstall` build step, which installs Composer packages globally.
 
 use super::composer::{self, prepare, HOME};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
@@ -14,7 +14,7 @@ impl BuildStep for ComposerInstall {
         Ok(())
     }
 
-    /// Without packages only PHP and composer are installed.
+    /// Installs the packages. If the list is empty, installs only PHP and Composer.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let composer = prepare(b)?;
         if self.0.is_empty() {

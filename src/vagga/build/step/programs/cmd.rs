@@ -1,11 +1,11 @@
-//! `!Cmd`
+//! The `!Cmd` build step, which runs a program without a shell.
 
 use crate::config::schema::Kind;
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
-/// The program and its arguments.
+/// Schema of the command line: a non-empty list with the program and its arguments.
 const WORDS: Kind = Kind::FilledList(&Kind::Text);
 
 keys! {
@@ -19,7 +19,7 @@ impl BuildStep for Cmd {
         Ok(())
     }
 
-    /// A bare name is searched in the build's `PATH`.
+    /// Runs the command. A program name without a slash is looked up in the build's `PATH`.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         if self.0.is_empty() {
             return Err(Failure::new("the command is empty")

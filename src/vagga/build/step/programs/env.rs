@@ -1,4 +1,4 @@
-//! `!Env`
+//! The `!Env` build step, which sets environment variables for later steps.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `!RunAs`
+//! The `!RunAs` build step, which runs a shell script as another user.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `!Sh`
+//! The `!Sh` build step, which runs a shell script.
 
 use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::keeping;

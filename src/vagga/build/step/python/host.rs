@@ -1,9 +1,10 @@
-//! The package index the host's pip is configured for: builds use the same unless the project names one.
+//! Reads the host's pip index settings. Builds use the same package index unless the project configures its
+//! own.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What of pip's configuration makes sense in a container: option and variable.
+/// The pip options that are forwarded to the container, each with its environment variable.
 const OPTIONS: [(&str, &str); 4] = [
     ("index-url", "PIP_INDEX_URL"),
     ("extra-index-url", "PIP_EXTRA_INDEX_URL"),
@@ -11,10 +12,11 @@ const OPTIONS: [(&str, &str); 4] = [
     ("timeout", "PIP_DEFAULT_TIMEOUT"),
 ];
 
-/// Sections that count for `pip install`, the stronger one last.
+/// Configuration sections that apply to `pip install`, lowest precedence first.
 const SECTIONS: [&str; 2] = ["global", "install"];
 
-/// Variables for pip in the container, from the caller's environment and the host's configuration files.
+/// Returns pip's environment variables for the container, based on the caller's environment and the host's
+/// configuration files.
 pub fn index_environment() -> Vec<(String, String)> {
     let variable = |name: &str| std::env::var(name).ok();
     let texts = files(&variable, &|path| path.exists())
@@ -23,7 +25,8 @@ pub fn index_environment() -> Vec<(String, String)> {
     environment(texts, &variable)
 }
 
-/// The host's files, the weakest first (pip's documentation, "Configuration").
+/// Returns the paths of the host's pip configuration files, lowest precedence first. See "Configuration" in
+/// pip's documentation.
 fn files(variable: &dyn Fn(&str) -> Option<String>, exists: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
     let given = |name: &str| variable(name).filter(|value| !value.trim().is_empty());
     let own = given("PIP_CONFIG_FILE").map(PathBuf::from);
@@ -36,7 +39,7 @@ fn files(variable: &dyn Fn(&str) -> Option<String>, exists: &dyn Fn(&Path) -> bo
         .map(|dir| Path::new(dir).join("pip/pip.conf"))
         .collect();
     all.push("/etc/pip.conf".into());
-    // A file that is named takes the place of the user's.
+    // An existing `PIP_CONFIG_FILE` replaces the per-user configuration files.
     if !own.as_deref().is_some_and(exists) {
         let home = given("HOME").map(PathBuf::from);
         all.extend(home.iter().map(|home| home.join(".pip/pip.conf")));
@@ -69,7 +72,7 @@ fn environment(
         .collect()
 }
 
-/// Values by section and option; continuation lines are joined by blanks.
+/// Parses a `pip.conf` into values keyed by section and option. Continuation lines are joined with spaces.
 fn parse(text: &str) -> BTreeMap<(String, String), String> {
     let mut settings: BTreeMap<(String, String), String> = BTreeMap::new();
     let (mut section, mut last) = (String::new(), None);
@@ -114,7 +117,7 @@ mod tests {
             from(&[text]),
             [pair("PIP_INDEX_URL", "https://a/simple"), extra.clone()]
         );
-        // What is said for `install` is stronger than what is said for all, in whatever file.
+        // `[install]` overrides `[global]`, regardless of the order of the files.
         let install = "[install]\nindex-url = https://i\n";
         assert_eq!(
             from(&[install, text]),

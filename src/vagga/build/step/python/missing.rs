@@ -1,5 +1,8 @@
-//! Packages that listed ones need. Unless `!PipConfig` says something of `dependencies`, the listed ones are installed as
-//! they are, and what they lack is added: their versions stay, and a conflict is a warning.
+//! Installs the missing dependencies of the Python packages that a project lists.
+//!
+//! Unless `!PipConfig` sets `dependencies`, the listed packages are installed exactly as specified and their
+//! missing dependencies are added afterwards. The installed versions never change, and a conflict is only a
+//! warning.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +11,17 @@ use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::step::Builder;
 use crate::vagga::failure::{Failure, IoContext};
 
-/// What was added may need further packages; nothing needs them in more steps than this.
+/// Maximum number of installation rounds. Each added package may have missing dependencies of its own.
 const ROUNDS: usize = 20;
 
-/// File with the versions that stay, gone after the build.
+/// Temporary pip constraints file that pins the versions that are already installed.
 const STAYS: &str = "/run/vagga/python-versions";
 
-/// Prints the requirements that nothing fulfils which stays in the image; writes what stays into the file. `$1` are
-/// packages of the base system that go, the others the lines of the project.
+/// Python script that prints the requirements not satisfied by any package that remains in the image.
+///
+/// The first argument is the constraints file, to which the script writes the installed versions. The second
+/// lists the distribution packages that are removed after the build. The remaining arguments are the
+/// project's requirement lines.
 const MISSING: &str = "import re, sys\n\
     from importlib.metadata import distributions\n\
     from pip._vendor.packaging.requirements import Requirement\n\
@@ -49,11 +55,13 @@ const MISSING: &str = "import re, sys\n\
     \x20       if ours: f.write('%s==%s\\n' % (name, d.version))\n\
     print('\\n'.join(lacks))\n";
 
-/// What the package of pip brings in some base systems.
+/// Python packages that some distributions install together with pip.
 const WITH_PIP: [&str; 5] = ["distlib", "packaging", "pip", "setuptools", "wheel"];
 
-/// Adds what the installed packages lack. What cannot be had is reported at the end of the build. False when a package
-/// has to be built and must not.
+/// Installs the missing dependencies of the installed packages. Dependencies that cannot be installed are
+/// reported at the end of the build.
+///
+/// Returns false if a package must be built from source but `may_build` is false.
 pub fn add(b: &mut Builder, pip: &Pip, requirements: &[String], may_build: bool) -> Result<bool, Failure> {
     b.root
         .mkdir_all("/run/vagga", 0o755)
@@ -90,7 +98,7 @@ pub fn add(b: &mut Builder, pip: &Pip, requirements: &[String], may_build: bool)
     Ok(true)
 }
 
-/// The requirements that nothing fulfils; none where Python is too old to tell.
+/// Returns the unsatisfied requirements. The list is empty if Python is too old to run the check.
 fn ask(b: &mut Builder, pip: &Pip, requirements: &[String]) -> Vec<String> {
     let leaving = b.with_distribution(|d, _| Ok(d.leaving())).unwrap_or_default();
     let modules = leaving
@@ -111,10 +119,10 @@ fn ask(b: &mut Builder, pip: &Pip, requirements: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Warns of packages that are missing or do not fit together: else the first import of a program would tell.
-/// `dependencies`: what the project has said about them.
+/// Warns about missing or conflicting packages, which would otherwise be noticed only when a program imports
+/// them. `dependencies` is the project's `!PipConfig` setting of that name.
 pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
-    // It complains by its exit code, too.
+    // `pip check` exits with an error if it finds problems, so ignore its exit code.
     let script = "\"$0\" -m pip check || :";
     let mut command = GuestCommand::new(["/bin/sh", "-c", script, pip.interpreter.as_str()]);
     command.environ.extend(pip::environ(b, pip));
@@ -142,7 +150,7 @@ pub fn report(b: &mut Builder, pip: &Pip, dependencies: Option<bool>) {
     }
 }
 
-/// `flask needs click, werkzeug; …` from what `pip check` prints.
+/// Summarizes the output of `pip check` in the form `flask needs click, werkzeug; …`.
 fn missing(report: &str) -> String {
     let mut all: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for line in report.lines() {

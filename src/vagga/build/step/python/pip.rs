@@ -1,8 +1,8 @@
-//! pip, as the steps of this room need it.
+//! Sets up and runs pip for the Python build steps.
 //!
-//! pip comes from the base system as a build dependency, so it is gone at the end; for an interpreter of the
-//! project's own (`python-exe`) it is the one the interpreter brings, or the wheel bundled with its
-//! `ensurepip`.
+//! pip is installed from the distribution as a build dependency, so it is removed at the end of the build.
+//! With a custom interpreter (`python-exe`), the steps use that interpreter's pip or the wheel bundled with
+//! its `ensurepip` module.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::vagga::build::command::GuestCommand;
 use crate::vagga::build::distro::Feature;
 use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
 
-/// Major version of the language.
+/// The major version of Python.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Family {
     Python2,
@@ -41,19 +41,19 @@ impl Family {
     }
 }
 
-/// pip as it was set up in this build.
+/// The pip installation that this build uses for one Python interpreter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pip {
     family: Family,
     pub(super) interpreter: String,
-    /// A wheel of pip to run it from.
+    /// Path of a pip wheel to run pip from, if pip is not installed.
     wheel: Option<String>,
 }
 
-/// Where pip keeps its caches in the container.
+/// Path of pip's cache directory in the container.
 const CACHE: &str = "/tmp/pip-cache";
 
-/// Installs packages; without any only the interpreter and pip.
+/// Installs `packages`. If the list is empty, installs only the interpreter and pip.
 pub fn install(b: &mut Builder, family: Family, packages: &[String]) -> Result<(), Failure> {
     if packages.is_empty() {
         return prepare(b, family, packages).map(drop);
@@ -61,7 +61,7 @@ pub fn install(b: &mut Builder, family: Family, packages: &[String]) -> Result<(
     install_all(b, family, packages, packages)
 }
 
-/// Installs what a requirements file names.
+/// Installs the packages listed in a requirements file.
 pub fn install_requirements(b: &mut Builder, family: Family, file: &Path) -> Result<(), Failure> {
     let project = Root::open(&b.project.root).at("open project", &b.project.root)?;
     let all = Requirements::read(&project, file).map_err(Failure::new)?;
@@ -72,8 +72,10 @@ pub fn install_requirements(b: &mut Builder, family: Family, file: &Path) -> Res
     install_all(b, family, &what, &all.lines)
 }
 
-/// Installs `what`, which `requirements` says line by line. Packages come ready to use as a rule; only when pip has to
-/// build one there is a compiler, too, and everything begins anew.
+/// Runs `pip install` with `install_args`. `requirements` lists the same packages, one per line.
+///
+/// Most packages are available as wheels, so the first attempt runs without a compiler. If pip must build a
+/// package, this function undoes that attempt, installs a compiler and starts over.
 fn install_all(
     b: &mut Builder,
     family: Family,
@@ -93,7 +95,8 @@ fn install_all(
     try_all(b, &pip, what, requirements, true).map(drop)
 }
 
-/// False when something has to be built and must not.
+/// Makes one installation attempt. Returns false if a package must be built from source but `may_build` is
+/// false.
 fn try_all(
     b: &mut Builder,
     pip: &Pip,
@@ -111,7 +114,8 @@ fn try_all(
     }
 }
 
-/// Lists what is installed, for every interpreter that was used. Before the base system removes pip.
+/// Writes the output of `pip freeze` to the image directory for every interpreter that was used. Must be
+/// called before the build dependencies, including pip, are removed.
 pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     for pip in b.state.pips.clone() {
         let mut words = vec![pip.interpreter.clone()];
@@ -136,18 +140,18 @@ pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sees that interpreter, pip and caches are there.
+/// Ensures that the interpreter, pip and pip's caches are available in the container.
 fn prepare(b: &mut Builder, family: Family, requirements: &[String]) -> Result<Pip, Failure> {
     let config = config(b)?;
     b.provide(needed(&config, family))?;
     for (scheme, feature) in [("git+", Feature::Git), ("hg+", Feature::Mercurial)] {
-        // `git+https://…`, `-e git+…`, `name@git+…`
+        // Matches `git+https://…`, `-e git+…` and `name@git+…`.
         if requirements.iter().any(|r| r.contains(scheme)) {
             b.provide(&[feature])?;
         }
     }
     match compiler(&config, family) {
-        // It takes what the container has.
+        // No compiler is installed for this step, so pip uses the tools that the container already has.
         [] => b.provide_announced()?,
         compiler => b.announce(compiler)?,
     }
@@ -169,17 +173,17 @@ fn prepare(b: &mut Builder, family: Family, requirements: &[String]) -> Result<P
     }
 }
 
-/// What pip needs of the base system in any case.
+/// Returns the distribution features that pip always needs.
 fn needed(config: &PipConfig, family: Family) -> &'static [Feature] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, Some(_), _) => &[],
-        // It has no wheels to speak of any more.
+        // Few wheels are still available for Python 2, so the development files are always needed.
         (.., Family::Python2) => &[Feature::Python2, Feature::Python2Dev],
         (.., Family::Python3) => &[Feature::Python3, Feature::Pip3],
     }
 }
 
-/// What it needs besides to build packages.
+/// Returns the additional distribution features that pip needs to build packages from source.
 fn compiler(config: &PipConfig, family: Family) -> &'static [Feature] {
     match (config.install_python, &config.python_exe, family) {
         (false, ..) | (_, None, Family::Python2) => &[],
@@ -188,12 +192,13 @@ fn compiler(config: &PipConfig, family: Family) -> &'static [Feature] {
     }
 }
 
-/// The settings in force.
+/// Returns the active `!PipConfig` settings.
 fn config(b: &Builder) -> Result<PipConfig, Failure> {
     settings(&b.state.pip)
 }
 
-/// Downloads are shared by everything; wheels are built for one base system.
+/// Mounts pip's caches. All builds share the download cache. The wheel cache is separate for each base
+/// system.
 fn mount_caches(b: &mut Builder, config: &PipConfig) -> Result<(), Failure> {
     for name in ["http", "http-v2"] {
         let at = format!("{CACHE}/{name}");
@@ -218,7 +223,7 @@ fn mount_caches(b: &mut Builder, config: &PipConfig) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the path of the wheel of pip in `ensurepip`, if there is one.
+/// Python script that prints the path of the pip wheel bundled with `ensurepip`, if there is one.
 const BUNDLED: &str = "import ensurepip, glob, os, sysconfig\n\
     dirs = [os.path.join(os.path.dirname(ensurepip.__file__), '_bundled'), \
     sysconfig.get_config_var('WHEEL_PKG_DIR') or '', '/usr/share/python-wheels']\n\
@@ -256,8 +261,10 @@ fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
-/// Ends pip instead of building a package, which it would do in further processes of the interpreter. Options of pip
-/// cannot do that: with `--only-binary` it takes older versions.
+/// Python script that runs pip but exits as soon as pip tries to build a package, which it detects by pip
+/// spawning another interpreter process.
+///
+/// No pip option has this effect: with `--only-binary`, pip falls back to older versions.
 const ONLY_READY: &str = "import os, runpy, subprocess, sys\n\
     start = subprocess.Popen.__init__\n\
     def guarded(self, args, *more, **named):\n\
@@ -269,10 +276,10 @@ const ONLY_READY: &str = "import os, runpy, subprocess, sys\n\
     sys.argv[0] = 'pip'\n\
     runpy.run_module('pip', run_name='__main__', alter_sys=True)\n";
 
-/// What [`ONLY_READY`] exits with.
+/// Exit code of `PIP_WITHOUT_BUILDS_SCRIPT` when a package must be built from source.
 const HAS_TO_BUILD: u8 = 87;
 
-/// Runs `pip install`. False when a package has to be built and must not.
+/// Runs `pip install`. Returns false if a package must be built from source but `may_build` is false.
 pub(super) fn run(
     b: &mut Builder,
     pip: &Pip,
@@ -296,12 +303,12 @@ pub(super) fn run(
     }
 }
 
-/// Options of pip from the settings in force.
+/// Returns pip's command-line options for the active `!PipConfig` settings.
 pub(super) fn options_of(b: &Builder) -> Result<Vec<String>, Failure> {
     config(b).map(|config| options(&config))
 }
 
-/// Options of pip from `!PipConfig`.
+/// Converts `!PipConfig` settings to pip's command-line options.
 fn options(config: &PipConfig) -> Vec<String> {
     let mut all = Vec::new();
     if config.dependencies != Some(true) {

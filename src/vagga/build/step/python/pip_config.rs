@@ -1,4 +1,4 @@
-//! `!PipConfig`
+//! The `!PipConfig` build step, which configures pip.
 
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 
@@ -32,7 +32,7 @@ impl BuildStep for PipConfig {
         e.list("find_links", &self.find_links);
         e.list("index_urls", &self.index_urls);
         e.list("trusted_hosts", &self.trusted_hosts);
-        // Before it could be left out this was the default.
+        // Hash an unset value as `false`, which was the default in earlier vagga versions.
         e.field("dependencies", self.dependencies.unwrap_or(false));
         e.field("cache_wheels", self.cache_wheels);
         e.field("install_python", self.install_python);
@@ -47,7 +47,7 @@ impl BuildStep for PipConfig {
     }
 
     fn revision(&self) -> u32 {
-        1 // Adds what the listed packages need.
+        1 // Revision 1 installs missing dependencies.
     }
 
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `!Py2Install`
+//! The `!Py2Install` build step, which installs Python 2 packages.
 
 use super::pip::{self, Family};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};

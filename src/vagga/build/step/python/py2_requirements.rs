@@ -1,4 +1,4 @@
-//! `!Py2Requirements`
+//! The `!Py2Requirements` build step, which installs Python 2 packages from a requirements file.
 
 use std::path::PathBuf;
 

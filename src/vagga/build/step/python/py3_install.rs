@@ -1,4 +1,4 @@
-//! `!Py3Install`
+//! The `!Py3Install` build step, which installs Python 3 packages.
 
 use super::pip::{self, Family};
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
@@ -15,7 +15,7 @@ impl BuildStep for Py3Install {
     }
 
     fn revision(&self) -> u32 {
-        1 // Adds what the listed packages need.
+        1 // Revision 1 installs missing dependencies.
     }
 
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {

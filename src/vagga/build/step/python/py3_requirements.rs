@@ -1,4 +1,4 @@
-//! `!Py3Requirements`
+//! The `!Py3Requirements` build step, which installs Python 3 packages from a requirements file.
 
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ impl BuildStep for Py3Requirements {
     }
 
     fn revision(&self) -> u32 {
-        1 // Adds what the listed packages need.
+        1 // Revision 1 installs missing dependencies.
     }
 
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {

@@ -1,6 +1,8 @@
-//! pip's requirements files, read as pip reads them: "Requirements File Format" of its documentation and,
-//! where that is silent, its parser. What pip installs from must have a version, and what it looks at must
-//! change the version.
+//! Parses pip requirements files for version hashing.
+//!
+//! The parser follows "Requirements File Format" in pip's documentation, and pip's own parser for
+//! undocumented cases. Every file that pip accepts must be hashable, and every file that pip reads must
+//! affect the container's version.
 
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
@@ -9,34 +11,38 @@ use crate::config::schema::Kind;
 use crate::sys::path::Root;
 use crate::vagga::version::{below_work, Encoder, VersionError};
 
-/// The file of the steps that read one.
+/// Schema of a step's requirements file path, which defaults to `requirements.txt`.
 pub const REQUIREMENTS: Kind = Kind::PathDefault("requirements.txt");
 
-/// Every significant line as `F(line)`, with the lines of included files in place of the inclusion.
+/// Hashes every significant line of a requirements file. Include directives are replaced by the lines of the
+/// included file.
 pub fn hash(e: &mut Encoder, file: &Path) -> Result<(), VersionError> {
     let all = Requirements::read(&e.work, file).map_err(VersionError::failed)?;
     all.written.iter().for_each(|line| e.field("line", line));
     Ok(())
 }
 
-/// What a requirements file says, the files it includes in their places.
+/// A parsed pip requirements file, with its includes expanded.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Requirements {
-    /// The lines that count, as they are written.
+    /// The significant lines, exactly as they appear in the file.
     pub written: Vec<String>,
-    /// The same without comments, continued lines joined.
+    /// The significant lines, with comments removed and continuation lines joined.
     pub lines: Vec<String>,
-    /// `FILE, line N: …` for files that are named where pip does not look at them.
+    /// Warnings (`FILE, line N: …`) about file references in positions where pip ignores them.
     pub ignored: Vec<String>,
-    /// The files being read, from the outermost: only a file that includes itself is cyclic, one that is
-    /// included twice is not.
+    /// The files that are being read, outermost first. Used to detect cycles while still allowing a file to
+    /// be included twice.
     open: Vec<PathBuf>,
 }
 
 impl Requirements {
-    /// Reads a file of the project.
+    /// Reads a requirements file in the project.
     ///
-    /// Errors: files that are missing or cannot be decoded, circles; the message names file and line.
+    /// # Errors
+    ///
+    /// Fails if a file is missing or cannot be decoded, or if the includes form a cycle. The message names
+    /// the file and line.
     pub fn read(project: &Root, file: &Path) -> Result<Requirements, String> {
         let mut all = Requirements::default();
         all.include(project, file)?;
@@ -70,13 +76,15 @@ impl Requirements {
         let first = names.next().filter(|_| !line.is_package());
         match first.as_deref().map(|name| place(file, name)) {
             Some(Some(path)) => self.include(project, &path)?,
-            // An address, or a file of the container.
+            // Not an include of a project file: keep the line as is. It may refer to a URL or to a file in
+            // the container.
             _ => {
                 self.written.extend(line.written.iter().map(ToString::to_string));
                 self.lines.push(line.text.clone());
             }
         }
-        // pip passes over these without a word. Who wrote them meant them, so they count as far as they can.
+        // pip silently ignores these references. The author intended them to apply, so warn and hash the
+        // files that exist.
         let ignored = line.included().into_iter().skip(usize::from(first.is_some()));
         for name in ignored {
             let at = format!("{}, line {}", file.display(), line.number);
@@ -91,8 +99,8 @@ impl Requirements {
     }
 }
 
-/// The file of the project that `name` in `file` means; `None` for addresses and for files elsewhere in the
-/// container.
+/// Resolves the include `name` in `file` to a path in the project. Returns `None` for URLs and for files
+/// elsewhere in the container.
 fn place(file: &Path, name: &str) -> Option<PathBuf> {
     let (scheme, rest) = name.split_once(':').unwrap_or(("", name));
     let name = match scheme.to_ascii_lowercase().as_str() {
@@ -100,7 +108,7 @@ fn place(file: &Path, name: &str) -> Option<PathBuf> {
         "file" => rest.strip_prefix("//").unwrap_or(rest),
         _ => name,
     };
-    // `${NAME}`: only the container knows.
+    // `${NAME}` can be expanded only inside the container.
     if name.contains("${") {
         return None;
     }
@@ -108,7 +116,7 @@ fn place(file: &Path, name: &str) -> Option<PathBuf> {
     below_work(&normal(&dir.join(name))).map(Path::to_path_buf)
 }
 
-/// Removes `.` and `name/..`, so that a cycle is seen whatever the spelling.
+/// Removes `.` and `name/..` components, so that cycles are detected however the path is written.
 fn normal(path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for part in path.components() {
@@ -123,13 +131,13 @@ fn normal(path: &Path) -> PathBuf {
     out
 }
 
-/// A line, perhaps continued on others by `\` at their ends.
+/// A logical line of a requirements file, which may span several physical lines that end in `\`.
 struct Line<'t> {
-    /// Of the first one, from 1.
+    /// Number of the first physical line, starting at 1.
     number: usize,
-    /// Its parts without blanks around them, empty ones and comments left out.
+    /// The trimmed physical lines, without blank lines and comment lines.
     written: Vec<&'t str>,
-    /// Joined and without comment.
+    /// The joined text, without the comment.
     text: String,
 }
 
@@ -153,7 +161,8 @@ fn lines(text: &str) -> Vec<Line<'_>> {
                 .extend(Some(written).filter(|w| !w.is_empty() && !w.starts_with('#')));
             match goes_on {
                 true => line.text.push_str(plain.trim_matches('\\')),
-                // A comment behind a continued line is one in any case.
+                // A comment line after a continuation is still a comment, so insert the space that `#`
+                // requires.
                 false if is_comment => line.text.extend([" ", plain]),
                 false => line.text.push_str(plain),
             }
@@ -166,7 +175,7 @@ fn lines(text: &str) -> Vec<Line<'_>> {
     all
 }
 
-/// Lines as Python splits them. The byte-order mark of a file in UTF-8 is still there: version hashes contain
+/// Splits `text` into lines as Python does. A UTF-8 byte order mark is kept because version hashes include
 /// it.
 fn split(text: &str) -> impl Iterator<Item = &str> {
     const ENDS: [char; 9] = [
@@ -177,7 +186,7 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
         .flat_map(|line| line.split(ENDS))
 }
 
-/// `#` begins a comment at the start and behind white space.
+/// Strips the comment from a line. `#` starts a comment at the beginning of the line or after whitespace.
 fn without_comment(line: &str) -> &str {
     let begins = |at: &usize| {
         line.get(..*at)
@@ -187,7 +196,7 @@ fn without_comment(line: &str) -> &str {
     comment.and_then(|at| line.get(..at)).unwrap_or(line)
 }
 
-/// Options with a value, by their long and short names.
+/// The pip options that take a value, as pairs of long and short name.
 const OPTIONS: [(&str, &str); 17] = [
     ("requirement", "r"),
     ("constraint", "c"),
@@ -209,12 +218,13 @@ const OPTIONS: [(&str, &str); 17] = [
 ];
 
 impl Line<'_> {
-    /// True when it names a package: then pip does not look at the files that it names as well.
+    /// Returns true if the line names a package. pip ignores any `-r` or `-c` option on such a line.
     fn is_package(&self) -> bool {
         !self.text.starts_with('-') || self.options().iter().any(|(name, _)| *name == "editable")
     }
 
-    /// Files to include. pip takes the first requirements file, else the first one of constraints.
+    /// Returns the files that the line references, requirements files before constraints files. pip reads
+    /// only the first of them.
     fn included(&self) -> Vec<String> {
         let options = self.options();
         let of = |wanted: &'static str| options.iter().filter(move |(name, _)| *name == wanted);
@@ -222,7 +232,7 @@ impl Line<'_> {
         all.map(|(_, value)| value.clone()).collect()
     }
 
-    /// Options with their values: everything from the first word that begins with `-`.
+    /// Returns the line's options with their values. Options start at the first word that begins with `-`.
     fn options(&self) -> Vec<(&'static str, String)> {
         let start = match self.text.starts_with('-') {
             true => Some(0),
@@ -235,7 +245,7 @@ impl Line<'_> {
             let (option, value) = match word.strip_prefix("--") {
                 Some(long) => {
                     let (name, value) = long.split_once('=').map_or((long, None), |(n, v)| (n, Some(v)));
-                    // As long as it is clear which one is meant.
+                    // pip accepts unambiguous abbreviations of long options.
                     let is_meant = |(long, _): &&(&str, &str)| !name.is_empty() && long.starts_with(name);
                     (OPTIONS.iter().find(is_meant), value)
                 }
@@ -258,7 +268,7 @@ impl Line<'_> {
     }
 }
 
-/// Words as a shell makes them of quotes and backslashes (Python's `shlex`).
+/// Splits `text` into words using shell quoting rules, like Python's `shlex`.
 fn words(text: &str) -> Vec<String> {
     let mut all = Vec::new();
     let mut word: Option<String> = None;
@@ -280,12 +290,12 @@ fn words(text: &str) -> Vec<String> {
     all
 }
 
-/// The text of a file: by its byte-order mark, else UTF-8, else as its first two lines say
-/// (`# -*- coding: latin-1 -*-`).
+/// Decodes a requirements file. Uses the byte order mark if there is one, then tries UTF-8, and finally looks
+/// for an encoding declaration (`# -*- coding: latin-1 -*-`) in the first two lines.
 fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let wide = |start: usize, big: bool| utf16(bytes.get(start..).unwrap_or_default(), big);
     match bytes {
-        // Before UTF-16, which begins alike.
+        // Check UTF-32 first, because its little-endian byte order mark starts with the UTF-16 mark.
         [0xff, 0xfe, 0, 0, ..] => return Ok(utf32(bytes, u32::from_le_bytes)),
         [0, 0, 0xfe, 0xff, ..] => return Ok(utf32(bytes, u32::from_be_bytes)),
         [0xff, 0xfe, ..] => return Ok(wide(2, false)),
@@ -300,7 +310,8 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         line.starts_with('#') && (line.contains("coding:") || line.contains("coding="))
     };
     match bytes.split(|b| *b == b'\n').take(2).any(is_declaration) {
-        // Right for Latin-1; of the others everything that matters here is in ASCII.
+        // Decode as Latin-1. For other encodings this still preserves ASCII, which is all that the parser
+        // needs.
         true => Ok(bytes.iter().map(|b| char::from(*b)).collect()),
         false => Err(
             "the file is not valid UTF-8; convert it, or declare its encoding in the first line: `# -*- \
@@ -322,7 +333,7 @@ fn utf16(bytes: &[u8], big: bool) -> String {
         .collect()
 }
 
-/// With its byte-order mark, which is left out.
+/// Decodes UTF-32 and drops the leading byte order mark.
 fn utf32(bytes: &[u8], number: fn([u8; 4]) -> u32) -> String {
     let units = bytes
         .chunks_exact(4)

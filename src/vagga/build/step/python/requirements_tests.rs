@@ -1,4 +1,4 @@
-//! Files as people write and save them. The expected lines are what pip makes of them.
+//! Tests with requirements files in various styles and encodings. The expected results match pip's behavior.
 
 use std::fs;
 
@@ -15,7 +15,8 @@ fn project(files: &[(&str, &[u8])]) -> Temp {
     dir
 }
 
-/// What `r.txt` says, beside `base.txt` with `six` and `sub/more.txt` that includes it.
+/// Parses `text` as `r.txt` in a project that also has `base.txt` (containing `six`) and `sub/more.txt`
+/// (which includes `base.txt`).
 fn read(text: impl AsRef<[u8]>) -> Result<Requirements, String> {
     let dir = project(&[
         ("r.txt", text.as_ref()),
@@ -98,7 +99,7 @@ fn comments_and_continued_lines() {
             "x @ https://h/x#egg=x"
         ]
     );
-    // What is hashed are the lines as they are written.
+    // The hash uses the raw lines.
     let written = [
         "flask==3 \\",
         "--hash=sha256:1 \\",

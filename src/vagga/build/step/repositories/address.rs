@@ -1,4 +1,4 @@
-//! Addresses of repositories: those of steps, and those that repositories give to their sub-modules.
+//! Parses and validates Git repository URLs from build steps and from `.gitmodules`.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -9,21 +9,21 @@ use sha2::{Digest, Sha256};
 use crate::vagga::failure::Failure;
 use crate::vagga::fetch;
 
-/// Longest name in the cache, so that suffixes still fit in a file name.
+/// Maximum length of a repository's name in the cache. Leaves space for suffixes within the file name limit.
 const NAME_MAX: usize = 200;
 
-/// A repository.
+/// The location of a Git repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    /// As it was written; decides the name in the cache.
+    /// The URL as written in the configuration. It determines the repository's name in the cache.
     pub url: String,
-    /// What git is told.
+    /// The resolved URL or path that is passed to Git.
     pub address: String,
-    /// True for a repository of this machine.
+    /// True if the repository is on the host's file system.
     pub local: bool,
 }
 
-/// The directory of the project that a step means, if it does: `./x` or `/work/x`.
+/// Returns the project-relative path if `url` refers to a project directory (`./x` or `/work/x`).
 pub fn in_project(url: &str) -> Option<PathBuf> {
     let below = Path::new(url).strip_prefix("/work").ok();
     let below = below.map(|path| Path::new(".").join(path));
@@ -31,8 +31,8 @@ pub fn in_project(url: &str) -> Option<PathBuf> {
 }
 
 impl Source {
-    /// The address in a step: `./x` and `/work/x` of the project, `/volumes/NAME/x`, or anything git
-    /// understands.
+    /// Resolves the repository URL of a build step: `./x` or `/work/x` in the project, `/volumes/NAME/x`, or
+    /// any URL that Git accepts.
     pub fn of_step(
         url: &str,
         project: &Path,
@@ -57,8 +57,10 @@ impl Source {
         })
     }
 
-    /// The address of a sub-module, which may be relative to this one. Only a repository of this machine may
-    /// have sub-modules on this machine, and those of the project must stay in it.
+    /// Resolves the URL of a submodule, which may be relative to this repository.
+    ///
+    /// Only a local repository may have local submodules, and the local submodules of a repository in the
+    /// project must also be in the project.
     pub fn submodule(&self, url: &str, project: &Path) -> Result<Source, Failure> {
         check_word(url)?;
         let relative = url.starts_with("./") || url.starts_with("../");
@@ -91,7 +93,7 @@ impl Source {
     }
 }
 
-/// Nothing that git would take for an option.
+/// Rejects a URL or revision that is empty, contains a newline or NUL, or that Git would parse as an option.
 pub fn check_word(word: &str) -> Result<(), Failure> {
     match word.is_empty() || word.starts_with('-') || word.contains(['\0', '\n']) {
         true => Err(Failure::new(format!(
@@ -102,14 +104,14 @@ pub fn check_word(word: &str) -> Result<(), Failure> {
     }
 }
 
-/// A path or a `file:` address, not `HOST:PATH` and not `SCHEME://…`.
+/// Returns true for a path or a `file:` URL, and false for `HOST:PATH` and other `SCHEME://…` URLs.
 fn is_local(address: &str) -> bool {
     let before_colon = address.split_once(':').map(|(before, _)| before);
     address.starts_with("file:") || before_colon.is_none_or(|before| before.contains('/'))
 }
 
-/// `base` with the leading `./` and `../` of `url` applied, as git does it: a component, or what follows a
-/// colon, goes.
+/// Resolves the relative submodule `url` against `base`, as Git does. Each leading `../` removes the last
+/// path component, or the part after a colon.
 fn joined(base: &str, url: &str) -> Option<String> {
     let (mut base, mut rest) = (base.trim_end_matches('/'), url);
     let mut separator = '/';
@@ -138,9 +140,9 @@ fn joined(base: &str, url: &str) -> Option<String> {
     (plain && !rest.is_empty()).then(|| format!("{base}{separator}{rest}"))
 }
 
-/// A repository's name in the cache.
+/// Returns the name of a repository's directory in the cache.
 pub fn escaped(url: &str) -> String {
-    // A password is no name.
+    // Keep credentials out of the directory name.
     let url = match url.starts_with("http") {
         true => &fetch::split_user(url).0,
         false => url,

@@ -1,4 +1,4 @@
-//! The bare clone of a repository in the cache.
+//! Creates and updates the bare clones in the Git cache.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -10,15 +10,15 @@ use super::program::Program;
 use crate::sys::fs::{lock_waiting, replace, Lock};
 use crate::vagga::failure::{Failure, IoContext};
 
-/// Where the head of the repository is kept, since that of the clone does not follow it.
+/// Ref that tracks the remote's `HEAD`. The clone's own `HEAD` is not updated by a fetch.
 const HEAD: &str = "refs/vagga/HEAD";
-/// An archive of a commit is to be the same as its checkout.
+/// Git attributes that make `git archive` produce the same files as a checkout.
 const ATTRIBUTES: &str = "* -export-ignore -export-subst\n";
-/// What the configuration of a clone may say about the files in it.
+/// Configuration keys that describe a clone's storage format. They are the only keys that are preserved.
 const FORMATS: [&str; 2] = ["objectformat", "refstorage"];
 
-/// Makes or updates the clone in `dir`, and finds the commit. A commit given in full that is there already
-/// needs no network.
+/// Creates or updates the clone in `dir` and resolves the requested commit. A full commit ID that is already
+/// in the clone needs no network access.
 pub fn updated(program: &Program, dir: &Path, wanted: &Wanted) -> Result<Commit, Failure> {
     let url = program.url();
     let clone = dir.join(escaped(url));
@@ -32,7 +32,7 @@ pub fn updated(program: &Program, dir: &Path, wanted: &Wanted) -> Result<Commit,
     }
     let name = name_of(wanted);
     if let (Some(id), Err(_)) = (full, find(program, &clone, &name)) {
-        // Not on any branch or tag; servers may give it all the same.
+        // The commit is not on any branch or tag, but the server may allow fetching it by ID.
         program.answer(&clone, &["fetch", "--quiet", "--", program.address(), id])?;
     }
     let id = find(program, &clone, &name)?;
@@ -44,8 +44,10 @@ fn locked(path: &Path, url: &str) -> Result<Lock, Failure> {
     lock_waiting(path, say).at("lock", path)
 }
 
-/// Gives a clone the configuration that it was made with: that of git can name programs, and containers may
-/// have written it. False: there is no clone.
+/// Resets a clone's configuration to its initial state. Git configuration can name programs to run, and a
+/// container may have modified the cache.
+///
+/// Returns false if the clone does not exist.
 fn clear(clone: &Path) -> io::Result<bool> {
     let ignore_missing = |result: io::Result<()>| match result {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
@@ -53,11 +55,11 @@ fn clear(clone: &Path) -> io::Result<bool> {
     };
     match fs::symlink_metadata(clone) {
         Ok(m) if m.is_dir() => {}
-        // As a link it would lead to a repository of somebody.
+        // A symlink could point to an unrelated repository, so remove it.
         Ok(_) => return fs::remove_file(clone).map(|()| false),
         Err(e) => return ignore_missing(Err(e)).map(|()| false),
     }
-    // It would name another directory with a configuration.
+    // `commondir` would make Git read the configuration of another directory.
     ignore_missing(fs::remove_file(clone.join("commondir")))?;
     let file = clone.join("config");
     let is_file = fs::symlink_metadata(&file).is_ok_and(|m| m.is_file());
@@ -72,7 +74,7 @@ fn clear(clone: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A configuration that says how the files of the clone are to be read, as this one does, and nothing else.
+/// Returns a minimal Git configuration that keeps only the storage format settings of `current`.
 fn configuration(found: &str) -> String {
     let is_word = |value: &str| value.bytes().all(|c| c.is_ascii_alphanumeric());
     let formats = found.lines().filter_map(|line| {
@@ -109,7 +111,7 @@ fn make(program: &Program, dir: &Path, clone: &Path) -> Result<(), Failure> {
             &target,
         ],
     )?;
-    // An empty repository has no head.
+    // Ignore a failure, because an empty repository has no `HEAD`.
     program.answer(&fresh, &["update-ref", HEAD, "HEAD"])?;
     let info = fresh.join("info");
     fs::create_dir_all(&info).at("create", &info)?;
@@ -119,7 +121,8 @@ fn make(program: &Program, dir: &Path, clone: &Path) -> Result<(), Failure> {
     fs::rename(&fresh, clone).at("rename", &fresh)
 }
 
-/// A plain fetch would leave the branches of a bare clone where they were at first.
+/// Fetches all branches and tags. Explicit refspecs are required because a plain fetch does not update the
+/// branches of a bare clone.
 fn update(program: &Program, clone: &Path, wanted: &Wanted) -> Result<(), Failure> {
     let head = format!("+HEAD:{HEAD}");
     let mut arguments = vec![
@@ -139,7 +142,7 @@ fn update(program: &Program, clone: &Path, wanted: &Wanted) -> Result<(), Failur
     program.run(clone, &arguments)
 }
 
-/// The name of what is wanted in the clone.
+/// Returns the revision or ref name that identifies the requested commit in the clone.
 fn name_of(wanted: &Wanted) -> String {
     match (wanted.revision, wanted.branch) {
         (Some(revision), _) => revision.to_owned(),
@@ -148,7 +151,7 @@ fn name_of(wanted: &Wanted) -> String {
     }
 }
 
-/// The id of a commit. Errors: there is none of that name.
+/// Resolves `name` to a commit ID. Fails if the clone has no such commit.
 fn find(program: &Program, clone: &Path, name: &str) -> Result<String, Failure> {
     let object = format!("{name}^{{commit}}");
     let arguments = ["rev-parse", "--verify", "--quiet", "--end-of-options", &object];
@@ -170,7 +173,7 @@ fn find(program: &Program, clone: &Path, name: &str) -> Result<String, Failure> 
     }
 }
 
-/// True for all digits of the id of a commit.
+/// Returns true if `revision` is an unabbreviated SHA-1 or SHA-256 commit ID.
 fn is_full(revision: &str) -> bool {
     matches!(revision.len(), 40 | 64) && revision.bytes().all(|c| c.is_ascii_hexdigit())
 }

@@ -1,4 +1,4 @@
-//! `!Git`
+//! The `!Git` build step, which checks out a Git repository.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,7 @@ impl BuildStep for Git {
         Ok(())
     }
 
-    /// The files of one revision, without `.git`.
+    /// Writes the files of one revision, without a `.git` directory.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let wanted = wanted(
             b.project,

@@ -1,4 +1,4 @@
-//! `!GitDescribe`: the most recent annotated tag, through the host's git.
+//! The `!GitDescribe` build step, which finds the most recent annotated tag with the host's Git executable.
 
 use std::io::Write;
 use std::path::{Component, Path, PathBuf};
@@ -31,7 +31,7 @@ impl BuildStep for GitDescribe {
         Ok(())
     }
 
-    /// Writes exactly the described string, without a newline.
+    /// Writes the output of `git describe` to `output-file`, without a trailing newline.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let Some(path) = &self.output_file else {
             return Ok(());
@@ -52,11 +52,11 @@ impl BuildStep for GitDescribe {
 }
 
 impl GitDescribe {
-    /// What `git describe --abbrev=7 [--match PATTERN]` prints for the step's repository, without the
-    /// newline.
+    /// Returns the output of `git describe --abbrev=7 [--match PATTERN]` for the step's repository, without
+    /// the trailing newline.
     ///
-    /// The repository's own configuration must not run anything: no file system monitor, no hooks, no
-    /// fetching of missing objects. The error is a message that names the repository.
+    /// The repository's configuration must not be able to run programs, so the file system monitor, hooks and
+    /// fetching of missing objects are disabled. The error message names the repository.
     pub fn describe(&self, project: &Project) -> Result<String, String> {
         let dir = repository(project, &self.repo)?;
         let output = git(project, &dir, self.pattern.as_deref())
@@ -79,7 +79,7 @@ impl GitDescribe {
     }
 }
 
-/// The host directory of a repository below `/work`, to which links of the project may lead.
+/// Returns the host directory of a repository under `/work`. Symlinks within the project are followed.
 fn repository(project: &Project, repo: &Path) -> Result<PathBuf, String> {
     let below = below_work(repo)
         .ok_or_else(|| format!("repository {repo:?} must be inside /work (the project directory)"))?;
@@ -92,7 +92,8 @@ fn repository(project: &Project, repo: &Path) -> Result<PathBuf, String> {
     project.file(below).map_err(|e| e.message)
 }
 
-/// Relative means below `/work`.
+/// Returns `repo` relative to `/work`, or `None` if it is outside. A relative path is taken to be under
+/// `/work`.
 fn below_work(repo: &Path) -> Option<&Path> {
     let below = repo.strip_prefix("/work").ok();
     below.or_else(|| repo.is_relative().then_some(repo))
@@ -105,7 +106,7 @@ fn git(project: &Project, dir: &Path, pattern: Option<&str>) -> Command {
         git.arg(format!("--match={pattern}"));
     }
     if let Some(parent) = project.root.parent() {
-        // A repository that happens to lie around the project is not the project's.
+        // Stop Git from using a repository that merely encloses the project directory.
         git.env("GIT_CEILING_DIRECTORIES", parent);
     }
     git

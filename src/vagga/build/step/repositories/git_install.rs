@@ -1,4 +1,4 @@
-//! `!GitInstall`
+//! The `!GitInstall` build step, which checks out a repository and runs an install script in it.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ impl BuildStep for GitInstall {
         Ok(())
     }
 
-    /// The place is below `/tmp`, which is emptied at the end of the build.
+    /// Checks out the repository under `/tmp`, which is emptied at the end of the build, and runs the script.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let wanted = wanted(
             b.project,

@@ -1,4 +1,4 @@
-//! The files of a revision beside the builds, for configurations that come from repositories.
+//! Keeps checkouts on the host for `!SubConfig` files that come from Git repositories.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -14,8 +14,8 @@ use crate::vagga::config::Project;
 use crate::vagga::failure::{Failure, IoContext};
 use crate::vagga::storage::Storage;
 
-/// Fetches the files of a revision unless they are there; with `refresh` in any case. On the host, as the
-/// user.
+/// Checks out a revision and returns its directory. An existing checkout is reused unless `refresh` is set.
+/// Runs on the host, as the invoking user.
 pub fn keep(project: &Project, storage: &Storage, s: &Repository, refresh: bool) -> Result<PathBuf, Failure> {
     let dir = storage.checkout(s);
     if dir.is_dir() && !refresh {
@@ -33,7 +33,7 @@ pub fn keep(project: &Project, storage: &Storage, s: &Repository, refresh: bool)
     let fresh = scratch.path().join("files");
     fs::create_dir(&fresh).at("create", &fresh)?;
     export(&program, &commit, &Root::open(&fresh).at("open", &fresh)?)?;
-    // Killed between the two, the next build fetches again.
+    // If the process is killed between the removal and the rename, the next build fetches again.
     remove(&dir)?;
     fs::rename(&fresh, &dir).at("rename", &fresh)?;
     Ok(dir)

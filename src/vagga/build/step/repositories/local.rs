@@ -1,7 +1,8 @@
-//! Repositories of this machine: a project reads those in it, and those in volumes that the user has named.
+//! Restricts access to Git repositories on the host. A project may read only repositories in its own
+//! directory or in external volumes that the user has configured.
 //!
-//! git follows more than links: a file `.git` or `commondir` names another directory, `alternates` names more
-//! objects. All of them come with a project that somebody has cloned.
+//! Checking symlinks is not enough. A `.git` or `commondir` file redirects Git to another directory, and
+//! `alternates` adds other object stores. An untrusted project can contain any of them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -15,16 +16,16 @@ use crate::vagga::config::Project;
 use crate::vagga::failure::Failure;
 use crate::vagga::repository::Repository;
 
-/// What a clone takes from a repository.
+/// The entries of a Git directory that `git clone` reads.
 const PARTS: [&str; 5] = ["HEAD", "objects", "packed-refs", "refs", "reftable"];
 
-/// The directory that a path or a `file:` address means.
+/// Returns the directory that a path or a `file://` URL refers to.
 pub fn directory(address: &str) -> &Path {
     Path::new(address.strip_prefix("file://").unwrap_or(address))
 }
 
-/// Refuses a repository outside of the project and of its volumes, and one in the project that takes something
-/// from outside.
+/// Rejects a repository that is outside the project and the external volumes, or that is in the project but
+/// refers to files outside it.
 pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure> {
     let dir = directory(address);
     let within = |top: &Path| Root::open(top).and_then(|top| top.path_inside(dir));
@@ -50,7 +51,7 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
     }
     let dir = within(&project.root).map_err(failed)?;
     let top = Root::open(&project.root).map_err(failed)?;
-    // A further work tree or a submodule, whose repository knows it.
+    // Accept a linked worktree or a submodule that is registered in its main repository.
     if Repository::of(&dir).is_some() {
         return Ok(());
     }
@@ -65,8 +66,10 @@ pub fn check(url: &str, address: &str, project: &Project) -> Result<(), Failure>
     })
 }
 
-/// Looks at all places where git looks for the repository of a path, since it goes on to the next one when
-/// something is wrong with the first. Errors: `EXDEV` for anything outside of `top`.
+/// Checks every location in which Git looks for the repository of `dir`, because Git tries the next location
+/// if one is invalid.
+///
+/// Fails with `EXDEV` if any of them refers to a path outside `root`.
 fn parts(top: &Root, dir: &Path) -> io::Result<()> {
     for end in ["/.git", "", ".git/.git", ".git"] {
         let mut place = dir.as_os_str().to_owned();
@@ -102,7 +105,7 @@ fn repository(top: &Root, own: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Looks at every link at and below a path. Nothing there is fine.
+/// Checks that every symlink at or under `path` stays inside `root`. A missing path is not an error.
 fn links(top: &Root, path: &Path) -> io::Result<()> {
     let mut next = vec![path.to_path_buf()];
     while let Some(path) = next.pop() {
@@ -124,14 +127,15 @@ fn links(top: &Root, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The path in a file that begins so.
+/// Reads the path that follows `prefix` in `file`. Returns `None` if the file is missing or does not start
+/// with `prefix`.
 fn named(file: &Path, start: &[u8]) -> io::Result<Option<PathBuf>> {
     let text = read(file)?;
     let path = text.as_deref().and_then(|text| text.strip_prefix(start));
     Ok(path.map(|path| PathBuf::from(OsStr::from_bytes(path.trim_ascii()))))
 }
 
-/// A file, if it is there.
+/// Reads `file`, or returns `None` if it is not a regular file.
 fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
     match file.is_file() {
         true => read_limited(file).map(Some),

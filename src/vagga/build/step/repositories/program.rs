@@ -1,5 +1,7 @@
-//! The host's git as a child process: no hooks, no file system monitor, no protocol that could run programs,
-//! nothing that points it to another repository.
+//! Runs the host's Git executable with a hardened configuration.
+//!
+//! Hooks, the file system monitor and protocols that can run programs are disabled. Environment variables
+//! that would redirect Git to another repository are removed.
 
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -8,19 +10,20 @@ use super::address::Source;
 use crate::vagga::failure::Failure;
 use crate::vagga::proxies;
 
-/// Protocols of repositories on the network. `ext` would run commands.
+/// Protocols allowed for remote repositories. `ext` is excluded because it runs commands.
 const NETWORK: &str = "git:http:https:ssh";
-/// The same with repositories of this machine.
+/// Protocols allowed for repositories on the host.
 const ALL: &str = "file:git:http:https:ssh";
 
-/// Configuration that is given to every command: nothing of the repository runs.
+/// Configuration passed to every Git command, so that the repository cannot run programs.
 const GUARDS: [&str; 3] = [
     "core.hooksPath=/dev/null",
     "core.fsmonitor=false",
     "safe.directory=*",
 ];
 
-/// Configuration for clones. The umask makes modes of files independent of the user's settings.
+/// Configuration for commands on cached clones. The umask makes file modes independent of the user's
+/// settings.
 const OPTIONS: [&str; 5] = [
     "core.autocrlf=false",
     "core.attributesFile=/dev/null",
@@ -29,7 +32,8 @@ const OPTIONS: [&str; 5] = [
     "tar.umask=0022",
 ];
 
-/// Variables of the caller, for instance of a hook, that would point git to another repository or run programs.
+/// Environment variables that would redirect Git to another repository or make it run programs. They may be
+/// inherited, for example when vagga runs from a Git hook.
 const FOREIGN: [&str; 10] = [
     "GIT_DIR",
     "GIT_WORK_TREE",
@@ -43,34 +47,34 @@ const FOREIGN: [&str; 10] = [
     "GIT_EXTERNAL_DIFF",
 ];
 
-/// git, about to work for one repository.
+/// Runs Git commands for one source repository.
 pub struct Program<'a> {
     source: &'a Source,
     proxies: bool,
 }
 
 impl<'a> Program<'a> {
-    /// `proxies`: the setting `proxy-env-vars`.
+    /// Creates a runner for `source`. `proxies` is the value of the `proxy-env-vars` setting.
     pub fn new(source: &'a Source, proxies: bool) -> Program<'a> {
         Program { source, proxies }
     }
 
-    /// The repository, for messages.
+    /// Returns the repository URL for use in messages.
     pub fn url(&self) -> &str {
         &self.source.url
     }
 
-    /// The repository, as git is told.
+    /// Returns the resolved URL or path that is passed to Git.
     pub fn address(&self) -> &str {
         &self.source.address
     }
 
-    /// Runs git in a directory. Its complaints go to stderr.
+    /// Runs Git in `dir`. Git's error messages go to stderr.
     pub fn run(&self, dir: &Path, arguments: &[&str]) -> Result<(), Failure> {
         self.output(dir, arguments).map(|_| ())
     }
 
-    /// Runs git and returns what it printed.
+    /// Runs Git and returns its standard output.
     pub fn output(&self, dir: &Path, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
         let output = self.command(dir, arguments).output().map_err(|e| missing(&e))?;
         match output.status.success() {
@@ -79,20 +83,20 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// The same; `None` when git fails, about which it says nothing.
+    /// Runs Git and returns its standard output, or `None` if Git fails. Git's error messages are discarded.
     pub fn answer(&self, dir: &Path, arguments: &[&str]) -> Result<Option<Vec<u8>>, Failure> {
         let mut command = self.command(dir, arguments);
         let output = command.stderr(Stdio::null()).output().map_err(|e| missing(&e))?;
         Ok(output.status.success().then_some(output.stdout))
     }
 
-    /// Starts git with its output in a pipe.
+    /// Spawns Git with its standard output connected to a pipe.
     pub fn start(&self, dir: &Path, arguments: &[&str]) -> Result<Child, Failure> {
         let mut command = self.command(dir, arguments);
         command.stdout(Stdio::piped()).spawn().map_err(|e| missing(&e))
     }
 
-    /// The error of a command that has told its reasons itself.
+    /// Returns the error for a failed Git command that has already printed the details to stderr.
     pub fn failed(&self, command: &str, status: ExitStatus) -> Failure {
         Failure::new(format!(
             "{}: git {command} failed ({status}); see git's output above",
@@ -106,14 +110,14 @@ impl<'a> Program<'a> {
             command.args(["-c", option]);
         }
         match self.proxies {
-            // git knows some of them in small letters only.
+            // Git reads some proxy variables only in lower case.
             true => drop(command.envs(proxies::all(&|name| std::env::var(name).ok()))),
             false => proxies::NAMES.iter().for_each(|name| {
                 command.env_remove(name).env_remove(name.to_ascii_uppercase());
             }),
         }
         if arguments.first() != Some(&"clone") {
-            // The clone itself, not what somebody has put into it as `.git`.
+            // Use the bare clone itself, even if a `.git` entry has been planted in it.
             command.env("GIT_DIR", ".");
         }
         command
@@ -129,7 +133,8 @@ impl<'a> Program<'a> {
     }
 }
 
-/// git, about to read the repository around a directory, whose configuration has no say in what runs.
+/// Returns a Git command for reading the repository that contains `dir`. The repository's configuration
+/// cannot make it run programs.
 pub fn reader(dir: &Path) -> Command {
     let mut git = guarded();
     git.arg("-C")
@@ -140,7 +145,7 @@ pub fn reader(dir: &Path) -> Command {
     git
 }
 
-/// git with what every command has.
+/// Returns a Git command with the hardening that every invocation uses.
 fn guarded() -> Command {
     let mut git = Command::new("git");
     for option in GUARDS {

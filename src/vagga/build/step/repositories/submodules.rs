@@ -1,4 +1,4 @@
-//! Sub-modules of a commit.
+//! Lists the submodules of a commit.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,24 +7,24 @@ use super::checkout::Commit;
 use super::program::Program;
 use crate::vagga::failure::Failure;
 
-/// A place in a tree where another repository belongs.
+/// A submodule entry in a commit's tree.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Module {
-    /// Relative to the root of the repository.
+    /// Path of the submodule, relative to the repository root.
     pub path: PathBuf,
-    /// The commit recorded there.
+    /// ID of the commit that the submodule is pinned to.
     pub commit: String,
-    /// What `.gitmodules` says, if it does.
+    /// URL from `.gitmodules`, if there is an entry for this path.
     pub url: Option<String>,
 }
 
-/// Sub-modules of a commit, in the order of their paths.
+/// Returns the submodules of a commit, sorted by path.
 pub fn list(program: &Program, commit: &Commit) -> Result<Vec<Module>, Failure> {
     let blob = format!("{}:.gitmodules", commit.id);
     let pattern = r"^submodule\..*\.(path|url)$";
     let arguments = ["config", "--blob", &blob, "-z", "--get-regexp", pattern];
     let Some(settings) = program.answer(&commit.clone, &arguments)? else {
-        // No such file, or nothing in it.
+        // `.gitmodules` is missing or has no entries.
         return Ok(Vec::new());
     };
     let tree = program.output(&commit.clone, &["ls-tree", "-r", "-z", &commit.id])?;
@@ -40,14 +40,14 @@ pub fn list(program: &Program, commit: &Commit) -> Result<Vec<Module>, Failure> 
         .collect())
 }
 
-/// `160000 commit ID\tPATH` → id and path.
+/// Parses a `160000 commit ID\tPATH` entry from `git ls-tree` into the commit ID and the path.
 fn link(line: &str) -> Option<(&str, &str)> {
     let (head, path) = line.split_once('\t')?;
     let id = head.strip_prefix("160000 commit ")?;
     Some((id, path))
 }
 
-/// Addresses by path, from records `submodule.NAME.KEY\nVALUE\0`.
+/// Maps submodule paths to URLs. The input consists of `submodule.NAME.KEY\nVALUE\0` records.
 fn urls(settings: &[u8]) -> BTreeMap<String, String> {
     let text = String::from_utf8_lossy(settings);
     let mut modules: BTreeMap<&str, (Option<&str>, Option<&str>)> = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! What came with the files of a project: a repository may bring images, layers and downloads that vagga has
-//! not made.
+//! Detects storage files that are tracked by Git. A cloned project may contain images, layers and downloads
+//! that vagga did not create.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,24 +9,26 @@ use super::program::reader;
 use crate::vagga::failure::Failure;
 use crate::vagga::storage::Storage;
 
-/// Instead of a cache that is from a repository.
+/// Name of the cache directory that is used when the regular cache is tracked by Git.
 const OWN_CACHE: &str = ".cache.own";
 
-/// Whether an image is from a repository. git cannot keep the mode of `/tmp`: it need not be asked about most
-/// images.
+/// Returns true if an image is tracked by Git.
+///
+/// Git does not preserve the sticky bit of `/tmp`, so most images can be ruled out without running Git.
 pub fn is_tracked_image(dir: &Path) -> bool {
     let sticky = |m: fs::Metadata| m.is_dir() && m.mode() & 0o1000 != 0;
     !fs::symlink_metadata(dir.join("root/tmp")).is_ok_and(sticky) && is_tracked(dir)
 }
 
-/// Whether files of a directory are in the repository around it. Where there is no git or no repository,
-/// none are.
+/// Returns true if the enclosing repository tracks any file in `dir`. Returns false if Git is not installed
+/// or there is no repository.
 pub fn is_tracked(dir: &Path) -> bool {
-    // A link may lead to where the files are, and git looks behind none.
+    // Resolve symlinks first, because Git does not follow them.
     let Ok(dir) = fs::canonicalize(dir) else {
         return false;
     };
-    // What lies in a directory may look like a repository: then git would ask that one.
+    // Pass the repository explicitly. Otherwise Git could mistake the contents of a directory for a bare
+    // repository and query that instead.
     let Some(top) = dir.ancestors().find(|above| above.join(".git").exists()) else {
         return false;
     };
@@ -44,8 +46,8 @@ pub fn is_tracked(dir: &Path) -> bool {
     git.output().is_ok_and(|listed| !listed.stdout.is_empty())
 }
 
-/// The storage with a cache that no repository has brought: what is there would stand for downloads that have
-/// no digest.
+/// Returns a copy of `storage` whose cache is not tracked by Git. Files in a tracked cache would be trusted
+/// in place of downloads that have no checksum.
 pub fn with_own_cache(storage: &Storage) -> Result<Storage, Failure> {
     let mut own = storage.clone();
     own.make_shared();

@@ -1,4 +1,4 @@
-//! `!GemBundle`
+//! The `!GemBundle` build step, which installs gems with Bundler.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,10 +26,15 @@ keys! {
 }
 
 impl BuildStep for GemBundle {
-    /// `P(gemfile)`; when `Gemfile.lock` stands beside, the raw contents of the Gemfile (the original's slip,
-    /// kept because the hash is shared); `F(line)` for each significant line; the options; what the original
-    /// did not see: `F(lock)` with what bundler has pinned, and `P(file)` with the lines of each file that
-    /// the Gemfile names.
+    /// Hashes the following inputs, in order:
+    ///
+    /// 1. The path of the Gemfile.
+    /// 2. The raw contents of the Gemfile, if `Gemfile.lock` exists next to it. This is a mistake of the
+    ///    original vagga, kept for hash compatibility.
+    /// 3. Each significant line of the Gemfile.
+    /// 4. The step's options.
+    /// 5. The lock file, and the path and lines of each file that the Gemfile references. The original vagga
+    ///    ignored these.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         e.path("gemfile", &self.gemfile);
         let mut files = gemfiles(&e.work, &self.gemfile)
@@ -106,8 +111,8 @@ impl BuildStep for GemBundle {
 }
 
 impl GemBundle {
-    /// Settings of bundler by environment (bundle-config(1)): the options of the same meaning are gone from
-    /// bundler 4.
+    /// Returns Bundler's settings as environment variables (see bundle-config(1)). Bundler 4 removed the
+    /// equivalent command-line options.
     fn environ(&self) -> Vec<(String, String)> {
         let gemfile = Path::new("/work").join(&self.gemfile);
         let mut all: Vec<(String, String)> = [
@@ -115,14 +120,14 @@ impl GemBundle {
             ("BUNDLE_PATH__SYSTEM", "true"),
             ("BUNDLE_SYSTEM_BINDIR", BIN),
             ("BUNDLE_SILENCE_ROOT_WARNING", "true"),
-            // Nothing of bundler's own stays in the project.
+            // Keep Bundler's own files out of the project.
             ("BUNDLE_APP_CONFIG", "/tmp/bundle-config"),
             ("BUNDLE_USER_HOME", "/tmp/bundle-home"),
         ]
         .map(|(name, value)| (name.to_string(), value.to_string()))
         .into();
-        // Up to bundler 3 this makes programs that load the whole Gemfile: those of gems from git need it,
-        // but with groups left out they fail.
+        // Up to Bundler 3, `BUNDLE_BIN` creates binstubs that load the whole Gemfile. Gems from Git need
+        // these binstubs, but they fail if groups are excluded.
         all.push(match self.without.is_empty() {
             true => ("BUNDLE_BIN".into(), BIN.into()),
             false => ("BUNDLE_WITHOUT".into(), self.without.join(":")),
@@ -141,8 +146,7 @@ fn check_policy(policy: Option<&str>) -> Result<(), Failure> {
     }
 }
 
-/// True when a line of the Gemfile takes something from a repository, or one of a gemspec asks git for the
-/// files.
+/// Returns true if a Gemfile has a Git source, or if a gemspec runs Git to list its files.
 fn uses_git(gemfile: &str) -> bool {
     const SOURCES: [&str; 9] = [
         "git ",

@@ -1,4 +1,4 @@
-//! `!GemConfig`
+//! The `!GemConfig` build step, which configures RubyGems.
 
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
 

@@ -1,4 +1,4 @@
-//! `!GemInstall`
+//! The `!GemInstall` build step, which installs Ruby gems.
 
 use super::gems::{prepare, version_of, BIN};
 use crate::vagga::build::command::GuestCommand;
@@ -15,7 +15,7 @@ impl BuildStep for GemInstall {
         Ok(())
     }
 
-    /// Without gems only Ruby is installed.
+    /// Installs the gems. If the list is empty, installs only Ruby.
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
         let gem = prepare(b)?;
         if self.0.is_empty() {

@@ -1,18 +1,20 @@
-//! The Gemfile and what goes with it.
+//! Reads a Gemfile and finds its lock file and the other files that it references.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use crate::sys::path::Root;
 
-/// Lines that are neither empty nor comments.
+/// Returns the trimmed lines of `text` that are neither blank nor comments.
 pub fn significant(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// The Gemfile with its text, then those that it names and that are there: `eval_gemfile "…"`, and the
-/// `*.gemspec` of `gemspec` and of gems with a `path`, which say what those need.
+/// Returns the path and contents of the Gemfile, followed by each existing file that it references.
+///
+/// References are `eval_gemfile "…"` and the `*.gemspec` files of `gemspec` and of gems with a `path`, which
+/// declare the dependencies of those gems.
 pub fn gemfiles(project: &Root, gemfile: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let mut all = vec![(gemfile.to_path_buf(), read(project, gemfile)?)];
     let mut nth = 0;
@@ -41,7 +43,7 @@ fn read(project: &Root, path: &Path) -> Result<String, String> {
         .map_err(|e| format!("cannot read {path:?}: {e}"))
 }
 
-/// Files that a Gemfile in `dir` names by plain strings.
+/// Returns the files that a Gemfile in `dir` references with string literals.
 fn named(project: &Root, dir: &Path, text: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for line in significant(text) {
@@ -67,14 +69,14 @@ fn named(project: &Root, dir: &Path, text: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The string that a text begins with, perhaps in parentheses.
+/// Returns the string literal at the start of `text`, which may be in parentheses.
 fn string(text: &str) -> Option<&str> {
     let text = text.trim_start_matches([' ', '(']);
     let quote = text.chars().next().filter(|c| ['"', '\''].contains(c))?;
     text.get(1..)?.split_once(quote).map(|(string, _)| string)
 }
 
-/// The file where bundler pins versions: `Gemfile.lock`, or `gems.locked` of a `gems.rb`.
+/// Returns the path of Bundler's lock file: `Gemfile.lock`, or `gems.locked` for a `gems.rb`.
 pub fn lock_file(gemfile: &Path) -> PathBuf {
     if gemfile.file_name().is_some_and(|name| name == "gems.rb") {
         return gemfile.with_file_name("gems.locked");

@@ -1,4 +1,4 @@
-//! Ruby, gem and bundler, as the steps of this room need them.
+//! Sets up Ruby, RubyGems and Bundler for the Ruby build steps.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use crate::vagga::build::distro::Feature;
 use crate::vagga::build::guest;
 use crate::vagga::build::step::{settings, Builder, Failure, IoContext};
 
-/// Programs of gems.
+/// Directory in which the executables of gems are installed.
 pub const BIN: &str = "/usr/local/bin";
 
-/// Lists what is installed.
+/// Writes the list of installed gems to `gems-list.txt` in the image directory.
 pub fn finish(b: &mut Builder) -> Result<(), Failure> {
     let Some(gem) = b.state.used.gem.clone() else {
         return Ok(());
@@ -36,12 +36,13 @@ pub fn need(b: &mut Builder, feature: Feature) -> Result<(), Failure> {
     b.provide(&[feature])
 }
 
-/// The settings in force.
+/// Returns the active `!GemConfig` settings.
 fn config(b: &Builder) -> Result<GemConfig, Failure> {
     settings(&b.state.gem)
 }
 
-/// Sees that ruby, gem and its cache are there; returns the gem command.
+/// Ensures that Ruby, RubyGems and the gem cache are available in the container. Returns the `gem`
+/// executable.
 pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
     let config = config(b)?;
     if config.install_ruby {
@@ -74,13 +75,14 @@ pub fn prepare(b: &mut Builder) -> Result<String, Failure> {
     Ok(gem)
 }
 
-/// Debian's and Ubuntu's rubygems can only be updated as a package.
+/// Returns true if the base system uses apt. On Debian and Ubuntu, RubyGems can be updated only through its
+/// package.
 fn is_apt(b: &mut Builder) -> bool {
     let distribution = b.state.distribution.as_mut();
     distribution.is_some_and(|d| d.as_apt().is_some())
 }
 
-/// Updates rubygems itself.
+/// Updates RubyGems itself.
 fn update(b: &mut Builder, gem: &str) -> Result<(), Failure> {
     b.run(&GuestCommand::new([gem, "update", "--system", "--no-document"]))
         .map_err(|e| {
@@ -95,7 +97,8 @@ pub fn version_of(b: &mut Builder, gem: &str) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&text).trim().to_string())
 }
 
-/// bundler stays: the programs it makes load it. An own ruby brings it, or gets it as a gem.
+/// Installs Bundler if it is missing: from the distribution, or as a gem if the container provides its own
+/// Ruby. Bundler stays in the image because the binstubs that it generates load it.
 pub fn provide_bundler(b: &mut Builder, gem: &str) -> Result<(), Failure> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     if guest::find_program(&b.root, Path::new("bundle"), &path).is_ok() {

@@ -1,4 +1,4 @@
-//! `!Alpine`
+//! The `!Alpine` build step, which installs an Alpine base system.
 
 use crate::vagga::build::alpine::system;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};

@@ -1,4 +1,4 @@
-//! `!AlpineRepo`
+//! The `!AlpineRepo` build step, which adds an Alpine package repository.
 
 use std::path::PathBuf;
 
@@ -24,7 +24,8 @@ keys! {
 }
 
 impl BuildStep for AlpineRepo {
-    /// What decides whose packages are accepted counts as far as it is said.
+    /// Hashes the repository location. The trust settings (`keys` and `trusted`) are hashed only if they are
+    /// set.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         e.opt("url", &self.url);
         e.opt("branch", &self.branch);
@@ -44,7 +45,7 @@ impl BuildStep for AlpineRepo {
         with_alpine(b, |system, b| system.add_repository(b, self))
     }
 
-    /// The repository is in the image; only what is said of its signatures is not.
+    /// Restores the repository's trust settings. The repository entry itself is already in the image.
     fn replay(&self, b: &mut Builder) -> Result<(), Failure> {
         with_alpine(b, |system, b| system.trust(b, self))
     }

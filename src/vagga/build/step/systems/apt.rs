@@ -1,4 +1,4 @@
-//! Steps that need a base system with apt.
+//! Helpers for build steps that require a base system with apt.
 
 use std::path::Path;
 
@@ -6,7 +6,8 @@ use crate::vagga::build::debian::mirror::Family;
 use crate::vagga::build::debian::system::AptSystem;
 use crate::vagga::build::step::{Builder, Encoder, Failure, VersionError};
 
-/// Calls the active system if it is one with apt; otherwise names both.
+/// Runs `call` with the base system if it uses apt. Otherwise, returns an error that names the step and the
+/// distribution.
 pub fn with_apt(
     b: &mut Builder,
     step: &str,
@@ -23,7 +24,7 @@ pub fn with_apt(
     })
 }
 
-/// The same for Ubuntu only.
+/// Like [`with_apt`], but accepts only Ubuntu.
 pub fn with_ubuntu(
     b: &mut Builder,
     step: &str,
@@ -38,8 +39,8 @@ pub fn with_ubuntu(
     })
 }
 
-/// What decides whose packages are accepted, as far as it is said: path and contents of the keyring,
-/// `F(trusted)`.
+/// Hashes a repository's trust settings: the keyring's path and contents, and the `trusted` flag. Each is
+/// hashed only if it is set.
 pub fn hash_trust(e: &mut Encoder, keyring: Option<&Path>, trusted: bool) -> Result<(), VersionError> {
     if let Some(keyring) = keyring {
         e.path("keyring", keyring);

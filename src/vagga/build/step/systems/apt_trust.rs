@@ -1,4 +1,4 @@
-//! `!AptTrust`
+//! The `!AptTrust` build step, which adds signing keys for apt.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `!Debian`
+//! The `!Debian` build step, which installs a Debian base system.
 
 use crate::vagga::build::debian::bootstrap::{self, Release};
 use crate::vagga::build::debian::mirror::Family;

@@ -1,4 +1,4 @@
-//! `!DebianRelease`
+//! The `!DebianRelease` build step, which installs a Debian base system with additional options.
 
 use std::path::PathBuf;
 
@@ -32,7 +32,7 @@ keys! {
 }
 
 impl BuildStep for DebianRelease {
-    /// The mirror is a matter of the place where one builds, like every mirror, and is not hashed.
+    /// Hashes all options except the mirror, which depends only on where the build runs.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         e.field("codename", &self.codename);
         e.opt("arch", &self.arch);

@@ -1,4 +1,4 @@
-//! `!Ubuntu`, and what is peculiar to Ubuntu.
+//! The `!Ubuntu` build step, and Ubuntu-specific setup that `!UbuntuRelease` shares.
 
 use std::path::Path;
 
@@ -39,13 +39,14 @@ impl BuildStep for Ubuntu {
     }
 }
 
-/// Ubuntu's locale en_US.UTF-8 is generated, not shipped.
+/// Adds the `locales` package to `release`. Ubuntu does not ship `en_US.UTF-8`, so it must be generated.
 pub fn with_locales(mut release: Release) -> Release {
     release.also.push("locales".to_string());
     release
 }
 
-/// Makes the locale, and replaces `chfn`, which fails without some host services.
+/// Generates the `en_US.UTF-8` locale. Unless `keep_chfn` is set, also replaces `chfn` with a no-op, because
+/// it fails without certain host services.
 pub fn finish(b: &mut Builder, keep_chfn: bool) -> Result<(), Failure> {
     if b.root.exists("/usr/sbin/locale-gen") {
         let mut command = GuestCommand::new(["locale-gen", "en_US.UTF-8"]);

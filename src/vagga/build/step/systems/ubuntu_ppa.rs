@@ -1,4 +1,4 @@
-//! `!UbuntuPPA`
+//! The `!UbuntuPPA` build step, which adds an Ubuntu PPA.
 
 use super::apt::with_ubuntu;
 use crate::vagga::build::debian::keys::add_ppa;

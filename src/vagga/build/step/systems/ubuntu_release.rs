@@ -1,4 +1,4 @@
-//! `!UbuntuRelease`
+//! The `!UbuntuRelease` build step, which installs an Ubuntu base system with additional options.
 
 use std::path::{Path, PathBuf};
 
@@ -97,7 +97,8 @@ impl UbuntuRelease {
         Ok(release)
     }
 
-    /// The system is in a tarball: unpacked without its devices and resolver files, then made ready for apt.
+    /// Unpacks the base system from a tarball, skipping device nodes and resolver files, and prepares it for
+    /// apt.
     fn unpack_root(&self, b: &mut Builder, url: &str) -> Result<(), Failure> {
         let skip = ["dev", "sys", "proc", "run", "etc/resolv.conf", "etc/hosts"];
         let options = Options {
@@ -125,7 +126,7 @@ fn codename_of(version: &str) -> Result<&'static str, Failure> {
     })
 }
 
-/// The codename that a system has for itself.
+/// Reads the release codename from `/etc/lsb-release` in the build root.
 fn codename_in_root(b: &Builder) -> Result<String, Failure> {
     let text = b
         .root

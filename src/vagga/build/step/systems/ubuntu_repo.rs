@@ -1,4 +1,4 @@
-//! `!UbuntuRepo`
+//! The `!UbuntuRepo` build step, which adds an apt repository.
 
 use super::apt::with_apt;
 use crate::vagga::build::step::{keys, BuildStep, Builder, Encoder, Failure, VersionError};
@@ -27,8 +27,8 @@ impl BuildStep for UbuntuRepo {
     }
 
     fn build(&self, b: &mut Builder) -> Result<(), Failure> {
-        // Some write the suite behind the address, and a component in its place: together it is the right
-        // line.
+        // Some configurations append the suite to `url` and put a component in `suite`. The result is still a
+        // valid `sources.list` line.
         let more_in_url = self.url.as_deref().is_some_and(|url| url.trim().contains(' '));
         let is_flat = self.suite.as_deref().is_some_and(|suite| suite.ends_with('/'));
         if self.components.is_empty() && !more_in_url && !is_flat {

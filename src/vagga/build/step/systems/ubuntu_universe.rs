@@ -1,11 +1,11 @@
-//! `!UbuntuUniverse`
+//! The `!UbuntuUniverse` build step, which enables Ubuntu's `universe` component.
 
 use super::apt::{with_apt, with_ubuntu};
 use crate::config::keys::Typed;
 use crate::config::schema::Kind;
 use crate::vagga::build::step::{BuildStep, Builder, Encoder, Failure, VersionError};
 
-/// The step has no value.
+/// The `!UbuntuUniverse` step, which takes no value.
 pub struct UbuntuUniverse;
 
 impl Typed for UbuntuUniverse {

@@ -1,4 +1,5 @@
-//! Layers are named by the options of their steps as JSON, so that this must stay as it is.
+//! Tests of step descriptions and serialization. Layer names are derived from the steps' options as JSON, so
+//! the serialization must not change.
 
 use super::*;
 use crate::config::load_text;
@@ -13,7 +14,7 @@ fn long_scripts_are_cut_to_one_line() {
     assert_eq!(Step::UbuntuUniverse.describe(), "!UbuntuUniverse");
 }
 
-/// Every step, first without the keys that it can do without, then with all of them.
+/// The fixture lists every step, first with only its required keys and then with all keys.
 #[test]
 fn options_are_written_as_ever() {
     let config: Config = load_text("steps.yaml", include_str!("steps.yaml"), &CONFIG).unwrap();

@@ -1,5 +1,5 @@
-//! From configuration to a [`Plan`](crate::container::plan::Plan)'s operations: standard mounts, default
-//! volumes, `volumes:`, host files.
+//! Translates the configuration into mount operations: standard mounts, default volumes, the `volumes`
+//! setting and files shared with the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,66 +17,68 @@ use crate::vagga::failure::{exit, Failure};
 
 use super::home;
 
-/// Where the project is, inside.
+/// Mount point of the project inside the container.
 pub const WORK: &str = "/work";
 
-/// A file that containers share with the host.
+/// The source of a container's `/etc/hosts` or `/etc/resolv.conf`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HostFile<'a> {
-    /// The host's own.
+    /// The host's file at this path.
     Host(&'a Path),
-    /// With this content instead.
+    /// A generated file with these contents.
     Text(&'a [u8]),
 }
 
-/// Where things come from on the host.
+/// The host paths and settings needed to build a container's mount operations.
 pub struct Sources<'a> {
-    /// The project, mounted at `/work`.
+    /// The project directory, which is mounted at `/work`.
     pub project: &'a Path,
     /// The cache directory, for `!CacheDir`.
     pub cache: &'a Path,
-    /// External volumes of the settings: name below `/volumes` → host path.
+    /// External volumes from the settings. Maps each name under `/volumes` to a host path.
     pub external: &'a BTreeMap<PathBuf, PathBuf>,
     /// Directory of the vagga binary.
     pub binary_dir: &'a Path,
-    /// The host's `resolv.conf`, if it has one.
+    /// The source of `/etc/resolv.conf`, or `None` if the host has no such file.
     pub resolv_conf: Option<HostFile<'a>>,
-    /// The host's `hosts`, if it has one.
+    /// The source of `/etc/hosts`, or `None` if the host has no such file.
     pub hosts: Option<HostFile<'a>>,
-    /// Root of the current image of a container.
+    /// Returns the root of the current image of the named container.
     pub image: &'a dyn Fn(&str) -> Result<Source, Failure>,
-    /// Directory of a persistent volume for this run, by where it is mounted.
+    /// Returns the directory to mount for a persistent volume, given its mount point.
     pub persistent: &'a dyn Fn(&Path, &Persistent) -> Result<Source, Failure>,
     /// The image's `VOLUME`s by mount point, see [`super::image_volumes`].
     pub image_volumes: &'a BTreeMap<PathBuf, Persistent>,
-    /// What the home directory of commands has in `.cache`, where it is in [`home::OTHERWISE`].
+    /// The directory to mount at `~/.cache` when the command uses the fallback home directory.
     pub home_cache: Option<Source>,
-    /// What is covered in the project.
+    /// The storage directories that are hidden or protected inside the project mount.
     pub cover: &'a Cover,
-    /// The command is about what is covered, and can read it.
+    /// Whether the command gets read access to the hidden storage directories.
     pub reads_storage: bool,
-    /// The root of the host is the root of the container: protect what it could change.
+    /// Whether root in the container is the host's root. If so, the parts of `/proc` that could modify the
+    /// host are protected.
     pub guard: bool,
-    /// What the command expects.
+    /// Selects the default mounts that the command expects.
     pub manner: Manner,
 }
 
-/// Whose habits hold.
+/// Selects whether the default mounts follow vagga's or Docker's conventions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Manner {
-    /// Those of vagga.
+    /// vagga's defaults: `/tmp` and `/run` are fresh tmpfs mounts.
     Usual,
-    /// Those of Docker, for what an image runs: what it has in `/run` is there, `/tmp` is its own where it can be
-    /// written to.
+    /// Docker's defaults, used for `run: !Image`. `/run` has the image's contents, and the image's own `/tmp`
+    /// is used if the root is writable.
     OfImage {
-        /// The root can be written to.
+        /// Whether the root file system is writable.
         writable: bool,
     },
 }
 
-/// All operations for a process in `container` whose command has the volumes `own`.
+/// Returns all mount operations for a process in `container` whose command defines `command_volumes`.
 ///
-/// Errors: exit 124 for volumes that cannot be mounted, 121 for containers without an image.
+/// Fails with exit code 124 for an invalid volume, or 121 if a volume refers to a container that is not
+/// built.
 pub fn operations(
     container: &Container,
     own: &BTreeMap<PathBuf, Volume>,
@@ -134,7 +136,8 @@ pub fn operations(
     Ok(ops)
 }
 
-/// `~/.cache`, in a home directory that is a fresh `/tmp`, unless the configuration has something there.
+/// Returns the operations that mount `~/.cache` if `path` is the tmpfs of the fallback home directory.
+/// Returns none if the configuration already puts something at that location.
 fn home_cache(path: &Path, volumes: &BTreeMap<PathBuf, Volume>, s: &Sources<'_>) -> Vec<Op> {
     let cache = Path::new(home::CACHE);
     let (Some(source), Some(Volume::Tmpfs(memory))) = (&s.home_cache, volumes.get(path)) else {
@@ -158,7 +161,7 @@ fn home_cache(path: &Path, volumes: &BTreeMap<PathBuf, Volume>, s: &Sources<'_>)
     vec![place, mounted]
 }
 
-/// Names of the `!Persistent` volumes that a process sees.
+/// Returns the names of the `!Persistent` volumes that a command mounts.
 pub fn persistent(config: &Config, info: &CommandInfo) -> BTreeSet<String> {
     let container = config.containers.get(&info.container);
     let mut all: BTreeMap<&PathBuf, &Volume> = container.iter().flat_map(|c| &c.volumes).collect();
@@ -170,14 +173,14 @@ pub fn persistent(config: &Config, info: &CommandInfo) -> BTreeSet<String> {
     all.into_values().filter_map(name).collect()
 }
 
-/// Whether nobody else sees what is in `/dev/shm`: [`dev`] makes it, and a volume may take its place.
+/// Returns whether `/dev/shm` is private to the container. That is the default, but a volume can replace it.
 pub fn has_own_memory(container: &Container, own: &BTreeMap<PathBuf, Volume>) -> bool {
     let shm = Path::new("/dev/shm");
     let volume = own.get(shm).or_else(|| container.volumes.get(shm));
     volume.is_none_or(|volume| matches!(volume, Volume::Tmpfs(_)))
 }
 
-/// A file of the host, or one with other content, bound read-only.
+/// Returns the operations that bind-mount a host file or a generated file read-only.
 fn host_file(target: &Path, file: HostFile<'_>) -> Vec<Op> {
     let mut ops = Vec::new();
     let source = match file {
@@ -200,7 +203,7 @@ fn host_file(target: &Path, file: HostFile<'_>) -> Vec<Op> {
     ops
 }
 
-/// `/dev`, `/proc`, `/sys`, `/work`.
+/// Returns the operations that mount `/dev`, `/proc`, `/sys` and `/work`.
 fn standard(s: &Sources<'_>) -> Vec<Op> {
     let mut ops = dev::minimal();
     ops.extend([
@@ -214,7 +217,7 @@ fn standard(s: &Sources<'_>) -> Vec<Op> {
     ops
 }
 
-/// What an image has nothing of is an empty directory.
+/// Replaces a snapshot with an empty tmpfs if its directory does not exist in the image.
 fn filled(op: Op) -> Op {
     match op {
         Op::Snapshot {
@@ -232,7 +235,7 @@ fn filled(op: Op) -> Op {
     }
 }
 
-/// Whether nothing is there in an image.
+/// Returns whether `path` is missing from `image`.
 fn lacks(image: &Source, path: &Path) -> bool {
     let root = match image {
         Source::Host(root) => root.clone(),
@@ -243,7 +246,7 @@ fn lacks(image: &Source, path: &Path) -> bool {
     missing.is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
 }
 
-/// See [`Manner::OfImage`].
+/// Returns the default volumes for [`MountConvention::Docker`].
 fn of_image(writable: bool) -> BTreeMap<PathBuf, Volume> {
     let mut all = defaults();
     let run = Snapshot {
@@ -259,7 +262,7 @@ fn of_image(writable: bool) -> BTreeMap<PathBuf, Volume> {
     all
 }
 
-/// What `/tmp` and `/run` are unless the configuration says otherwise.
+/// Returns the default volumes for `/tmp` and `/run`, which the configuration can override.
 fn defaults() -> BTreeMap<PathBuf, Volume> {
     let tmpfs = |mode| Tmpfs {
         size: None,
@@ -276,7 +279,7 @@ fn defaults() -> BTreeMap<PathBuf, Volume> {
     ])
 }
 
-/// The root and the project cannot be hidden.
+/// Rejects mount points that would hide the root or the project.
 fn check_target(path: &Path) -> Result<(), Failure> {
     if path == Path::new("/") || path == Path::new(WORK) {
         return Err(fail(format!(
@@ -286,7 +289,7 @@ fn check_target(path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The operations of one volume.
+/// Returns the operations that mount one volume.
 fn mount(target: &Path, volume: &Volume, s: &Sources<'_>) -> Result<Vec<Op>, Failure> {
     let bind = |source, write| {
         vec![Op::Bind {
@@ -319,14 +322,15 @@ fn mount(target: &Path, volume: &Volume, s: &Sources<'_>) -> Result<Vec<Op>, Fai
     })
 }
 
-/// A directory of the host that can be changed, but for what is covered in it.
+/// Returns the operations that bind-mount a host directory writable, except for any protected storage
+/// directories in it.
 fn writable(target: &Path, source: Source, s: &Sources<'_>) -> Vec<Op> {
     let host = match &source {
         Source::Beneath { dir, path } => Some(dir.join(path)),
         Source::Host(path) => Some(path.clone()),
         Source::Root(_) | Source::Detached(_) => None,
     };
-    // Links lead there, too.
+    // Resolve symlinks, because they can also lead into a protected directory.
     let host = host.map(|path| std::fs::canonicalize(&path).unwrap_or(path));
     let bind = Op::Bind {
         source,
@@ -357,13 +361,15 @@ fn tmpfs(target: &Path, options: &Tmpfs) -> Vec<Op> {
     ops
 }
 
-/// `/work/…`, `/volumes/NAME…` and `/vagga/root/…`; links below them cannot lead out of them.
+/// Resolves a bind mount source under `/work`, `/volumes/NAME` or `/vagga/root`. Symlinks cannot escape from
+/// these directories.
 fn bind_source(path: &Path, s: &Sources<'_>) -> Result<Source, Failure> {
     let beneath = |dir: &Path, path: &Path| Source::Beneath {
         dir: dir.into(),
         path: path.into(),
     };
-    // By way of the root it would come without what is mounted in it.
+    // Resolve `/vagga/root/work` to the project too. Binding it through the root would leave out the mounts
+    // inside it.
     let in_project = [WORK, "/vagga/root/work"].map(|dir| path.strip_prefix(dir));
     if let Some(rest) = in_project.into_iter().find_map(Result::ok) {
         return Ok(beneath(s.project, rest));

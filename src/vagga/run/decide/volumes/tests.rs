@@ -1,4 +1,4 @@
-//! Plans of plain containers, of every kind of volume, and of bad ones.
+//! Tests of the mount plans for plain containers, for each kind of volume and for invalid volumes.
 
 use super::*;
 use crate::vagga::config::range::default_ranges;
@@ -14,7 +14,8 @@ fn container() -> Container {
     }
 }
 
-/// Lines of the plan for these volumes of the command, without `/dev`.
+/// Returns the mount plan for a command with the given volumes, one line per operation. Operations under
+/// `/dev` are omitted.
 fn plan(container: &Container, own: &[(&str, Volume)]) -> Result<Vec<String>, Failure> {
     let external = BTreeMap::from([
         ("data".into(), "/srv/data".into()),

@@ -1,17 +1,17 @@
-//! The life of children: started when those before them are ready, started again after their end, stopped
-//! together.
+//! The lifecycle of the services in a group. Services start when their dependencies are ready, restart
+//! according to their restart policy, and are stopped together.
 //!
-//! | event \ child | waiting, starting | running | dismissed | resting |
+//! | Event | Waiting or starting | Running | Terminating | Backoff |
 //! |---|---|---|---|---|
-//! | those before it are ready | start | | | |
-//! | ready | | those after it may start | | |
-//! | not ready in time | | TERM; no restart: group stops | KILL | |
-//! | ended | | restart: rest; fine: leave; else group stops | as a failure | |
-//! | job ended with 0 | | leave; those after it may start | as a failure | |
-//! | time is over | | | | start |
-//! | asked to stop | ended | TERM, later KILL; then ended | the same | ended |
-//! | asked to start again | start | TERM, later KILL; then start | the same | start |
-//! | group stops | ended | TERM, later KILL | TERM, later KILL | ended |
+//! | dependencies are ready | start | | | |
+//! | readiness check passes | | dependents may start | | |
+//! | readiness timeout | | TERM; without a restart policy, the group stops | KILL | |
+//! | process exits | | backoff if it restarts, finished if its exit is allowed, otherwise the group stops | treated as a failure | |
+//! | job exits with code 0 | | finished; dependents may start | treated as a failure | |
+//! | backoff expires | | | | start |
+//! | stop request | exited | TERM, then KILL; exited | as for running | exited |
+//! | restart request | start | TERM, then KILL; start | as for running | start |
+//! | group stops | exited | TERM, then KILL | TERM, then KILL | exited |
 
 use std::time::Instant;
 
@@ -24,46 +24,46 @@ use crate::vagga::config::command::{Restart, SuperviseMode};
 use crate::vagga::failure::exit;
 
 impl Group {
-    /// Adds a child that is to be started; returns its index. [`Event::Begin`](super::Event::Begin) starts
-    /// what need not wait.
+    /// Adds a service and returns its index. The `Begin` event starts the services that have no dependencies.
     pub fn add(&mut self, name: &str, rules: Rules) -> usize {
         self.members.push(Member::new(name, rules));
         self.members.len() - 1
     }
 
-    /// Index of the child with this process id.
+    /// Returns the index of the running service with this PID.
     pub fn find(&self, pid: i32) -> Option<usize> {
         self.members.iter().position(|m| m.pid == pid && m.is_running())
     }
 
-    /// True while the child waits to be started by the shell: a shutdown meanwhile takes it back.
+    /// Returns whether the launcher should still start the service. A shutdown cancels pending starts.
     pub fn may_start(&self, child: usize) -> bool {
         self.members.get(child).is_some_and(|m| m.life == Life::Starting)
     }
 
-    /// True once the shutdown has begun.
+    /// Returns whether the shutdown has begun.
     pub fn is_stopping(&self) -> bool {
         self.result.is_some()
     }
 
-    /// True when every child is ready, or has ended as it should.
+    /// Returns whether every service is ready or has finished successfully.
     pub fn is_ready(&self) -> bool {
         !self.is_stopping() && self.members.iter().all(Member::satisfies)
     }
 
-    /// Status for the shell once every child has ended.
+    /// Returns the group's exit code once all services have exited.
     pub fn result(&self) -> Option<u8> {
         let all = self.members.iter().all(Member::has_ended);
         all.then(|| self.result.unwrap_or(0))
     }
 
-    /// When [`Event::Deadline`](super::Event::Deadline) is due.
+    /// Returns the time at which the next `Deadline` event is due.
     pub fn deadline(&self) -> Option<Instant> {
         let members = self.members.iter().filter_map(Member::deadline);
         members.chain(self.stop.map(Stop::at)).min()
     }
 
-    /// Starts all that wait for nobody (any more). At the beginning the others are announced.
+    /// Starts all waiting services whose dependencies are ready. If `announce` is true, also reports which
+    /// dependencies the other services are waiting for.
     pub(super) fn start_due(&mut self, announce: bool) -> Vec<Action> {
         let mut actions = Vec::new();
         for index in 0..self.members.len() {
@@ -85,7 +85,7 @@ impl Group {
         actions
     }
 
-    /// Names of those that a child has to wait for.
+    /// Returns the comma-separated names of the dependencies that `child` is still waiting for, if any.
     pub(super) fn missing(&self, child: usize) -> Option<String> {
         let after = self.members.get(child).map_or(&[][..], |m| &m.rules.after);
         let others = after.iter().filter_map(|index| self.members.get(*index));
@@ -185,8 +185,9 @@ impl Group {
         self.members.get(child).is_some_and(|m| m.rules.job)
     }
 
-    /// Who keeps the good end of a child from being that of the group: those that never ran, and those that
-    /// needed it and were at work.
+    /// Returns a message for each service that keeps the successful exit of `child` from counting as success
+    /// for the group. These are services that never started, and dependents of `child` that were still
+    /// running.
     fn missed_by(&self, child: usize) -> Vec<Action> {
         let ended = self.name(child);
         let mut missed = Vec::new();
@@ -207,7 +208,7 @@ impl Group {
         missed
     }
 
-    /// Whether a child waits for another one, or for one that does.
+    /// Returns whether `child` depends on `other`, directly or transitively.
     fn needs(&self, child: usize, other: usize) -> bool {
         let mut needed = vec![child];
         let mut next = 0;
@@ -256,7 +257,7 @@ impl Group {
         line.into_iter().chain(self.to_all(libc::SIGTERM)).collect()
     }
 
-    /// Whatever has become due.
+    /// Handles all timers that have expired.
     pub(super) fn deadline_passed(&mut self, now: Instant) -> Vec<Action> {
         let mut actions = self.urge(now);
         for index in 0..self.members.len() {
@@ -282,7 +283,8 @@ impl Group {
                 vec![Action::Start(child)]
             }
             Life::Dismissed => {
-                // Again and again: the first one is for its command alone.
+                // Keep sending SIGKILL, because the first one only targets the command and not its whole
+                // container.
                 member.due = Some(now + grace + MARGIN);
                 vec![Action::Signal(child, libc::SIGKILL)]
             }
@@ -317,7 +319,7 @@ pub(super) fn detail(child: usize, text: String) -> Action {
     }
 }
 
-/// How a process ended, for the shutdown line.
+/// Describes an exit status for the shutdown message.
 fn describe(status: Status) -> String {
     match status {
         Status::Signaled(signal) => format!("killed by signal {}[{signal}]", signal_name(signal)),

@@ -1,5 +1,5 @@
-//! One child of a group as a value: its rules, how far it has come, and the pauses before it starts again.
-//! Nothing is decided here about its siblings.
+//! The state of one service in a group: its configuration, its lifecycle state and its restart backoff.
+//! Decisions that involve other services are made by the group.
 
 use std::time::{Duration, Instant};
 
@@ -7,85 +7,81 @@ use super::Wish;
 use crate::sys::process::Status;
 use crate::vagga::config::command::Restart;
 
-/// Pause before the first restart.
+/// Delay before the first restart.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// Longest pause.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// Who ran as long as this has recovered: its next pause is the first one again.
+/// Uptime after which a service counts as recovered and its restart delay is reset.
 const STABLE: Duration = Duration::from_secs(10);
 
-/// What the configuration says about a child. Siblings are named by their index.
+/// The supervision settings of one service. Other services are identified by index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// Siblings that have to be ready first.
+    /// Services that must be ready before this service starts.
     pub after: Vec<usize>,
-    /// The shell reports when the child is ready; it has failed if that takes longer. `None`: ready as soon
-    /// as it runs.
+    /// Timeout of the readiness check. If `None`, the service is ready as soon as it has started.
     pub ready_within: Option<Duration>,
-    /// Where it is expected to listen, as it was written.
+    /// The TCP port or address of the readiness check, as written in the configuration.
     pub port: Option<String>,
-    /// Others may rely on it only when it has ended with 0; the group goes on without it.
+    /// Whether the service is a one-off job. Its dependents start after it exits with code 0, and its exit
+    /// does not stop the group.
     pub job: bool,
-    /// Whether its end is final.
+    /// The restart policy.
     pub restart: Restart,
 }
 
-/// How far a child has come.
+/// The lifecycle state of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Life {
-    /// Others have to be ready first.
+    /// The service is waiting for its dependencies to become ready.
     Waiting,
-    /// The shell has been asked to start it.
+    /// The launcher has been asked to start the service.
     Starting,
-    /// It runs.
+    /// The service has a running process.
     Running {
-        /// When it was started.
+        /// Start time of the process.
         since: Instant,
-        /// Others may rely on it.
+        /// Whether dependent services can start.
         ready: bool,
     },
-    /// It was not ready in time and has been asked to stop.
+    /// The service has received SIGTERM after a readiness timeout or a stop or restart request.
     Dismissed,
-    /// It has ended and will be started again.
+    /// The service has exited and is waiting to be restarted.
     Resting {
-        /// When.
+        /// Time of the restart.
         until: Instant,
     },
-    /// It has ended, or never was.
+    /// The service has exited and will not be restarted automatically, or it was never started.
     Ended {
-        /// It has done what it was to do.
+        /// Whether the service finished successfully.
         fine: bool,
     },
 }
 
-/// One child.
+/// One service of a group, with its supervision state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
     pub name: String,
-    /// Process id, 0 before the first start.
+    /// PID of the most recent process, or 0 before the first start.
     pub pid: i32,
-    /// How far it has come.
     pub life: Life,
-    /// What the configuration says.
     pub rules: Rules,
-    /// Stopped because a sibling has the terminal.
+    /// Whether the service is suspended until another service releases the terminal.
     pub waits_for_terminal: bool,
-    /// Until when it has to be ready, or, once dismissed, gone.
+    /// Deadline for becoming ready or, while the service is terminating, for exiting.
     pub due: Option<Instant>,
-    /// How its last process ended.
+    /// Description of the last exit status.
     pub last_end: Option<String>,
-    /// What is to become of it when its process has ended.
+    /// A stop or restart request to complete when the process has exited.
     pub wish: Option<Wish>,
-    /// How often it has been started.
+    /// Number of times the service has been started.
     pub starts: u32,
-    /// Restarts without a stable run between them.
+    /// Number of restarts since the last stable run.
     restarts: u32,
     since: Option<Instant>,
 }
 
 impl Member {
-    /// A child that waits.
+    /// Creates a service in the `Waiting` state.
     pub fn new(name: &str, rules: Rules) -> Member {
         Member {
             name: name.to_string(),
@@ -102,17 +98,17 @@ impl Member {
         }
     }
 
-    /// True while it has a process.
+    /// Returns whether the service has a process.
     pub fn is_running(&self) -> bool {
         matches!(self.life, Life::Running { .. } | Life::Dismissed)
     }
 
-    /// True when nothing more happens to it.
+    /// Returns whether the service has exited and no restart is scheduled.
     pub fn has_ended(&self) -> bool {
         matches!(self.life, Life::Ended { .. })
     }
 
-    /// True when siblings that wait for it need not wait any longer.
+    /// Returns whether the services that depend on this service can start.
     pub fn satisfies(&self) -> bool {
         matches!(
             self.life,
@@ -120,7 +116,7 @@ impl Member {
         )
     }
 
-    /// It has a process now.
+    /// Records that the service was started as process `pid`.
     pub fn started(&mut self, pid: i32, now: Instant) {
         self.pid = pid;
         self.starts = self.starts.saturating_add(1);
@@ -133,8 +129,8 @@ impl Member {
         };
     }
 
-    /// Whether a process that has ended with this status is started again; `late` ones have failed in any
-    /// case.
+    /// Returns whether the restart policy restarts the service after it exited with `status`. If `timed_out`
+    /// is true, the exit counts as a failure regardless of the status.
     pub fn starts_again(&self, status: Status, late: bool) -> bool {
         match self.rules.restart {
             Restart::never => false,
@@ -143,7 +139,8 @@ impl Member {
         }
     }
 
-    /// It will be started again after the pause returned: 100 ms, doubled each time, at most 10 s.
+    /// Schedules a restart and returns its delay. The delay starts at 100 ms and doubles up to a maximum of
+    /// 10 s.
     pub fn rest(&mut self, now: Instant) -> Duration {
         let ran = self
             .since
@@ -160,13 +157,13 @@ impl Member {
         pause
     }
 
-    /// Nothing more happens to it.
+    /// Marks the service as exited and cancels its timer.
     pub fn end(&mut self, fine: bool) {
         self.due = None;
         self.life = Life::Ended { fine };
     }
 
-    /// When something is to be done about it without an event.
+    /// Returns the time of the service's next restart or timeout.
     pub fn deadline(&self) -> Option<Instant> {
         match self.life {
             Life::Resting { until } => Some(until),
@@ -174,7 +171,7 @@ impl Member {
         }
     }
 
-    /// Time stood still for so long (vagga was stopped): nothing of it counts.
+    /// Shifts all timestamps by `duration`, so that the time during which vagga was suspended does not count.
     pub fn skip(&mut self, time: Duration) {
         self.due = self.due.map(|at| at + time);
         self.since = self.since.map(|at| at + time);

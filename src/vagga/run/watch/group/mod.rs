@@ -1,17 +1,17 @@
-//! What the launcher does about its children, its signals and the terminal: a pure state machine for one
-//! command and for a supervised group alike.
+//! The state machine that decides how the launcher handles child processes, signals and the terminal. It does
+//! no I/O, and is used for both single commands and service groups.
 //!
-//! | event | one command | group |
+//! | Event | Single command | Service group |
 //! |---|---|---|
-//! | `INT`, `QUIT`, `TERM` | passed on | passed on to all; begins the shutdown, result 128 + signal |
-//! | `HUP`, `USR1`, `USR2` | `TERM`, later `KILL`; `HUP` for who has the terminal | same |
-//! | `TSTP`, `TTIN`, `TTOU` | `TSTP` to the children, then we stop | same |
-//! | `CONT` | children continue; who had the terminal gets it again | same |
-//! | child stopped by `TTIN`, `TTOU` | gets the terminal if it is ours to give, else we stop | same; waits while a sibling has it |
-//! | child stopped otherwise | we take the terminal and stop | same, siblings are stopped if it had the terminal |
-//! | everything else about children | its status is the result | see `life` |
+//! | `INT`, `QUIT`, `TERM` | forwarded | forwarded to all services; starts the shutdown with exit code 128 + signal |
+//! | `HUP`, `USR1`, `USR2` | sends `TERM`, then `KILL`; `HUP` is forwarded to the terminal's owner | same |
+//! | `TSTP`, `TTIN`, `TTOU` | sends `TSTP` to the children, then suspends vagga | same |
+//! | `CONT` | resumes the children and returns the terminal to its previous owner | same |
+//! | child suspended by `TTIN` or `TTOU` | the child gets the terminal if vagga is in the foreground; otherwise vagga is suspended | same, but the child waits while another service owns the terminal |
+//! | child suspended by another signal | vagga takes the terminal and is suspended | if the child owned the terminal: same, and the other services are suspended too |
+//! | any other child event | the child's exit code becomes vagga's exit code | see the `lifecycle` module |
 //!
-//! What a signal does inside a container is the business of its first process, see [`super::pid1`].
+//! Signal handling inside a container is implemented in [`super::pid1`].
 
 mod life;
 mod member;
@@ -31,68 +31,75 @@ pub use standing::Standing;
 use stop::Stop;
 pub use wish::Wish;
 
-/// When the group ends.
+/// Selects whether the launcher supervises a single command or a service group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
-    /// One command: nothing is printed, and it is killed only when vagga itself has to end.
+    /// A single command. No status messages are printed, and the command is only killed if vagga itself has
+    /// to exit.
     Single,
     /// A `!Supervise` command.
     Supervise {
-        /// What ends the group.
+        /// Determines which service exits stop the group.
         mode: SuperviseMode,
-        /// Time between asking children to stop and killing them.
+        /// Grace period between SIGTERM and SIGKILL.
         grace: Duration,
     },
 }
 
-/// Something happened. Children are named by their index.
+/// An input to the service group state machine. Services are identified by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// All children have been added.
+    /// All services have been added and can be started.
     Begin,
-    /// A signal to vagga itself.
+    /// vagga received this signal.
     Signal(i32),
-    /// A child was stopped by this signal (not at our request).
+    /// A service was suspended by this signal, which vagga did not send.
     Stopped(usize, i32),
-    /// A child has ended.
+    /// A service exited with this status.
     Ended(usize, Status),
-    /// A child could not even be started.
+    /// A service failed to start.
     NotStarted(usize),
-    /// A child runs, with this process id.
+    /// A service was started with this PID.
     Started(usize, i32),
-    /// A child is ready for those that wait for it.
+    /// A service passed its readiness check.
     Ready(usize),
-    /// Another program has the port at which a child is expected.
+    /// Another program is listening on the port of a service's readiness check.
     Taken(usize),
-    /// Another terminal asks for this.
+    /// A control client requested that a service be stopped or restarted.
     Asked(usize, Wish),
-    /// vagga has to end because of this signal, or with SIGTERM since its services are not needed any more.
+    /// vagga has to exit because of this signal. SIGTERM is also used when no command needs the group any
+    /// more.
     Abandoned(i32),
-    /// The deadline has passed.
+    /// A timer may have expired.
     Deadline,
 }
 
-/// What to do about it, in order.
+/// An action that the service group state machine asks the launcher to perform. Actions are performed in
+/// order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Start a child, if it still [may](Group::may_start), and report how that went.
+    /// Start a service if `may_start` still allows it, and report the result as an event.
     Start(usize),
-    /// Send a signal to a child. The first `KILL` is for its command, the next one for all of its container.
+    /// Send a signal to a service. The first SIGKILL targets its command, and the second targets its whole
+    /// container.
     Signal(usize, i32),
-    /// Make the child's group the foreground group of the terminal and let it continue.
+    /// Make the service's process group the terminal's foreground group, and resume it.
     GiveTerminal(usize),
-    /// Make our group the foreground group again.
+    /// Make vagga's process group the terminal's foreground group again.
     TakeTerminal,
-    /// Stop this process as if the terminal had sent this signal to its group (`true`), or only itself. When
-    /// that has no effect (nobody could continue us) the caller reports [`Event::Signal`] with `SIGCONT`.
+    /// Suspend vagga with this signal. The flag selects vagga's whole process group (`true`) or only this
+    /// process.
+    ///
+    /// If the signal has no effect because nothing could resume vagga, the caller must report a `SIGCONT`
+    /// event.
     StopSelf(i32, bool),
-    /// Something to be known about a child.
+    /// Print a status message about a service.
     Note {
-        /// The child.
+        /// Index of the service.
         child: usize,
-        /// What has happened, to be read after its name.
+        /// The message, which is printed after the service's name.
         text: String,
-        /// Of interest only to who watches.
+        /// Whether the message is only shown on an interactive terminal.
         detail: bool,
     },
     /// Print a line on stdout.
@@ -101,23 +108,23 @@ pub enum Action {
     Err(String),
 }
 
-/// State of one command or one group.
+/// The supervision state of a service group or a single command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     policy: Policy,
     members: Vec<Member>,
-    /// Whose group is in the foreground.
+    /// Index of the service whose process group is in the terminal's foreground.
     holder: Option<usize>,
-    /// Who had the terminal when we stopped.
+    /// Index of the service that owned the terminal when vagga was suspended.
     former_holder: Option<usize>,
     result: Option<u8>,
     stop: Option<Stop>,
-    /// When we were stopped; the time until the continuation does not count.
+    /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
     paused_at: Option<Instant>,
 }
 
 impl Group {
-    /// A group of no children yet.
+    /// Creates a group without any services.
     pub fn new(policy: Policy) -> Group {
         Group {
             policy,
@@ -130,17 +137,18 @@ impl Group {
         }
     }
 
-    /// The child's group will be in the foreground from its beginning.
+    /// Records that the service `child` starts as the terminal's foreground process group.
     pub fn lend_terminal(&mut self, child: usize) {
         self.holder = Some(child);
     }
 
-    /// Name of a child.
+    /// Returns the name of the service with the index `child`.
     pub fn name(&self, child: usize) -> &str {
         self.members.get(child).map_or("?", |m| &m.name)
     }
 
-    /// One step. `foreground`: our own process group may use the terminal now (or no living group has it).
+    /// Handles `event` and returns the actions to perform. `foreground` is true if vagga's process group owns
+    /// the terminal, or if the terminal's foreground group has no processes left.
     pub fn step(&mut self, event: Event, now: Instant, foreground: bool) -> Vec<Action> {
         match event {
             Event::Begin => self.start_due(true),
@@ -183,7 +191,8 @@ impl Group {
         }
     }
 
-    /// Who has the terminal is told that it is gone, as the kernel would do it: shells ignore `TERM`.
+    /// Starts the shutdown because vagga has to exit. On SIGHUP, the terminal's owner receives SIGHUP as it
+    /// would from the kernel, because shells ignore SIGTERM.
     fn abandoned(&mut self, signal: i32, now: Instant) -> Vec<Action> {
         let user = self.holder.filter(|_| signal == libc::SIGHUP);
         let first = user.map_or(libc::SIGTERM, |_| signal);
@@ -232,7 +241,7 @@ impl Group {
         }
         let single = self.policy == Policy::Single;
         if !single && !wants_terminal && self.holder != Some(child) {
-            // Somebody stopped one process of the group on purpose.
+            // A single service was suspended deliberately, so the rest of the group keeps running.
             return Vec::new();
         }
         self.paused_at = Some(now);
@@ -250,7 +259,8 @@ impl Group {
         actions
     }
 
-    /// A child is gone: the terminal returns to us, or goes to a sibling that waits for it.
+    /// Releases the terminal after `child` has exited. The terminal returns to vagga or goes to a service
+    /// that is waiting for it.
     fn free_terminal(&mut self, child: usize) -> Vec<Action> {
         if self.former_holder == Some(child) {
             self.former_holder = None;
@@ -290,7 +300,7 @@ impl Group {
     }
 }
 
-/// `SIGTERM` for 15; signals without a name are given by number.
+/// Returns the name of a signal, such as `SIGTERM` for 15, or `signal N` if it has no name.
 fn signal_name(signal: i32) -> String {
     match nix::sys::signal::Signal::try_from(signal) {
         Ok(name) => name.as_str().to_string(),

@@ -1,34 +1,33 @@
-//! How the children of a group are, in words, for who watches. Nothing is changed here.
+//! Read-only, human-readable status of the services in a group.
 
 use std::time::Instant;
 
 use super::member::{Life, Member};
 use super::Group;
 
-/// How a child is.
+/// A snapshot of one service's status, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing<'a> {
-    /// The child.
     pub name: &'a str,
-    /// What it does.
+    /// Human-readable description of the service's state.
     pub state: String,
-    /// Its process runs since then.
+    /// Start time of the running process.
     pub since: Option<Instant>,
-    /// The first process of its container, as long as it runs.
+    /// PID of the container's init process, if the service is running.
     pub pid: Option<i32>,
-    /// Its last process has failed, or it has been stopped.
+    /// Whether the service's last process failed or was stopped.
     pub is_down: bool,
-    /// How often it has been started again.
+    /// Number of times the service has been restarted.
     pub restarts: u32,
 }
 
 impl Group {
-    /// The child that has the terminal, or has just been told to take it.
+    /// Returns the index of the service that owns the terminal or is about to take it.
     pub fn user_of_terminal(&self) -> Option<usize> {
         self.holder
     }
 
-    /// All children, in their order.
+    /// Returns the status of all services, in index order.
     pub fn standings(&self) -> Vec<Standing<'_>> {
         let members = self.members.iter().enumerate();
         members

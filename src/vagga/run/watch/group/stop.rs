@@ -1,13 +1,15 @@
-//! The end of those who do not end when they are asked: `TERM` after a key of the terminal, `KILL` after `TERM`.
+//! Signal escalation during the shutdown of a group. Services that ignore a terminal signal receive SIGTERM,
+//! and services that ignore SIGTERM receive SIGKILL.
 
 use std::time::{Duration, Instant};
 
 use super::{Action, Group, Policy, GRACE};
 
-/// How much longer than its own time a container gets that was told to kill its command and to ask the others.
+/// Time added to the grace period before a whole container is killed. It lets the container's init process
+/// kill the command and then give the remaining processes their own grace period.
 pub(super) const MARGIN: Duration = Duration::from_secs(1);
 
-/// What comes next for those that are still there.
+/// The next escalation step of a shutdown, and the time at which it is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stop {
     next: Next,
@@ -16,15 +18,16 @@ pub struct Stop {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// They got a signal that many programs take for a key, not for the end.
+    /// Send SIGTERM. The previous signal was one that many programs treat as a key press rather than a
+    /// request to exit.
     Ask,
     Kill,
-    /// Whoever is left in their containers, too.
+    /// Also kill all remaining processes in the containers.
     KillAll,
 }
 
 impl Stop {
-    /// After this signal.
+    /// Returns the timer to start after sending `signal` to the services.
     fn after(signal: i32, now: Instant, grace: Duration) -> Stop {
         let next = match signal {
             libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => Next::Ask,
@@ -36,12 +39,12 @@ impl Stop {
         }
     }
 
-    /// When it is due.
+    /// Returns the time at which the next step is due.
     pub fn at(self) -> Instant {
         self.at
     }
 
-    /// Time stood still for so long.
+    /// Returns this timer delayed by `duration`, the time during which vagga was suspended.
     pub fn later(self, time: Duration) -> Stop {
         Stop {
             at: self.at + time,
@@ -51,12 +54,12 @@ impl Stop {
 }
 
 impl Group {
-    /// The first reason to stop decides about the result; `signal` is what the children get. Who has no
-    /// process gets none any more.
+    /// Starts the shutdown after `signal` was sent to the services. The first call determines the group's
+    /// exit code. Services that are not running will no longer be started.
     pub(super) fn begin_stop(&mut self, result: u8, signal: i32, now: Instant) {
         let stop = Stop::after(signal, now, self.grace());
         match self.stop {
-            // Asked by hand before the time.
+            // SIGTERM arrived before the timer would have sent it, so the next step is SIGKILL.
             Some(Stop { next: Next::Ask, .. }) if stop.next == Next::Kill => self.stop = Some(stop),
             None if self.result.is_none() => self.stop = Some(stop),
             _ => {}
@@ -79,7 +82,7 @@ impl Group {
         }
     }
 
-    /// What is due for those that are still there.
+    /// Sends the next signal to the remaining services if the shutdown timer has expired.
     pub(super) fn urge(&mut self, now: Instant) -> Vec<Action> {
         let Some(stop) = self.stop.filter(|stop| stop.at <= now) else {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! What another terminal asks of one child while the group runs: `vagga _stop CHILD` and `vagga _restart CHILD`.
-//! Neither ends the group, whatever its `mode`.
+//! Handles `vagga _stop SERVICE` and `vagga _restart SERVICE` for a running group. Neither request shuts down
+//! the other services, regardless of the group's `mode`.
 
 use std::time::Instant;
 
@@ -7,22 +7,23 @@ use super::life::detail;
 use super::member::{Life, Member};
 use super::{Action, Group};
 
-/// What is to become of a child.
+/// A request to stop or restart one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
-    /// It is to end, and not to start again.
+    /// Stop the service and do not restart it.
     Stop,
-    /// It is to end, if it runs, and to start again.
+    /// Stop the service if it is running, then start it again.
     Restart,
 }
 
 impl Group {
-    /// Index of the child of this name.
+    /// Returns the index of the service called `name`.
     pub fn index(&self, name: &str) -> Option<usize> {
         self.members.iter().position(|m| m.name == name)
     }
 
-    /// What became of a wish can be told: the child is ready, has ended, or waits for something else.
+    /// Returns whether the outcome of a stop or restart request can be reported: the service is ready, has
+    /// exited, or is waiting for a dependency or a restart delay.
     pub fn is_settled(&self, child: usize) -> bool {
         let waits = |m: &Member| matches!(m.life, Life::Waiting | Life::Resting { .. });
         let settled = |m: &Member| m.satisfies() || m.has_ended() || waits(m);
@@ -36,7 +37,7 @@ impl Group {
             return Vec::new();
         };
         if (member.life, wish) == (Life::Waiting, Wish::Restart) {
-            // It has not been started yet, and will be in its turn.
+            // The service has not started yet. It will start when its dependencies are ready.
             return Vec::new();
         }
         member.wish = Some(wish);
@@ -48,7 +49,8 @@ impl Group {
         self.fulfil(child).unwrap_or_default()
     }
 
-    /// Does what was asked, once the child has no process any more. `None`: nothing was.
+    /// Completes the pending stop or restart request of a service that has no process. Returns `None` if
+    /// there is no such request.
     pub(super) fn fulfil(&mut self, child: usize) -> Option<Vec<Action>> {
         let waits = self.missing(child).is_some();
         let member = self.members.get_mut(child)?;
@@ -71,7 +73,8 @@ impl Group {
         })
     }
 
-    /// Children that only wait for others never start when no other is left.
+    /// Marks all waiting services as exited if no other service is left, because their dependencies can never
+    /// become ready.
     pub(super) fn dismiss_hopeless(&mut self) {
         let waits = |m: &Member| m.life == Life::Waiting;
         if self.members.iter().all(|m| m.has_ended() || waits(m)) {

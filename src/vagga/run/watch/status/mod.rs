@@ -1,11 +1,11 @@
-//! The status block of a group: while children share a terminal, its lowest lines say how each of them is.
+//! The status block, which shows the state of each service in the bottom lines of the terminal.
 //!
-//! Children write to the terminal themselves, unseen by us: the block stays out of their way by a scrolling
-//! region (DECSTBM) that ends above it. What is shown follows from the group by pure functions ([`rows`],
-//! [`screen`]); here is decided when, and the bytes are written, each time in one piece. Nothing is redrawn
-//! unless something changed, so there are no clocks that run, only times of the day.
+//! A scrolling region (DECSTBM) keeps service output above the block. The [`rows`] and [`screen`] modules
+//! compute the text and the escape sequences. This module decides when to redraw and writes each update in
+//! one call. The block is only redrawn when something changes, so it shows start times rather than uptimes.
 //!
-//! The block goes away whenever the terminal is not ours: before a child gets it, before we stop, at the end.
+//! The block is hidden whenever vagga releases the terminal: before a service takes it, before vagga is
+//! suspended, and on exit.
 
 mod rows;
 mod screen;
@@ -21,18 +21,19 @@ use super::group::Group;
 use super::terminal::Terminal;
 use screen::Screen;
 
-/// The status block of one group.
+/// The status display of a service group at the bottom of the terminal.
 #[derive(Debug)]
 pub struct Status {
     title: String,
     screen: Option<Screen>,
-    /// What is on the screen.
+    /// The lines that are currently displayed.
     shown: Vec<String>,
     dates: Dates,
 }
 
 impl Status {
-    /// For the group of this name. `None` where nobody watches, or the terminal is too simple.
+    /// Creates the status block of the group `name`. Returns `None` if stderr is not a terminal or the
+    /// terminal lacks cursor control.
     pub fn new(name: &str) -> Option<Status> {
         let simple = |term: std::ffi::OsString| term.is_empty() || term == "dumb";
         let terminal = std::env::var_os("TERM").is_some_and(|term| !simple(term));
@@ -44,12 +45,12 @@ impl Status {
         })
     }
 
-    /// True while the block is on the screen.
+    /// Returns whether the block is currently displayed.
     pub fn is_shown(&self) -> bool {
         self.screen.is_some()
     }
 
-    /// Brings the screen up to date, if the terminal is ours and anything has changed.
+    /// Redraws the block if its contents have changed and vagga owns the terminal.
     pub fn refresh(&mut self, group: &Group, terminal: &Terminal) {
         let lines = self.lines(group);
         if lines == self.shown || group.user_of_terminal().is_some() || !terminal.is_ours() {
@@ -66,7 +67,8 @@ impl Status {
         self.shown = lines;
     }
 
-    /// Gives the whole screen back; the next [`Status::refresh`] begins anew.
+    /// Removes the block and restores full-screen scrolling. The next call to `refresh` draws the block
+    /// again.
     pub fn hide(&mut self) {
         self.shown.clear();
         if self.screen.take().is_some() {
@@ -83,12 +85,13 @@ impl Status {
     }
 }
 
-/// When moments were, as it was found when they were new: the steady clock stands still while a laptop sleeps.
+/// Maps monotonic instants to wall-clock times. Each instant is converted only once, because the monotonic
+/// clock stops while a laptop is asleep.
 #[derive(Debug, Default)]
 struct Dates(BTreeMap<Instant, SystemTime>);
 
 impl Dates {
-    /// These, and no others.
+    /// Adds the new entries of `instants` to the cache and removes all entries that are not among them.
     fn keep(&mut self, moments: impl Iterator<Item = Instant>, (now, wall): (Instant, SystemTime)) {
         let date = |at| {
             self.0
@@ -100,14 +103,14 @@ impl Dates {
     }
 }
 
-/// However the group ends, the screen is whole again.
+/// Restores the terminal regardless of how the group exits.
 impl Drop for Status {
     fn drop(&mut self) {
         self.hide();
     }
 }
 
-/// In one piece, so that nothing of the children comes between.
+/// Writes `bytes` to stderr in one call, so that service output cannot be interleaved with it.
 fn write(bytes: &str) {
     let _ = io::stderr().write_all(bytes.as_bytes());
 }

@@ -1,13 +1,15 @@
-//! From the standing of the children to lines of text: pure.
+//! Formats the status of services as lines of text. This module does no I/O.
 
 use std::time::Instant;
 
 use crate::cli::columns::table;
 use crate::vagga::run::watch::group::Standing;
 
-/// A line with the name of the group, then one for each child: name, state, since when, how often started
-/// again. `time` is the time of the day. Names come from the configuration: whatever could move the cursor
-/// becomes `?`.
+/// Returns a heading with the group's name, followed by one line per service with its name, state, start time
+/// and restart count.
+///
+/// `format_time` formats an instant as a time of day. The names come from the configuration, so control
+/// characters are replaced with `?`.
 pub fn lines(title: &str, children: &[Standing<'_>], time: &dyn Fn(Instant) -> String) -> Vec<String> {
     let row = |c: &Standing<'_>| {
         let since = c.since.map(|since| format!("since {}", time(since)));

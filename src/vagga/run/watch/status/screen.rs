@@ -1,44 +1,49 @@
-//! The lowest lines of a terminal as a place of their own: the control sequences (ECMA-48; DEC VT510 manual:
-//! DECSTBM, DECSC, DECRC; understood by everything that calls itself xterm, screen, tmux, vt100 or linux).
-//! Pure.
+//! Builds the escape sequences that reserve the bottom lines of a terminal and draw in them. This module does
+//! no I/O.
+//!
+//! The sequences are from ECMA-48 and the DEC VT510 manual (DECSTBM, DECSC, DECRC). All terminals that
+//! identify as xterm, screen, tmux, vt100 or linux support them.
 
 use std::fmt::Write as _;
 
-/// Lines that the children keep in any case.
+/// Minimum number of terminal lines left for service output.
 const LEAST_ABOVE: u16 = 4;
-/// DECSC and DECRC: the cursor with all that belongs to it.
+/// DECSC and DECRC, which save and restore the cursor position and attributes.
 const SAVE: &str = "\x1b7";
 const RESTORE: &str = "\x1b8";
-/// The whole screen scrolls again. Below the cursor is nothing but the block, wherever a change of the size
-/// has put it.
+/// Resets the scrolling region and erases everything below the cursor. This removes the status block even if
+/// a resize has moved it.
 pub const END: &str = "\x1b7\x1b[r\x1b8\x1b[J";
 
-/// How the screen is divided.
+/// The division of the terminal into an output area and the status block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Screen {
     height: u16,
     width: u16,
-    /// Lines of the block.
+    /// Height of the status block, in lines.
     block: u16,
 }
 
 impl Screen {
-    /// For so many lines on a screen of (columns, lines): at most half of it. `None` where there is no room.
+    /// Computes the layout for a block of `lines` lines, which may use at most half of the terminal. Returns
+    /// `None` if the terminal is too small.
     pub fn new((width, height): (u16, u16), lines: usize) -> Option<Screen> {
         let most = (height / 2).min(height.saturating_sub(LEAST_ABOVE));
         let block = most.min(u16::try_from(lines).unwrap_or(u16::MAX));
         (block >= 2 && width > 0).then_some(Screen { height, width, block })
     }
 
-    /// Makes room: what is on the screen moves up as far as needed, the cursor stays in its text.
+    /// Returns the escape sequence that reserves the block's lines. Existing output scrolls up as needed, and
+    /// the cursor moves with it.
     pub fn begin(&self) -> String {
         let above = self.height - self.block;
-        // IND scrolls at the lowest line only, and keeps the column.
+        // IND scrolls only on the bottom line, and preserves the column.
         let down = "\x1bD".repeat(self.block.into());
         format!("{down}\x1b[{}A{SAVE}\x1b[1;{above}r{RESTORE}", self.block)
     }
 
-    /// Writes the lines into the block; what finds no room is counted.
+    /// Returns the escape sequence that draws `lines` in the block. Lines that do not fit are replaced by a
+    /// count.
     pub fn draw(&self, lines: &[String]) -> String {
         let mut out = format!("{SAVE}\x1b[?7l");
         for (line, row) in self.fitting(lines).iter().zip(self.height - self.block + 1..) {
@@ -64,12 +69,12 @@ impl Screen {
 mod tests {
     use super::*;
 
-    /// A terminal that knows what is used here, and what a child may do: text, CR, LF.
+    /// A minimal terminal emulator that supports text, CR, LF and the escape sequences used by this module.
     struct Emulator {
         cells: Vec<Vec<char>>,
         cursor: (usize, usize),
         saved: (usize, usize),
-        /// First and last line that scroll.
+        /// First and last line of the scrolling region.
         region: (usize, usize),
         wraps: bool,
     }

@@ -1,4 +1,4 @@
-//! `!Copy`, and the copying that other steps do.
+//! The `!Copy` build step, and the file copying helpers that other steps share.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,11 @@ use crate::vagga::selection::{is_passing, walk, Filter, Selection, WalkError};
 use crate::vagga::version::below_work;
 use crate::vagga::version::tree::{link_target, Attributes, Tree};
 
-/// What files get as access and modification time, so that images do not depend on when the project was
+/// Access and modification time given to copied files, so that images do not depend on when the project was
 /// checked out.
 pub const FIXED_TIME: Time = Time { sec: 1, nsec: 0 };
 
-/// Bits that a umask can clear.
+/// Schema of the `umask` key, limited to the permission bits that a umask can clear.
 const UMASK: Form = Form::Mode { max: 0o777 };
 
 keys! {
@@ -41,7 +41,7 @@ keys! {
 }
 
 impl BuildStep for Copy {
-    /// Contents for sources below `/work`, else only the options.
+    /// Hashes the file contents if the source is under `/work`, and otherwise only the options.
     fn hash(&self, e: &mut Encoder) -> Result<(), VersionError> {
         match below_work(&self.source) {
             Some(relative) => self.hash_files(e, relative)?,
@@ -84,7 +84,7 @@ impl BuildStep for Copy {
         Ok(())
     }
 
-    /// Earlier versions reset preserved times that were later than `source-date-epoch`.
+    /// Earlier vagga versions reset preserved timestamps that were later than `source-date-epoch`.
     fn revision(&self) -> u32 {
         u32::from(self.preserve_times)
     }
@@ -109,13 +109,15 @@ impl BuildStep for Copy {
     }
 }
 
-/// The project file or directory that a source stands for if it is a symbolic link. Links to images stay links.
+/// Returns the target of `source` if it is a symlink to a file or directory in the project. Symlinks into
+/// `.vagga` (images) are not followed.
 fn followed(project: &Root, source: &Path) -> Option<PathBuf> {
     link_target(project, source).filter(|target| !target.starts_with(".vagga"))
 }
 
 impl Copy {
-    /// The path to copy from, in the container. A source that is a link within the project is followed, as by `cp`.
+    /// Returns the path in the container to copy from. Like `cp`, follows a source that is a symlink within
+    /// the project.
     fn resolved_source(&self, b: &mut Builder) -> Result<PathBuf, Failure> {
         let Some(relative) = below_work(&self.source) else {
             return Ok(self.source.clone());
@@ -181,7 +183,7 @@ impl Copy {
     }
 }
 
-/// Copies the part of a tree that `selection` takes.
+/// Copies the files under `source` that match `selection` to `target`.
 pub fn copy(
     from: &Root,
     source: &Path,
@@ -197,7 +199,7 @@ pub fn copy(
         .map_err(|e| Failure::io(&format!("copy {source:?} to"), target, &e))
 }
 
-/// Makes the directories above `target` that are missing, as programs that install files do.
+/// Creates the missing parent directories of `target`.
 pub fn make_parent(root: &Root, target: &Path) -> Result<(), Failure> {
     let Some(parent) = target.parent() else {
         return Ok(());
@@ -227,7 +229,7 @@ fn decide(selection: &Selection, path: &Path, stat: &Stat) -> io::Result<Verdict
     })
 }
 
-/// Warnings about what could not be copied completely.
+/// Warns about file owners, device nodes and extended attributes that could not be copied.
 pub fn report(b: &mut Builder, stats: &CopyStats) {
     let losses = [
         (stats.skipped_owners, "file owners could not be set"),

@@ -1,4 +1,4 @@
-//! What is copied from which tree, by the acceptance scenarios of `!Copy`.
+//! Tests of file selection and file attributes, based on the acceptance scenarios of `!Copy`.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -7,7 +7,7 @@ use std::os::unix::fs::{symlink, PermissionsExt};
 use super::*;
 use crate::vagga::storage::tests::Temp;
 
-/// The tree of the scenarios: `dir/{exe.sh,hello,second,subdir/file}`.
+/// Creates the source tree `dir/{exe.sh,hello,second,subdir/file}`.
 fn tree() -> (Temp, Root) {
     let t = Temp::new("copy");
     fs::create_dir_all(t.0.join("dir/subdir")).unwrap();

@@ -1,4 +1,4 @@
-//! Checks out repositories with the host's git.
+//! Checks out repositories with the host's Git executable.
 
 use std::path::{Path, PathBuf};
 
@@ -11,17 +11,17 @@ use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::{Builder, Failure, IoContext};
 use crate::vagga::config::Project;
 
-/// Sub-modules of sub-modules of … followed.
+/// Maximum nesting depth of submodules.
 const DEPTH: u32 = 10;
 
-/// What to check out.
+/// A repository and the revision or branch to check out.
 pub struct Wanted<'a> {
     pub source: Source,
     pub revision: Option<&'a str>,
     pub branch: Option<&'a str>,
 }
 
-/// What a step asks for.
+/// Validates the URL, revision and branch of a build step and returns them as a checkout request.
 pub fn wanted<'a>(
     project: &Project,
     url: &str,
@@ -42,7 +42,7 @@ pub fn wanted<'a>(
     })
 }
 
-/// Writes the files of a revision, and of its sub-modules, to `path` of the root.
+/// Writes the files of a revision, including its submodules, to `path` in the build root.
 pub fn check_out(b: &mut Builder, wanted: &Wanted, path: &Path) -> Result<(), Failure> {
     check_out_modules(b, wanted, path, DEPTH)
 }
@@ -83,14 +83,14 @@ fn check_out_modules(b: &mut Builder, wanted: &Wanted, path: &Path, depth: u32) 
     Ok(())
 }
 
-/// A commit of a clone in the cache.
+/// A commit in a cached clone.
 pub struct Commit {
     pub clone: PathBuf,
     pub id: String,
 }
 
-/// Writes the files of a commit through the confined writer, from git's tar stream. Files have the time of
-/// the commit.
+/// Unpacks the output of `git archive` for a commit. Writes are confined to `dir`. The files get the commit's
+/// timestamp.
 pub fn export(program: &Program, commit: &Commit, dir: &Root) -> Result<(), Failure> {
     let mut running = program.start(&commit.clone, &["archive", "--format=tar", &commit.id])?;
     let options = Options::default();

@@ -1,4 +1,4 @@
-//! Clones and exports of repositories made in a temporary directory.
+//! Tests that clone and export repositories created in a temporary directory.
 
 use std::fs;
 use std::process::Command;
@@ -17,7 +17,8 @@ impl Drop for Temp {
 }
 
 impl Temp {
-    /// A directory with the repository `r` that has one commit, a cache and a place to write to.
+    /// Creates a temporary directory with a cache, an output directory and the repository `r`, which has one
+    /// commit.
     fn new() -> Temp {
         let n = DIRS.fetch_add(1, Ordering::Relaxed);
         let temp = Temp(std::env::temp_dir().join(format!("vagga-git-{}-{n}", std::process::id())));
@@ -65,7 +66,7 @@ impl Temp {
         Source::of_step(&url, Path::new("/nonexistent"), &Default::default()).unwrap()
     }
 
-    /// Checks out into a fresh directory and returns it.
+    /// Exports a revision or branch to a new directory and returns its path.
     fn export(&self, revision: Option<&str>, branch: Option<&str>) -> Result<PathBuf, Failure> {
         let wanted = Wanted {
             source: self.source(),

@@ -1,4 +1,4 @@
-//! Rules that hold in every history, whatever happens in whatever order.
+//! Property tests of the invariants that hold for any sequence of events.
 
 use super::*;
 use crate::vagga::config::command::Restart;
@@ -22,7 +22,8 @@ fn events() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Children wait for those before them only: no rings, as the configuration guarantees.
+/// Generates rules in which services depend only on earlier services, because the configuration never has
+/// dependency cycles.
 fn rules() -> impl Strategy<Value = Vec<Rules>> {
     let one = |index: usize| {
         let after = proptest::collection::vec(0..index.max(1), 0..2);
@@ -45,18 +46,18 @@ fn rules() -> impl Strategy<Value = Vec<Rules>> {
     (one(0), one(1), one(2)).prop_map(|(a, b, c)| vec![a, b, c])
 }
 
-/// What a kernel would know: which children have a process.
+/// A model of the kernel's view of the services' processes and the terminal.
 struct World {
     alive: [bool; 3],
     terminal_given: bool,
     killed: bool,
     started: [usize; 3],
-    /// Cannot be started.
+    /// Index of a service that always fails to start.
     broken: Option<usize>,
 }
 
 impl World {
-    /// Whether the event can happen now.
+    /// Returns whether `event` is possible in the current state.
     fn allows(&self, event: Event) -> bool {
         match event {
             Event::Ended(c, _) | Event::Stopped(c, _) | Event::Ready(c) => self.alive[c],
@@ -105,8 +106,9 @@ impl World {
 }
 
 proptest! {
-    /// The dead get no signals, a shutdown always has a deadline or has killed, nobody starts before those it
-    /// waits for or during a shutdown, and the terminal is ours when all have ended.
+    /// Checks these invariants: exited services receive no signals, a shutdown has a deadline until it has
+    /// sent SIGKILL, no service starts before its dependencies or during a shutdown, and vagga owns the
+    /// terminal after all services have exited.
     #[test]
     fn any_history_keeps_the_rules(
         rules in rules(),
@@ -134,7 +136,7 @@ proptest! {
             prop_assert!(g.result().is_none() || !alive);
             prop_assert!(!g.is_stopping() || alive || g.result().is_some());
             prop_assert!(alive || !world.terminal_given);
-            // Nothing to wait for, no timer, no end: it would hang.
+            // Without a running process, a timer or an exit code, the launcher would hang.
             prop_assert!(alive || g.deadline().is_some() || g.result().is_some());
             for (n, rules) in rules.iter().enumerate() {
                 let waited = rules.after.iter().all(|other| world.started[*other] > 0);
@@ -143,7 +145,7 @@ proptest! {
         }
     }
 
-    /// However often everything fails, a signal ends the group as soon as its children have ended.
+    /// Checks that after any number of failures, SIGTERM ends the group as soon as its services have exited.
     #[test]
     fn a_signal_always_ends_it(rules in rules(), broken in proptest::option::of(0usize..6), codes in proptest::collection::vec(0u8..3, 0..20)) {
         let mut g = Group::new(Policy::Supervise { mode: SuperviseMode::stop_on_failure, grace: GRACE });

@@ -1,4 +1,4 @@
-//! Waiting, readiness, restarts, step by step.
+//! Tests of service dependencies, readiness checks and restarts.
 
 use super::*;
 use crate::vagga::config::command::Restart;
@@ -144,7 +144,8 @@ fn a_good_end_covers_nobody_who_has_not_run_or_needed_the_one_that_ended() {
         ("report", after(&[1])),
         ("other", Rules::default()),
     ];
-    // Who ends, whether the database is ready by then, and who is named.
+    // Each case lists the service that exits, whether the database is ready by then, and the services
+    // reported as unfinished.
     for (child, ready, named) in [
         (3, false, vec![1, 2]),
         (3, true, vec![]),

@@ -1,4 +1,4 @@
-//! Histories of one command and of groups, and the rules that hold in every history.
+//! Tests of the group state machine with event sequences for single commands and service groups.
 
 use super::*;
 use proptest::prelude::*;
@@ -17,7 +17,8 @@ fn group(mode: SuperviseMode, names: &[&str]) -> (Group, Instant) {
     (g, t)
 }
 
-/// A group whose children that may start have started, as processes 100, 101, …; and the actions so far.
+/// Creates a group and starts its unblocked services with the PIDs 100, 101 and so on. Also returns the start
+/// time and the actions so far.
 fn begun(mode: SuperviseMode, rules: &[(&str, Rules)]) -> (Group, Instant, Vec<Action>) {
     let mut g = Group::new(Policy::Supervise { mode, grace: GRACE });
     for (name, rules) in rules {
@@ -28,7 +29,7 @@ fn begun(mode: SuperviseMode, rules: &[(&str, Rules)]) -> (Group, Instant, Vec<A
     (g, now, actions)
 }
 
-/// One event and all the starts that follow from it; all actions.
+/// Handles `event`, simulates every service start that results from it, and returns all actions.
 fn run(g: &mut Group, event: Event, now: Instant) -> Vec<Action> {
     let mut all = g.step(event, now, true);
     let mut next = 0;
@@ -184,7 +185,7 @@ fn one_command_is_killed_only_when_vagga_has_to_end() {
         }
     };
     ends(false, &[SIGTERM, SIGKILL, SIGKILL]);
-    // A shell ends when it hears that the terminal is gone.
+    // A shell exits on SIGHUP, so the terminal's owner receives that signal first.
     ends(true, &[libc::SIGHUP, SIGTERM, SIGKILL]);
 }
 
