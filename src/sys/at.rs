@@ -1,7 +1,8 @@
-//! Entries of an open directory: the `*at` family of system calls, never following a link in the last
-//! component.
+//! Wrappers for the `*at` system calls, which operate on entries of an open directory. They never follow a
+//! symlink in the last path component.
 //!
-//! `name` is one component, or `.` for the directory itself; the caller has resolved everything above it.
+//! `name` is always a single path component, or `.` for the directory itself. The caller resolves the parent
+//! directories.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -17,19 +18,19 @@ use nix::unistd::{Gid, Uid, UnlinkatFlags};
 
 use super::fs::{Kind, Stat, Time};
 
-/// Number of `fchmodat2`, the same on every architecture (Linux 6.6).
+/// System call number of `fchmodat2` (Linux 6.6), which is the same on every architecture.
 const SYS_FCHMODAT2: libc::c_long = 452;
 
-/// One entry of a directory.
+/// The name and file type of a directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirEntry {
-    /// One component.
+    /// The file name, a single path component.
     pub name: OsString,
-    /// What it is, without following a link.
+    /// The type of the entry itself. Symlinks are not followed.
     pub kind: Kind,
 }
 
-/// Opens an entry with `O_NOFOLLOW | O_CLOEXEC` in addition to `flags`; `mode` matters with `O_CREAT` only.
+/// Opens `name` with `flags` plus `O_NOFOLLOW | O_CLOEXEC`. `mode` is used only with `O_CREAT`.
 pub fn open(dir: BorrowedFd<'_>, name: &OsStr, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
     let flags = flags | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     Ok(nix::fcntl::openat(dir, name, flags, bits(mode))?)
@@ -40,39 +41,40 @@ pub fn open_dir(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     open(dir, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)
 }
 
-/// Owner, mode, times, size of an entry.
+/// Returns the metadata of `name` without following a symlink.
 pub fn stat(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<Stat> {
     let stat = nix::sys::stat::fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
     Ok(Stat::from(stat))
 }
 
-/// [`stat`] of something open (`O_PATH` is enough).
+/// Returns the metadata of an open file. An `O_PATH` descriptor is sufficient.
 pub fn fstat(fd: BorrowedFd<'_>) -> io::Result<Stat> {
     Ok(Stat::from(nix::sys::stat::fstat(fd)?))
 }
 
-/// Makes a directory; the process's umask applies.
+/// Creates a directory. The process's umask applies to `mode`.
 pub fn mkdir(dir: BorrowedFd<'_>, name: &OsStr, mode: u32) -> io::Result<()> {
     Ok(nix::sys::stat::mkdirat(dir, name, bits(mode))?)
 }
 
-/// Makes a fifo, socket, device or empty file; `mode` with the type bits (`S_IFMT`); the umask applies.
+/// Creates a FIFO, socket, device or empty file. `mode` includes the file type bits (`S_IFMT`), and the umask
+/// applies.
 pub fn mknod(dir: BorrowedFd<'_>, name: &OsStr, mode: u32, dev: u64) -> io::Result<()> {
     let kind = SFlag::from_bits_truncate(mode & libc::S_IFMT);
     Ok(nix::sys::stat::mknodat(dir, name, kind, bits(mode), dev)?)
 }
 
-/// Makes a symbolic link with the text `target`.
+/// Creates a symlink that points to `target`.
 pub fn symlink(target: &OsStr, dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     Ok(nix::unistd::symlinkat(target, dir, name)?)
 }
 
-/// Text of a symbolic link; an empty `name` reads the link that `dir` itself is (opened with `O_PATH`).
+/// Returns the target of a symlink. If `name` is empty, `dir` itself must be a symlink opened with `O_PATH`.
 pub fn read_link(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OsString> {
     Ok(nix::fcntl::readlinkat(dir, name)?)
 }
 
-/// Gives an existing entry (a link is linked itself) a second name.
+/// Creates a hard link. If `from` is a symlink, the link refers to the symlink itself.
 pub fn hard_link(
     from_dir: BorrowedFd<'_>,
     from: &OsStr,
@@ -82,7 +84,7 @@ pub fn hard_link(
     Ok(nix::unistd::linkat(from_dir, from, to_dir, to, AtFlags::empty())?)
 }
 
-/// Renames, replacing what is there as `rename(2)` does.
+/// Renames an entry, replacing an existing destination as `rename(2)` does.
 pub fn rename(from_dir: BorrowedFd<'_>, from: &OsStr, to_dir: BorrowedFd<'_>, to: &OsStr) -> io::Result<()> {
     Ok(nix::fcntl::renameat(from_dir, from, to_dir, to)?)
 }
@@ -97,7 +99,8 @@ pub fn rmdir(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     Ok(nix::unistd::unlinkat(dir, name, UnlinkatFlags::RemoveDir)?)
 }
 
-/// Changes the owner; `None` leaves it. The kernel drops the setuid and setgid bits of files.
+/// Changes the owner and group. An ID of `None` is left unchanged. The kernel clears the setuid and setgid
+/// bits of files.
 pub fn chown(dir: BorrowedFd<'_>, name: &OsStr, uid: Option<u32>, gid: Option<u32>) -> io::Result<()> {
     let (uid, gid) = (uid.map(Uid::from_raw), gid.map(Gid::from_raw));
     Ok(nix::unistd::fchownat(
@@ -109,7 +112,7 @@ pub fn chown(dir: BorrowedFd<'_>, name: &OsStr, uid: Option<u32>, gid: Option<u3
     )?)
 }
 
-/// Sets access and modification time.
+/// Sets the access and modification times.
 pub fn set_times(dir: BorrowedFd<'_>, name: &OsStr, atime: Time, mtime: Time) -> io::Result<()> {
     Ok(nix::sys::stat::utimensat(
         dir,
@@ -120,13 +123,13 @@ pub fn set_times(dir: BorrowedFd<'_>, name: &OsStr, atime: Time, mtime: Time) ->
     )?)
 }
 
-/// Sets the 12 mode bits. A symbolic link has none: `EOPNOTSUPP`.
+/// Sets the 12 permission bits. Fails with `EOPNOTSUPP` for a symlink.
 pub fn chmod(dir: BorrowedFd<'_>, name: &OsStr, mode: u32) -> io::Result<()> {
     static MISSING: AtomicBool = AtomicBool::new(false);
     if !MISSING.load(Ordering::Relaxed) {
         match fchmodat2(dir, name, mode) {
             Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => MISSING.store(true, Ordering::Relaxed),
-            // Old outer sandboxes answer so to calls they do not know: ask again in the old way.
+            // Older container runtimes return `EPERM` for unknown system calls, so fall back to `fchmodat`.
             Err(e) if e.raw_os_error() == Some(libc::EPERM) => {}
             done => return done,
         }
@@ -143,8 +146,8 @@ pub fn chmod(dir: BorrowedFd<'_>, name: &OsStr, mode: u32) -> io::Result<()> {
     )?)
 }
 
-/// Reads the entries of a directory opened for reading, in the order of the file system, without `.` and
-/// `..`. The offset of the descriptor must be at the start.
+/// Returns the entries of `dir` in file system order, excluding `.` and `..`. The descriptor must be open for
+/// reading and positioned at the start.
 pub fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<DirEntry>> {
     let mut entries = Vec::new();
     let mut buffer = vec![0u8; 32 * 1024];
@@ -170,8 +173,8 @@ pub fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<DirEntry>> {
     }
 }
 
-/// Calls `name` for the names in a directory opened for reading, through a buffer that can serve again; `.`
-/// and `..` are among them. The offset of the descriptor must be at the start ([`rewind`]).
+/// Calls `visit` with every file name in `dir`, including `.` and `..`. The caller supplies `buffer` so that
+/// it can be reused. The descriptor must be open for reading and positioned at the start (see [`rewind`]).
 pub fn each_name(dir: BorrowedFd<'_>, buffer: &mut [u8], mut name: impl FnMut(&[u8])) -> io::Result<()> {
     loop {
         let size = getdents(dir, buffer)?;
@@ -186,19 +189,21 @@ pub fn each_name(dir: BorrowedFd<'_>, buffer: &mut [u8], mut name: impl FnMut(&[
     }
 }
 
-/// Lets the next listing of an open directory begin at its first entry.
+/// Resets the offset of `dir`, so that the next listing starts at the first entry.
 pub fn rewind(dir: BorrowedFd<'_>) -> io::Result<()> {
     nix::unistd::lseek(dir, 0, nix::unistd::Whence::SeekSet)?;
     Ok(())
 }
 
-/// `/proc/self/fd/N`: the way to what is open for calls that take no descriptor.
+/// Returns the path `/proc/self/fd/N`, for passing an open file to system calls that only accept paths.
 pub fn handle(fd: BorrowedFd<'_>) -> OsString {
     OsString::from(format!("/proc/self/fd/{}", fd.as_raw_fd()))
 }
 
-/// First record of a `struct linux_dirent64` buffer: name, type if known, length of the record.
-/// Layout: u64 inode, u64 offset, u16 length, u8 type, name, NUL, padding.
+/// Parses the first `struct linux_dirent64` in `buffer`. Returns the name, the file type if known, and the
+/// record length.
+///
+/// The layout is: u64 inode, u64 offset, u16 length, u8 type, name, NUL, padding.
 fn parse_entry(buffer: &[u8]) -> Option<(&OsStr, Option<Kind>, usize)> {
     let length = usize::from(u16::from_ne_bytes([*buffer.get(16)?, *buffer.get(17)?]));
     let kind = Kind::from_dirent(*buffer.get(18)?);

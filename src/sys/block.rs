@@ -1,4 +1,4 @@
-//! Block devices: the disk below a path. Reads only.
+//! Read-only queries about block devices, such as finding the disk that stores a path.
 
 use std::fs;
 use std::io;
@@ -10,21 +10,23 @@ use nix::sys::stat::{fstat, major, minor, stat, FileStat, SFlag};
 
 use super::path::Root;
 
-/// Major and minor number.
+/// The major and minor number of a block device.
 pub type Device = (u32, u32);
 
-/// Where the kernel lists them by number.
+/// The sysfs directory that lists block devices by device number.
 const BLOCK: &str = "/sys/dev/block";
 
-/// The whole disk that holds a path of the host, or of which the block device there is (a part).
+/// Returns the whole disk that stores the host path `path`. If `path` is a block device, returns the disk
+/// that the device belongs to.
 ///
-/// Errors: the path does not exist; what it is on is no block device of its own (memory, network, overlay,
-/// btrfs).
+/// Fails if the path does not exist, or if its file system is not directly on a block device (tmpfs, network,
+/// overlay, btrfs).
 pub fn disk(path: &Path) -> io::Result<Device> {
     whole(device(&stat(path)?)?, Path::new(BLOCK))
 }
 
-/// The same for a path beneath a directory, which links cannot leave. An empty path is the directory.
+/// Returns the whole disk that stores `path`, resolved inside `dir`. Symlinks cannot escape `dir`. An empty
+/// path means `dir` itself.
 pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<Device> {
     let root = Root::open(dir)?;
     let stat = match path.as_os_str().is_empty() {
@@ -34,7 +36,7 @@ pub fn disk_beneath(dir: &Path, path: &Path) -> io::Result<Device> {
     whole(device(&stat)?, Path::new(BLOCK))
 }
 
-/// Whether a disk of this machine has this scheduler.
+/// Returns whether any disk on this host uses the I/O scheduler `name`.
 pub fn has_scheduler(name: &str) -> bool {
     let disks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let mut schedulers =
@@ -49,15 +51,15 @@ fn device(stat: &FileStat) -> io::Result<Device> {
         io::Error::other("is not directly on a block device (tmpfs, network, overlay or btrfs); give the path of the block \
          device instead")
     };
-    // The kernel gives major number 0 to what has no device.
+    // The kernel uses major number 0 for file systems without a backing device.
     match (u32::try_from(major(number)), u32::try_from(minor(number))) {
         (Ok(major), Ok(minor)) if major != 0 => Ok((major, minor)),
         _ => Err(none()),
     }
 }
 
-/// The disk that a partition is part of. In `block` partitions are links to directories in that of their
-/// disk.
+/// Maps a partition to its disk and returns any other device unchanged. In the sysfs directory `block_dir`, a
+/// partition is a symlink to a subdirectory of its disk's directory.
 fn whole((major, minor): Device, block: &Path) -> io::Result<Device> {
     let own = block.join(format!("{major}:{minor}"));
     if !own.join("partition").exists() {

@@ -1,53 +1,53 @@
-//! Seconds since the epoch as dates of the Gregorian calendar in UTC, and back (Hinnant, "chrono-compatible
-//! low-level date algorithms"). Leap seconds do not exist here, as in Unix time.
+//! Converts between Unix time and Gregorian calendar dates in UTC, using Hinnant's "chrono-compatible
+//! low-level date algorithms". Leap seconds are ignored, as in Unix time.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Days from 0000-03-01 to 1970-01-01.
 const EPOCH: i64 = 719_468;
-/// Days of 400 years.
+/// Number of days in an era, the 400-year cycle of the Gregorian calendar.
 const ERA: i64 = 146_097;
-/// Seconds of a day.
 const DAY: i64 = 86_400;
 
-/// A moment in UTC. Printed as in RFC 3339, `2026-09-12T07:55:41Z`.
+/// A date and time in UTC. Displayed in RFC 3339 format, such as `2026-09-12T07:55:41Z`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Date {
-    /// Year, may be negative.
+    /// The year, which may be negative.
     pub year: i64,
-    /// 1 to 12.
+    /// The month, from 1 to 12.
     pub month: u8,
-    /// 1 to 31.
+    /// The day of the month, from 1 to 31.
     pub day: u8,
-    /// 0 to 23.
+    /// The hour, from 0 to 23.
     pub hour: u8,
-    /// 0 to 59.
+    /// The minute, from 0 to 59.
     pub minute: u8,
-    /// 0 to 59.
+    /// The second, from 0 to 59.
     pub second: u8,
 }
 
-/// The time zone of this machine now: its name, and by how many seconds its clocks are ahead of UTC. `None`: it is not known.
-// It is another type on machines of 32 bits.
+/// Returns the name of the host's current time zone and its offset east of UTC in seconds, or `None` if the
+/// zone is unknown.
+// The C integer types are narrower on 32-bit targets.
 #[allow(clippy::useless_conversion)]
 pub fn zone() -> Option<(String, i64)> {
     let time = now() as libc::time_t;
-    // SAFETY: tm is plain data.
+    // SAFETY: `tm` is a plain C struct for which all zeros is a valid value.
     let mut local: libc::tm = unsafe { std::mem::zeroed() };
-    // SAFETY: both pointers are alive during the call.
+    // SAFETY: both pointers are valid for the duration of the call.
     if unsafe { libc::localtime_r(&time, &mut local) }.is_null() || local.tm_zone.is_null() {
         return None;
     }
-    // SAFETY: a terminated string that the C library keeps for its zone.
+    // SAFETY: `tm_zone` is non-null and points to a NUL-terminated string owned by the C library.
     let name = unsafe { std::ffi::CStr::from_ptr(local.tm_zone) };
-    #[allow(clippy::useless_conversion)] // It is shorter on some architectures.
+    #[allow(clippy::useless_conversion)] // `tm_gmtoff` is 32 bits wide on some architectures.
     let ahead = i64::from(local.tm_gmtoff);
     Some((name.to_string_lossy().into_owned(), ahead))
 }
 
 impl Date {
-    /// The date of a number of seconds since the epoch.
+    /// Converts a Unix time in seconds to a date and time.
     pub fn from_seconds(seconds: i64) -> Date {
         let days = seconds.div_euclid(DAY) + EPOCH;
         let clock = seconds.rem_euclid(DAY);
@@ -66,19 +66,19 @@ impl Date {
         }
     }
 
-    /// Now, by the clock of the machine.
+    /// Returns the current time from the system clock.
     pub fn now() -> Date {
         Date::from_seconds(now())
     }
 
-    /// Now, in the form of RFC 3339 with microseconds.
+    /// Returns the current time in RFC 3339 format with microsecond precision.
     pub fn now_exactly() -> String {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let whole = Date::from_seconds(since.as_secs() as i64).to_string();
         format!("{}.{:06}Z", whole.trim_end_matches('Z'), since.subsec_micros())
     }
 
-    /// Seconds since the epoch.
+    /// Returns the Unix time in seconds.
     pub fn to_seconds(self) -> i64 {
         let (month, day) = (i64::from(self.month), i64::from(self.day));
         let year = self.year - i64::from(month <= 2);
@@ -88,8 +88,10 @@ impl Date {
         days * DAY + i64::from(self.hour) * 3600 + i64::from(self.minute) * 60 + i64::from(self.second)
     }
 
-    /// Reads what RFC 3339 allows: `T` or a blank between date and time, a fraction of a second (dropped),
-    /// `Z` or an offset. `None` for anything else, also for days that do not exist.
+    /// Parses an RFC 3339 timestamp. The date and time may be separated by `T` or a space, and must be
+    /// followed by `Z` or a UTC offset. Fractional seconds are discarded.
+    ///
+    /// Returns `None` for any other input, including dates that do not exist.
     pub fn parse(text: &str) -> Option<Date> {
         let (date, rest) = (text.get(..10)?, text.get(10..)?);
         let time = rest.strip_prefix(['T', 't', ' '])?;
@@ -108,7 +110,7 @@ impl Date {
             day: day as u8,
             hour: hour as u8,
             minute: minute as u8,
-            // A leap second is taken for the one before.
+            // Treat a leap second as the preceding second.
             second: second.min(59) as u8,
         };
         let exists =
@@ -139,7 +141,7 @@ const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
 
-/// Seconds since the epoch as HTTP writes them, `Sat, 12 Sep 2026 07:55:41 GMT`.
+/// Formats a Unix time in seconds as an HTTP date, such as `Sat, 12 Sep 2026 07:55:41 GMT`.
 pub fn mail_date(seconds: i64) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     let date = Date::from_seconds(seconds);
@@ -153,8 +155,8 @@ pub fn mail_date(seconds: i64) -> String {
     )
 }
 
-/// Seconds since the epoch of a date as mail, HTTP and Debian's archives write it,
-/// `Sat, 12 Sep 2026 07:55:41 GMT`. `None` for anything else, also for other zones than UTC.
+/// Parses a date such as `Sat, 12 Sep 2026 07:55:41 GMT`, as used in email, HTTP and Debian archives, into
+/// Unix time in seconds. Returns `None` for other formats and for time zones other than UTC.
 pub fn parse_mail_date(text: &str) -> Option<i64> {
     let text = text.split_once(',').map_or(text, |(_, rest)| rest);
     let mut words = text.split_whitespace();
@@ -182,7 +184,7 @@ pub fn parse_mail_date(text: &str) -> Option<i64> {
     Some(date.to_seconds() + hours * 3600 + minutes * 60 + seconds)
 }
 
-/// Seconds since the epoch, by the clock of the machine; negative before 1970.
+/// Returns the current Unix time in seconds, which is negative if the system clock is set before 1970.
 pub fn now() -> i64 {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(since) => since.as_secs() as i64,
@@ -190,7 +192,7 @@ pub fn now() -> i64 {
     }
 }
 
-/// Three decimal numbers of fixed width.
+/// Parses exactly three fixed-width decimal numbers separated by `separator`.
 fn numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
     let mut parts = text.split(separator);
     let mut read = |width: usize| -> Option<i64> {
@@ -202,7 +204,7 @@ fn numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> 
     parts.next().is_none().then_some(found)
 }
 
-/// Seconds that a zone is ahead of UTC.
+/// Parses an RFC 3339 offset (`Z` or `±HH:MM`) into seconds east of UTC.
 fn offset(zone: &str) -> Option<i64> {
     if matches!(zone, "Z" | "z") {
         return Some(0);

@@ -1,4 +1,4 @@
-//! Capabilities (capabilities(7)): what a process may keep, and what programs must not get back.
+//! Drops Linux capabilities (see capabilities(7)) and prevents executed programs from regaining them.
 
 use std::io;
 
@@ -6,11 +6,11 @@ use caps::{CapSet, Capability};
 
 use super::process::check;
 
-/// Version 3 of the interface: two words of 32 bits for each set.
+/// Version 3 of the capset(2) interface, which uses two 32-bit words per capability set.
 const VERSION_3: u32 = 0x2008_0522;
-/// The interface has room for this many capabilities.
+/// Number of capabilities that the capset(2) interface can represent.
 const MOST: u32 = 64;
-/// Names of the constants below by their number.
+/// The number and display name of each `CapabilitySet` constant.
 const NAMES: [(u32, &str); 10] = [
     (0, "chown"),
     (1, "dac_override"),
@@ -24,38 +24,38 @@ const NAMES: [(u32, &str); 10] = [
     (18, "sys_chroot"),
 ];
 
-/// A set of capabilities.
+/// A set of Linux capabilities, stored as a bit mask.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Capabilities(u64);
 
 impl Capabilities {
-    /// Change owners of files.
+    /// Allows changing file ownership.
     pub const CHOWN: Capabilities = Capabilities(1);
-    /// Pass over permissions of files.
+    /// Allows bypassing file permission checks.
     pub const DAC_OVERRIDE: Capabilities = Capabilities(1 << 1);
-    /// Act as the owner of every file.
+    /// Allows operations that normally require owning the file.
     pub const FOWNER: Capabilities = Capabilities(1 << 3);
-    /// Keep the setgid bit of files that are written to.
+    /// Keeps the setgid bit when a file is modified.
     pub const FSETID: Capabilities = Capabilities(1 << 4);
-    /// Signal processes of other users.
+    /// Allows sending signals to processes of other users.
     pub const KILL: Capabilities = Capabilities(1 << 5);
-    /// Become any group, and choose supplementary ones.
+    /// Allows changing to any GID and setting supplementary groups.
     pub const SETGID: Capabilities = Capabilities(1 << 6);
-    /// Become any user.
+    /// Allows changing to any UID.
     pub const SETUID: Capabilities = Capabilities(1 << 7);
-    /// Drop from the bounding set.
+    /// Allows dropping capabilities from the bounding set.
     pub const SETPCAP: Capabilities = Capabilities(1 << 8);
-    /// Bind ports below 1024.
+    /// Allows binding to ports below 1024.
     pub const NET_BIND_SERVICE: Capabilities = Capabilities(1 << 10);
-    /// chroot(2).
+    /// Allows calling chroot(2).
     pub const SYS_CHROOT: Capabilities = Capabilities(1 << 18);
 
-    /// None.
+    /// Returns the empty set.
     pub const fn empty() -> Capabilities {
         Capabilities(0)
     }
 
-    /// Both together.
+    /// Returns the union of the two sets.
     pub const fn and(self, other: Capabilities) -> Capabilities {
         Capabilities(self.0 | other.0)
     }
@@ -65,7 +65,7 @@ impl Capabilities {
     }
 }
 
-/// `chown,kill`; `none` without any.
+/// Formats the set as a comma-separated list such as `chown,kill`, or as `none` if it is empty.
 impl std::fmt::Display for Capabilities {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = NAMES.iter().filter(|(n, _)| self.has(*n)).map(|(_, name)| *name);
@@ -75,15 +75,16 @@ impl std::fmt::Display for Capabilities {
     }
 }
 
-/// From now on no program of this process tree can have anything but `keep`, whatever it executes.
+/// Drops all capabilities except `keep` from the bounding set, so that no program executed by this process or
+/// its descendants can gain them.
 ///
-/// Errors: EPERM without CAP_SETPCAP in the user namespace.
+/// Fails with `EPERM` without `CAP_SETPCAP` in the current user namespace.
 pub fn limit_bounding(keep: Capabilities) -> io::Result<()> {
     for number in (0..MOST).filter(|n| !keep.has(*n)) {
-        // SAFETY: integer arguments only.
+        // SAFETY: the call takes only integer arguments.
         let done = unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number as libc::c_ulong, 0, 0, 0) };
         match check(done) {
-            // The kernel knows no capability of this number, nor any above.
+            // `EINVAL` means that `number` is past the last capability that this kernel supports.
             Err(e) if e.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
             done => done?,
         }
@@ -91,53 +92,59 @@ pub fn limit_bounding(keep: Capabilities) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes `set` the permitted, effective and inheritable capabilities of this process; what it does not have,
-/// it cannot get (EPERM). `pass_on`: programs executed by another user than root keep them too (ambient);
-/// else nothing is inheritable, so that files with capabilities give nothing (CVE-2022-29162).
+/// Sets the permitted and effective capabilities of this process to `set`. Fails with `EPERM` if `set`
+/// contains a capability that the process lacks.
+///
+/// If `ambient` is true, `set` also becomes inheritable and ambient, so that a non-root user keeps it across
+/// exec. Otherwise the inheritable set is emptied, so that inheritable file capabilities grant nothing
+/// (CVE-2022-29162).
 pub fn reduce(set: Capabilities, pass_on: bool) -> io::Result<()> {
     let inheritable = if pass_on { set.0 } else { 0 };
     let header: [u32; 2] = [VERSION_3, 0];
     let low_high = |word: u32| [set.0, set.0, inheritable].map(|bits| (bits >> (32 * word)) as u32);
     let data: [[u32; 3]; 2] = [low_high(0), low_high(1)];
-    // SAFETY: both arrays have the layout of version 3 (effective, permitted, inheritable; low words, high
-    // words).
+    // SAFETY: both arrays have the layout that version 3 requires. `data` holds the low words and then the
+    // high words, each in the order effective, permitted, inheritable.
     check(unsafe { libc::syscall(libc::SYS_capset, header.as_ptr(), data.as_ptr()) } as i32)?;
     for number in (0..MOST).filter(|n| pass_on && set.has(*n)) {
         let raise = libc::PR_CAP_AMBIENT_RAISE as libc::c_ulong;
-        // SAFETY: integer arguments only.
+        // SAFETY: the call takes only integer arguments.
         check(unsafe { libc::prctl(libc::PR_CAP_AMBIENT, raise, number as libc::c_ulong, 0, 0) })?;
     }
     Ok(())
 }
 
-/// The next change from root to another user leaves the permitted capabilities.
+/// Keeps the permitted capabilities when the process next switches from root to another user
+/// (`PR_SET_KEEPCAPS`).
 pub fn keep_over_user_change() -> io::Result<()> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     check(unsafe { libc::prctl(libc::PR_SET_KEEPCAPS, 1, 0, 0, 0) })
 }
 
-/// Makes the permitted capabilities effective again after a change of user has cleared them.
+/// Copies the permitted capabilities to the effective set, which the kernel clears when the UID changes.
 pub fn raise_permitted() -> io::Result<()> {
     let permitted = caps::read(None, CapSet::Permitted).map_err(io::Error::other)?;
     caps::set(None, CapSet::Effective, &permitted).map_err(io::Error::other)
 }
 
-/// True while this process may take and give away any user and group id.
+/// Returns whether this process has `CAP_SETUID` and `CAP_SETGID`, and can therefore switch to any user and
+/// group.
 pub fn can_become_others() -> bool {
     let own = caps::read(None, CapSet::Effective).unwrap_or_default();
     own.contains(&Capability::CAP_SETUID) && own.contains(&Capability::CAP_SETGID)
 }
 
-/// From now on executing a program never gives more rights: no setuid, setgid, or file capabilities.
+/// Sets `no_new_privs`, so that exec ignores setuid and setgid bits and file capabilities.
 pub fn no_new_privileges() -> io::Result<()> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) })
 }
 
-/// From the next exec on nothing in this process tree can mount, unmount or remount in its user namespace,
-/// even as root. New user namespaces may be made; mounts inherited into them are locked by the kernel.
+/// Drops `CAP_SYS_ADMIN` from the bounding set. After the next exec, this process and its descendants cannot
+/// mount, unmount or remount in the current user namespace, even as root. They can still create user
+/// namespaces, but the kernel locks the mounts inherited there.
 ///
-/// Errors: EPERM without CAP_SETPCAP in the user namespace.
+/// Fails with `EPERM` without `CAP_SETPCAP` in the current user namespace.
 pub fn forbid_mounting() -> io::Result<()> {
     caps::drop(None, CapSet::Bounding, Capability::CAP_SYS_ADMIN)
         .map_err(|e| io::Error::new(io::ErrorKind::PermissionDenied, e.to_string()))

@@ -1,11 +1,11 @@
-//! The time of the day where the user is (localtime_r(3): `TZ`, `/etc/localtime`).
+//! Converts times to the local time zone with localtime_r(3), which uses `TZ` and `/etc/localtime`.
 
 use std::mem;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::calendar::Date;
 
-/// `14:03:12`; `--:--:--` for times that no calendar has.
+/// Formats `at` as a local time such as `14:03:12`, or as `--:--:--` if the time is out of range.
 pub fn time_of_day(at: SystemTime) -> String {
     match local(at) {
         Some(date) => format!("{:02}:{:02}:{:02}", date.hour, date.minute, date.second),
@@ -13,19 +13,20 @@ pub fn time_of_day(at: SystemTime) -> String {
     }
 }
 
-/// Looks up where the user is, for a process that will not see `/etc/localtime` when it needs the time.
+/// Loads the time zone in advance, for a process that will lose access to `/etc/localtime`.
 pub fn look_up_place() {
     let _ = local(SystemTime::now());
 }
 
-/// Date and time there; `None` for times that no calendar has. The place is looked up at the first call.
+/// Converts `at` to the local date and time. Returns `None` if it is out of range. The time zone is loaded on
+/// the first call.
 pub fn local(at: SystemTime) -> Option<Date> {
     let seconds = at.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
     let seconds = libc::time_t::try_from(seconds).unwrap_or_default();
-    // SAFETY: tm is plain data (with a pointer that may be null).
+    // SAFETY: all zeros is a valid `tm`, because its only pointer field may be null.
     let mut parts: libc::tm = unsafe { mem::zeroed() };
-    // SAFETY: both pointers are alive during the call; nothing else changes the environment in this single
-    // thread.
+    // SAFETY: both pointers are valid for the duration of the call. The process is single-threaded, so the
+    // environment is not modified concurrently.
     let ok = unsafe { !libc::localtime_r(&seconds, &mut parts).is_null() };
     let small = |n: libc::c_int| u8::try_from(n).ok();
     Some(Date {

@@ -1,4 +1,4 @@
-//! TCP connections without blocking: begun, and checked later (connect(2), EINPROGRESS).
+//! Non-blocking TCP connections that are started first and checked later (see `EINPROGRESS` in connect(2)).
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -7,10 +7,10 @@ use std::os::fd::AsRawFd;
 use nix::errno::Errno;
 use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
 
-/// Begins to connect, without waiting. The socket becomes writable with the answer, see
-/// [`super::poll::wait_also`].
+/// Starts connecting to `address` without blocking. The socket becomes writable when the attempt completes
+/// (see `poll::wait_also`).
 ///
-/// Errors: ECONNREFUSED, EADDRNOTAVAIL (no free port), ENETUNREACH, EMFILE.
+/// Fails with `ECONNREFUSED`, `EADDRNOTAVAIL` (no free local port), `ENETUNREACH` or `EMFILE`.
 pub fn begin(address: SocketAddr) -> io::Result<TcpStream> {
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::Inet,
@@ -24,17 +24,17 @@ pub fn begin(address: SocketAddr) -> io::Result<TcpStream> {
     }
 }
 
-/// Whether the other side has accepted; `false`: no answer yet.
+/// Returns `true` if the connection is established and `false` if it is still in progress.
 ///
-/// Errors: ECONNREFUSED, ECONNRESET (it had accepted), ETIMEDOUT, EHOSTUNREACH.
+/// Fails with `ECONNREFUSED`, `ECONNRESET` (the peer accepted and then reset), `ETIMEDOUT` or `EHOSTUNREACH`.
 pub fn is_connected(stream: &TcpStream) -> io::Result<bool> {
     if let Some(e) = stream.take_error()? {
         return Err(e);
     }
     match stream.peer_addr() {
         Err(e) if e.kind() == io::ErrorKind::NotConnected => Ok(false),
-        // Where no process listens at a port that the kernel gives to clients, it may have given it to this
-        // socket (RFC 9293, figure 8).
+        // If nothing listens on a port in the ephemeral range, the kernel may assign that same port to this
+        // socket, which then connects to itself (RFC 9293, figure 8).
         Ok(peer) if stream.local_addr()? == peer => Err(Errno::ECONNREFUSED.into()),
         other => other.map(|_| true),
     }

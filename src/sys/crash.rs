@@ -1,4 +1,5 @@
-//! The last resort of a process that must not die: on a fatal signal it becomes a fresh copy of its program.
+//! Crash recovery for a process that must keep running. On a fatal signal, the process re-executes its
+//! program.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::io;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 
 use super::process::check;
 
-/// Signals of the processor's faults and of abort(3).
+/// Signals raised by CPU faults and by abort(3).
 const FATAL: [i32; 5] = [
     libc::SIGSEGV,
     libc::SIGBUS,
@@ -17,9 +18,10 @@ const FATAL: [i32; 5] = [
     libc::SIGABRT,
     libc::SIGFPE,
 ];
-/// Bytes of the handler's own stack: that of the program may be what overflowed.
+/// Size of the signal handler's alternate stack. It is needed because the crash may be an overflow of the
+/// main stack.
 const STACK: usize = 64 << 10;
-/// A crash right at the start must not become a loop without pause, nanoseconds.
+/// Delay before re-executing, so that a crash at startup does not become a busy loop.
 const PAUSE: libc::c_long = 200_000_000;
 
 static OWNER: AtomicU32 = AtomicU32::new(0);
@@ -27,11 +29,11 @@ static PROGRAM: AtomicPtr<libc::c_char> = AtomicPtr::new(ptr::null_mut());
 static ARGV: AtomicPtr<*const libc::c_char> = AtomicPtr::new(ptr::null_mut());
 static ENV: AtomicPtr<*const libc::c_char> = AtomicPtr::new(ptr::null_mut());
 
-/// From now on a fatal signal of this process executes `program` with these arguments (the zeroth included)
-/// and this environment. Forked children die of theirs, as usual. To be called once, for it keeps a little
-/// memory for good.
+/// Installs handlers that execute `program` with `argv` (including `argv[0]`) and `env` when this process
+/// receives a fatal signal. Forked children still terminate as usual. Call this only once, because it leaks a
+/// small amount of memory.
 ///
-/// Errors: a string contains a NUL; sigaction(2), sigaltstack(2).
+/// Fails if a string contains a NUL byte, or if sigaction(2) or sigaltstack(2) fails.
 pub fn restart_on_fatal_signals(program: &Path, argv: &[OsString], env: &[OsString]) -> io::Result<()> {
     PROGRAM.store(c_string(program.as_os_str())?, Ordering::Relaxed);
     ARGV.store(array(argv)?, Ordering::Relaxed);
@@ -39,22 +41,22 @@ pub fn restart_on_fatal_signals(program: &Path, argv: &[OsString], env: &[OsStri
     OWNER.store(std::process::id(), Ordering::SeqCst);
     own_stack()?;
     FATAL.iter().try_for_each(|signal| install(*signal))?;
-    // The former program has held back what came while it was replaced.
+    // The previous program image blocked these signals before it called exec.
     hold(false)
 }
 
-/// Holds the fatal signals of others back, or lets them through again: nothing may be lost, and nothing may
-/// end the process, between execve(2) and the moment the next program is prepared. A fault of the processor
-/// ends it all the same.
+/// Blocks or unblocks the fatal signals. Blocking keeps a signal from another process pending between
+/// execve(2) and the installation of the new handlers, so that it is neither lost nor fatal. A CPU fault
+/// still terminates the process.
 pub fn hold(on: bool) -> io::Result<()> {
     let how = if on { libc::SIG_BLOCK } else { libc::SIG_UNBLOCK };
     let set = fatal_set();
-    // SAFETY: a valid set; the former one is not asked for.
+    // SAFETY: `set` is a valid signal set, and the pointer for the old set may be null.
     check(unsafe { libc::sigprocmask(how, &set, ptr::null_mut()) })
 }
 
 fn fatal_set() -> libc::sigset_t {
-    // SAFETY: plain data, initialised by sigemptyset(3); the numbers are valid.
+    // SAFETY: `sigset_t` is plain data and is initialized by sigemptyset(3). All signal numbers are valid.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&mut set);
@@ -85,17 +87,18 @@ fn own_stack() -> io::Result<()> {
         ss_flags: 0,
         ss_size: STACK,
     };
-    // SAFETY: the memory is of the size told and is never freed.
+    // SAFETY: the buffer is `ss_size` bytes long and is never freed.
     check(unsafe { libc::sigaltstack(&stack, ptr::null_mut()) })
 }
 
 fn install(signal: i32) -> io::Result<()> {
     let handler: extern "C" fn(libc::c_int) = restart;
-    // SAFETY: plain data, zero is valid for every field; the handler does only what signal-safety(7) allows.
+    // SAFETY: all zeros is a valid `sigaction`. The handler only makes calls that signal-safety(7) allows.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as libc::sighandler_t;
-        // Blocked while it runs and in the next program until that is prepared, as `hold` does.
+        // Block the fatal signals while the handler runs. The mask survives exec, until the new program
+        // installs its handlers.
         action.sa_mask = fatal_set();
         action.sa_flags = libc::SA_ONSTACK | libc::SA_RESETHAND;
         check(libc::sigaction(signal, &action, ptr::null_mut()))
@@ -107,8 +110,9 @@ extern "C" fn restart(signal: libc::c_int) {
         tv_sec: 0,
         tv_nsec: PAUSE,
     };
-    // SAFETY: only async-signal-safe calls; the strings and arrays live for good. In a forked child, or when
-    // execve fails, the default action of the signal follows on return, which SA_RESETHAND has restored.
+    // SAFETY: all calls are async-signal-safe, and the strings and arrays are never freed. In a forked child,
+    // or if `execve` fails, the signal's default action, restored by `SA_RESETHAND`, runs when the handler
+    // returns.
     unsafe {
         if libc::getpid() as u32 == OWNER.load(Ordering::SeqCst) {
             libc::nanosleep(&pause, ptr::null_mut());

@@ -1,4 +1,5 @@
-//! Descriptors of this process as a whole: which ones survive, and who may look at them.
+//! Manages the process's file descriptor table: which descriptors stay open across fork and exec, and whether
+//! other processes can inspect them.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -8,9 +9,9 @@ use nix::sys::statfs;
 
 use super::process::check;
 
-/// Closes every descriptor from `first` up except those in `keep`.
+/// Closes all descriptors numbered `first` or higher, except those in `keep`.
 ///
-/// For a freshly forked process that goes its own way: values of the parent that own closed descriptors must
+/// This is meant for a newly forked child. Values inherited from the parent that own a closed descriptor must
 /// not be used or dropped afterwards.
 pub fn close_all_but(first: i32, keep: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut keep: Vec<i32> = keep
@@ -27,32 +28,31 @@ pub fn close_all_but(first: i32, keep: &[BorrowedFd<'_>]) -> io::Result<()> {
     super::process::close_from(from)
 }
 
-/// A close-on-exec copy whose number is `least` or above.
+/// Duplicates `fd` as a close-on-exec descriptor numbered `min_number` or higher.
 pub fn copy_above(fd: BorrowedFd<'_>, least: i32) -> io::Result<OwnedFd> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     let copy = unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, least) };
     check(copy)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: `fcntl` just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(copy) })
 }
 
-/// Takes over a descriptor that was inherited under a known number; `None` when there is none of this number.
+/// Takes ownership of the inherited descriptor `number`. Returns `None` if it is not open.
 pub fn inherited(number: i32) -> Option<OwnedFd> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     if number < 0 || unsafe { libc::fcntl(number, libc::F_GETFD) } == -1 {
         return None;
     }
-    // SAFETY: it is open, and a caller that asks for it by number promises that it has no other owner in this
-    // process.
+    // SAFETY: the descriptor is open, and the caller guarantees that nothing else in this process owns it.
     Some(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
-/// Before exec: each of `wanted` gets its number, and everything else from 3 up is closed. Numbers may be
-/// crossed: `[(5, 6), (6, 5)]` works.
+/// Prepares for exec by duplicating each descriptor in `mappings` to its target number and closing all other
+/// descriptors from 3 up. Sources and targets may overlap, as in `[(5, 6), (6, 5)]`.
 ///
-/// As for [`close_all_but`]: values that own other descriptors must not be used or dropped afterwards.
+/// As with [`close_all_but`], values that own other descriptors must not be used or dropped afterwards.
 pub fn arrange(wanted: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
-    // Above all numbers, so that none of them covers a copy.
+    // Put the temporary copies above all target numbers, so that no copy is overwritten.
     let above = wanted.iter().map(|(_, number)| number + 1).fold(3, i32::max);
     let copies: Vec<OwnedFd> = wanted
         .iter()
@@ -61,20 +61,20 @@ pub fn arrange(wanted: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
     let mut stay = Vec::new();
     for (copy, (_, number)) in copies.iter().zip(wanted) {
         super::process::dup_to(copy.as_fd(), *number)?;
-        // SAFETY: it has just been opened, and is not closed before the end of this function.
+        // SAFETY: `dup_to` just opened this descriptor, and it stays open until this function returns.
         stay.push(unsafe { BorrowedFd::borrow_raw(*number) });
     }
     close_all_but(3, &stay)?;
-    // Closed with all others.
+    // `close_all_but` has already closed the copies.
     copies.into_iter().for_each(std::mem::forget);
     Ok(())
 }
 
-/// From exec on nothing is open from `first` up, whichever process we have inherited it from.
+/// Marks all descriptors numbered `first` or higher as close-on-exec, including inherited ones.
 pub fn close_at_exec(first: i32) {
-    /// More than programs leave open for others.
+    /// Upper bound for the fallback loop. Programs do not normally pass on higher descriptors.
     const MANY: i32 = 4096;
-    // SAFETY: integer arguments only; nothing is closed now.
+    // SAFETY: the call takes only integer arguments and closes no descriptor yet.
     let done = unsafe {
         let flags = libc::CLOSE_RANGE_CLOEXEC;
         libc::syscall(
@@ -86,15 +86,15 @@ pub fn close_at_exec(first: i32) {
     };
     if done != 0 {
         for fd in first..MANY {
-            // SAFETY: as above; EBADF is harmless.
+            // SAFETY: the call takes only integer arguments. `EBADF` for an unused number is harmless.
             unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
         }
     }
 }
 
-/// Lets every user open a pipe anew, as programs do that log to `/dev/stdout`: it belongs to the user who
-/// made it. Only processes that have it, or may look into one that has, find it at all. Anything but a
-/// nameless pipe stays as it is.
+/// Makes an anonymous pipe readable and writable by all users, so that a program running as another user can
+/// reopen it through `/dev/stdout`. By default only the pipe's creator can. The pipe is still reachable only
+/// by processes that hold it or can inspect a process that does. Other file types are left unchanged.
 pub fn share_pipe(fd: BorrowedFd<'_>) -> io::Result<()> {
     const PIPES: statfs::FsType = statfs::FsType(0x5049_5045);
     match statfs::fstatfs(fd)?.filesystem_type() == PIPES {
@@ -103,12 +103,12 @@ pub fn share_pipe(fd: BorrowedFd<'_>) -> io::Result<()> {
     }
 }
 
-/// Closes `from..to`.
+/// Closes the descriptors in the range `from..to`.
 fn close_between(from: i32, to: i32) -> io::Result<()> {
     if from >= to {
         return Ok(());
     }
-    // SAFETY: the caller gives up what owns these descriptors (documented).
+    // SAFETY: `close_all_but` requires its caller to stop using the values that own these descriptors.
     let r = unsafe {
         libc::syscall(
             libc::SYS_close_range,
@@ -119,27 +119,25 @@ fn close_between(from: i32, to: i32) -> io::Result<()> {
     };
     if r == -1 {
         for fd in from..to {
-            // SAFETY: as above; EBADF is harmless.
+            // SAFETY: the caller no longer uses these descriptors. `EBADF` for an unused number is harmless.
             unsafe { libc::close(fd) };
         }
     }
     Ok(())
 }
 
-/// Hides this process from all processes without CAP_SYS_PTRACE in the user namespace it was executed in: no
-/// `/proc/PID/fd`, `root`, `exe`, `mem`, no ptrace. Lasts until exec.
-///
-/// Errors: none in practice.
+/// Marks this process as non-dumpable until the next exec. Other processes then need `CAP_SYS_PTRACE`, in the
+/// user namespace in which this program was executed, to use ptrace or to access `/proc/PID/fd`, `root`,
+/// `exe` and `mem`. Does not fail in practice.
 pub fn hide() -> io::Result<()> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     check(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) })
 }
 
-/// Takes [`hide`] back: needed while another process writes files of `/proc` of this one or of its children.
-///
-/// Errors: none in practice.
+/// Marks this process as dumpable again. This is required while another process writes to the `/proc` files
+/// of this process or its children. Does not fail in practice.
 pub fn show() -> io::Result<()> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     check(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 1, 0, 0, 0) })
 }
 

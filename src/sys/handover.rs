@@ -1,5 +1,4 @@
-//! What a process hands over to the program it becomes: descriptors by number, and a text in a memory file
-//! (execve(2), memfd_create(2)).
+//! Passes state across execve(2): file descriptors by number, and data in a memfd_create(2) file.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -8,39 +7,40 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use super::process::check;
 
-/// Says whether a descriptor stays open in the next program.
+/// Sets whether `fd` stays open across exec.
 pub fn keep(fd: BorrowedFd<'_>, keep: bool) -> io::Result<()> {
     let flag = if keep { 0 } else { libc::FD_CLOEXEC };
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     check(unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_SETFD, flag) })
 }
 
-/// Takes over a descriptor that the former program left open, and makes it close-on-exec again.
+/// Takes ownership of a descriptor inherited across exec and marks it close-on-exec again. Fails if `fd` is
+/// below 3 or is not open.
 ///
-/// Each number may be claimed once, before this program opens anything under it: what is claimed is closed
-/// when the result is dropped. Errors: it is below 3, or not open.
+/// The descriptor is closed when the result is dropped. Each number must therefore be claimed at most once,
+/// and before this program could have opened another file with that number.
 pub fn claim(fd: i32) -> io::Result<OwnedFd> {
     if fd < 3 {
         return Err(io::Error::from_raw_os_error(libc::EBADF));
     }
-    // SAFETY: integer arguments; fails on what is not open.
+    // SAFETY: the call takes only integer arguments, and fails if `fd` is not open.
     check(unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) })?;
-    // SAFETY: it is open and, as documented, has no other owner.
+    // SAFETY: `fd` is open, and the caller guarantees that it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// A text in memory that the next program can read; stays open over exec.
+/// Creates a memfd that contains `data` and stays open across exec.
 pub fn text(name: &CStr, text: &[u8]) -> io::Result<File> {
-    // SAFETY: a terminated string.
+    // SAFETY: `name` is a NUL-terminated string.
     let fd = unsafe { libc::memfd_create(name.as_ptr(), 0) };
     check(fd)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: `memfd_create` just returned this descriptor, so nothing else owns it.
     let mut file = File::from(unsafe { OwnedFd::from_raw_fd(fd) });
     file.write_all(text)?;
     Ok(file)
 }
 
-/// Reads the text of a claimed memory file from its start, at most `most` bytes.
+/// Reads up to `max_bytes` from the start of an inherited memfd.
 pub fn read_text(fd: OwnedFd, most: u64) -> io::Result<Vec<u8>> {
     let mut file = File::from(fd);
     file.seek(SeekFrom::Start(0))?;

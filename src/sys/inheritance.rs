@@ -1,5 +1,5 @@
-//! What a process inherits from the one that started it, over fork(2) and execve(2): how it is scheduled, and
-//! its resource limits.
+//! Sets or resets the attributes that a process inherits across fork(2) and execve(2): scheduling,
+//! personality and resource limits.
 
 use std::io;
 use std::ptr;
@@ -9,19 +9,18 @@ use nix::unistd::Pid;
 
 use super::process::check;
 
-/// ioprio_set(2): `which` for a process, and the class that follows the nice value.
+/// The `which` argument of ioprio_set(2) that selects a single process.
 const IOPRIO_WHO_PROCESS: libc::c_int = 1;
+/// The default I/O scheduling class, whose priority is derived from the nice value.
 const IOPRIO_NONE: libc::c_int = 0;
-/// The nice value of an ordinary process.
 const USUAL: libc::c_int = 0;
 
-/// Schedules this process as an ordinary one: nice value 0, no class of its own for processors or disks, and
-/// the processors that the first process of the machine may use. What needs a right that this process lacks
-/// stays as it is.
+/// Resets this process to default scheduling: nice value 0, the default CPU and I/O scheduling classes, and
+/// the CPU affinity of PID 1. Changes that the process lacks permission for are skipped.
 pub fn schedule_as_usual() {
-    // SAFETY: sched_param is plain data.
+    // SAFETY: `sched_param` is a plain C struct for which all zeros is a valid value.
     let parameters: libc::sched_param = unsafe { std::mem::zeroed() };
-    // SAFETY: integers, and a pointer to a value that is alive.
+    // SAFETY: the arguments are integers and a valid pointer to `parameters`.
     unsafe {
         libc::sched_setscheduler(0, libc::SCHED_OTHER, &parameters);
         libc::setpriority(libc::PRIO_PROCESS, 0, USUAL);
@@ -32,40 +31,39 @@ pub fn schedule_as_usual() {
     }
 }
 
-/// Lets others have processors and disks first: nice value 10, and disks only when nobody else wants them. What the
-/// system refuses stays as it is.
+/// Lowers this process's priority to nice value 10 and the idle I/O class. Failures are ignored.
 pub fn schedule_behind_others() {
     const BEHIND: libc::c_int = 10;
     const IDLE: libc::c_int = 3 << 13;
-    // SAFETY: integers only.
+    // SAFETY: the calls take only integer arguments.
     unsafe {
         libc::setpriority(libc::PRIO_PROCESS, 0, BEHIND);
         libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IDLE);
     }
 }
 
-/// Programs are executed as on any machine: at random addresses, and told its true architecture
-/// (personality(2), setarch(8)).
+/// Resets the personality(2), so that executed programs get address space randomization and see the real
+/// architecture (see setarch(8)).
 pub fn usual_personality() {
-    // SAFETY: an integer argument only.
+    // SAFETY: the call takes only an integer argument.
     unsafe { libc::personality(0) };
 }
 
-/// A resource of getrlimit(2).
+/// The resource argument of getrlimit(2).
 #[cfg(target_env = "gnu")]
 pub type Resource = libc::__rlimit_resource_t;
-/// A resource of getrlimit(2).
+/// The resource argument of getrlimit(2).
 #[cfg(not(target_env = "gnu"))]
 pub type Resource = libc::c_int;
 
-/// Gives this process limits that are nowhere below those of the first process of the machine. Without the
-/// right to raise one it gets as much of it as it may have.
+/// Raises this process's limits for `resources` to at least those of PID 1. If a hard limit cannot be raised,
+/// the soft limit is raised as far as the hard limit allows.
 pub fn limits_as_usual(resources: &[Resource]) {
     for resource in resources {
         let (Ok(usual), Ok(own)) = (limit(1, *resource), limit(0, *resource)) else {
             continue;
         };
-        // RLIM_INFINITY is the largest number.
+        // `RLIM_INFINITY` is the largest value, so `max` handles it correctly.
         let wanted = libc::rlimit {
             rlim_cur: usual.rlim_cur.max(own.rlim_cur),
             rlim_max: usual.rlim_max.max(own.rlim_max),
@@ -85,13 +83,13 @@ fn limit(pid: libc::pid_t, resource: Resource) -> io::Result<libc::rlimit> {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: nothing is set, and there is room for the result.
+    // SAFETY: the new limit is null, so nothing is set, and `value` is valid for writes.
     check(unsafe { libc::prlimit(pid, resource, ptr::null(), &mut found) })?;
     Ok(found)
 }
 
 fn set_limit(resource: Resource, limit: &libc::rlimit) -> io::Result<()> {
-    // SAFETY: a value that is alive.
+    // SAFETY: `limit` is a valid reference.
     check(unsafe { libc::setrlimit(resource, limit) })
 }
 
@@ -100,9 +98,9 @@ mod tests {
     use super::*;
     use crate::sys::process::{self, Fork, Namespaces, Status, WaitOptions};
 
-    /// Whether this process is scheduled as [`schedule_as_usual`] would have it.
+    /// Returns whether this process has the scheduling settings that `reset_scheduling` applies.
     fn is_scheduled_as_usual() -> bool {
-        // SAFETY: integer arguments only.
+        // SAFETY: the calls take only integer arguments.
         let (policy, nice, disks) = unsafe {
             (
                 libc::sched_getscheduler(0),
@@ -116,7 +114,7 @@ mod tests {
         ordinary && processors(0) == processors(1)
     }
 
-    /// In a child: the limits of the tests stay what they are.
+    /// Runs in a child process, so that the limits of the test process do not change.
     #[test]
     fn what_was_lowered_is_as_usual_again() {
         let Fork::Parent(child) = process::fork(Namespaces::empty()).unwrap() else {
@@ -130,11 +128,11 @@ mod tests {
                 own
             };
             let own = lowered(libc::RLIMIT_STACK);
-            // SAFETY: integer arguments only.
+            // SAFETY: the call takes only integer arguments.
             unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 5) };
             limits_as_usual(&[libc::RLIMIT_STACK]);
             schedule_as_usual();
-            // SAFETY: integer arguments only.
+            // SAFETY: the call takes only integer arguments.
             let nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
             let usual =
                 limit(1, libc::RLIMIT_STACK).map_or(1 << 20, |usual| usual.rlim_cur.min(own.rlim_max));

@@ -1,6 +1,7 @@
-//! Being told when names appear in directories (inotify(7)), instead of looking again and again.
+//! Watches directories for new entries and other changes with inotify(7), which avoids polling.
 //!
-//! Only changes made through this kernel are told: not those of other clients of a network file system.
+//! Only changes made through the local kernel are reported. Changes by other clients of a network file system
+//! are not.
 
 use std::ffi::CString;
 use std::io;
@@ -10,23 +11,23 @@ use std::path::Path;
 
 use super::process::check;
 
-/// A name appears or moves in, or the directory itself goes.
+/// Events for an entry being created or moved in, and for the watched directory being deleted or moved.
 const EVENTS: u32 =
     libc::IN_CREATE | libc::IN_MOVED_TO | libc::IN_DELETE_SELF | libc::IN_MOVE_SELF | libc::IN_ONLYDIR;
-/// Anything that changes what a reader of the tree would find.
+/// Events for any change to a directory's entries, their metadata or their contents.
 const CHANGES: u32 = EVENTS | libc::IN_ATTRIB | libc::IN_CLOSE_WRITE | libc::IN_MOVED_FROM | libc::IN_DELETE;
-/// Room for a good number of events; what does not fit is read by the next call.
+/// Size of the event read buffer. Events that do not fit are returned by the next read.
 const BUFFER: usize = 16 << 10;
 
-/// Directories that are watched.
+/// An inotify instance that watches a set of directories.
 #[derive(Debug)]
 pub struct Watch {
     fd: OwnedFd,
     events: u32,
 }
 
-/// Takes over one made elsewhere: directories added from here on are watched for every change of their
-/// entries, also of the files' content when their writers close them.
+/// Wraps an existing inotify descriptor. Directories added afterwards are watched for all changes to their
+/// entries, including a file being closed after writing.
 impl From<OwnedFd> for Watch {
     fn from(fd: OwnedFd) -> Watch {
         Watch { fd, events: CHANGES }
@@ -34,37 +35,38 @@ impl From<OwnedFd> for Watch {
 }
 
 impl Watch {
-    /// Of no directory yet. Errors: EMFILE (`fs.inotify.max_user_instances`).
+    /// Creates a watcher without any directories. Fails with `EMFILE` if `fs.inotify.max_user_instances` is
+    /// reached.
     pub fn new() -> io::Result<Watch> {
-        // SAFETY: integer argument only.
+        // SAFETY: the call takes only an integer argument.
         let fd = unsafe { libc::inotify_init1(libc::IN_CLOEXEC | libc::IN_NONBLOCK) };
         check(fd)?;
-        // SAFETY: the kernel has just given us this descriptor.
+        // SAFETY: `inotify_init1` just returned this descriptor, so nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
         Ok(Watch { fd, events: EVENTS })
     }
 
-    /// Of each directory added from here on it tells the next write to a file, and no other until that is added
-    /// again.
+    /// Switches to one-shot mode. Each directory added afterwards reports only the next write to one of its
+    /// files, and must then be added again.
     pub fn for_next_write(self) -> Watch {
         let events = libc::IN_MODIFY | libc::IN_ONESHOT | libc::IN_ONLYDIR;
         Watch { events, ..self }
     }
 
-    /// Watches one more directory; links are followed. Errors: ENOENT, ENOTDIR, EACCES, ENOSPC
-    /// (`fs.inotify.max_user_watches`).
+    /// Starts watching `dir`, following symlinks. Fails with `ENOENT`, `ENOTDIR` or `EACCES`, or with
+    /// `ENOSPC` if `fs.inotify.max_user_watches` is reached.
     pub fn add(&self, dir: &Path) -> io::Result<()> {
         let path = CString::new(dir.as_os_str().as_bytes())?;
-        // SAFETY: the path is alive and ends in NUL.
+        // SAFETY: `path` is NUL-terminated and outlives the call.
         check(unsafe { libc::inotify_add_watch(self.fd.as_raw_fd(), path.as_ptr(), self.events) })
     }
 
-    /// Forgets what has been told; never blocks. False: there was nothing.
+    /// Discards all pending events without blocking. Returns whether there were any.
     pub fn drain(&mut self) -> io::Result<bool> {
         let mut buffer = [0u8; BUFFER];
         let mut told = false;
         loop {
-            // SAFETY: the buffer is alive and has the length given.
+            // SAFETY: `buffer` is valid for writes of `buffer.len()` bytes.
             let n = unsafe { libc::read(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) };
             let e = match n {
                 0 => return Ok(told),
@@ -83,7 +85,7 @@ impl Watch {
     }
 }
 
-/// Readable when something has happened.
+/// The descriptor is readable while events are pending.
 impl AsFd for Watch {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()

@@ -1,9 +1,9 @@
-//! Addresses of this machine (getifaddrs(3)).
+//! Lists the IP addresses of this host's network interfaces, using getifaddrs(3).
 
 use std::io;
 use std::net::IpAddr;
 
-/// The addresses of all interfaces that are up, in the order of the kernel, each once.
+/// Returns the addresses of all interfaces that are up, in kernel order and without duplicates.
 pub fn addresses() -> io::Result<Vec<IpAddr>> {
     let mut found = Vec::new();
     for (_, ip) in named_addresses()? {
@@ -14,7 +14,7 @@ pub fn addresses() -> io::Result<Vec<IpAddr>> {
     Ok(found)
 }
 
-/// The addresses of all interfaces that are up, each with the name of its interface.
+/// Returns the interface name and address for every address of an interface that is up.
 pub fn named_addresses() -> io::Result<Vec<(String, IpAddr)>> {
     let mut found = Vec::new();
     for interface in nix::ifaddrs::getifaddrs()? {

@@ -1,18 +1,20 @@
-//! What the kernel loads beside a program: the interpreter of a script, or the loader of dynamic libraries
-//! (execve(2), elf(5)). Without it "No such file or directory" is said of a program that is there.
+//! Finds the interpreter of an executable: the `#!` program of a script or the dynamic loader of an ELF file
+//! (execve(2), elf(5)). If the interpreter is missing, exec fails with "No such file or directory" even
+//! though the executable exists.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-/// Enough of a program for this: linkers put its headers and the name of the loader first.
+/// Number of bytes to read from the start of an executable. Linkers place the ELF headers and the loader path
+/// within this range.
 pub const HEAD: u64 = 4096;
 
-/// Type of the program header that names a loader.
+/// The ELF program header type that holds the path of the dynamic loader.
 const PT_INTERP: u64 = 3;
 
-/// The path that a program names; `None` for one that needs nothing. As for the kernel, a carriage return is part of
-/// the name.
+/// Returns the interpreter path of the executable that starts with `head`, or `None` if it has no
+/// interpreter. As in the kernel, a carriage return counts as part of the path.
 pub fn of(head: &[u8]) -> Option<PathBuf> {
     let name = match head.strip_prefix(b"#!") {
         Some(rest) => {
@@ -25,8 +27,8 @@ pub fn of(head: &[u8]) -> Option<PathBuf> {
     (!name.is_empty()).then(|| OsStr::from_bytes(name).into())
 }
 
-/// Why the kernel does not execute a text, or nothing of use comes of it; `None`: it does, or this is no text. `head` is
-/// the beginning of the file, not cut off within its first line.
+/// Describes why a text file cannot be run as a script. Returns `None` if the script looks valid or the file
+/// is binary. `head` is the start of the file and must contain the complete first line.
 pub fn fault(head: &[u8]) -> Option<&'static str> {
     let Some(rest) = head.strip_prefix(b"#!") else {
         return match head {
@@ -34,7 +36,7 @@ pub fn fault(head: &[u8]) -> Option<&'static str> {
             [0xef, 0xbb, 0xbf, b'#', b'!', ..] => {
                 Some("starts with a byte-order mark (BOM); remove it so that the file starts with #!")
             }
-            // Other formats may be known to the machine (binfmt_misc).
+            // The host may support other binary formats through binfmt_misc.
             _ if head.contains(&0) || std::str::from_utf8(head).is_err() => None,
             _ => Some("is a text file without a #! line; add one, such as #!/bin/sh"),
         };
@@ -44,7 +46,7 @@ pub fn fault(head: &[u8]) -> Option<&'static str> {
         .split(|b| matches!(b, b' ' | b'\t'))
         .filter(|word| !word.is_empty());
     let name = words.next()?;
-    // env(1) looks for what follows.
+    // With env(1), the program that is looked up is the argument.
     let sought = match name.ends_with(b"/env") {
         true => words.next_back().unwrap_or(name),
         false => name,
@@ -54,8 +56,8 @@ pub fn fault(head: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// The loader that an ELF file names; `Some(None)`: it is static. `None`: it is no ELF file, or cut off
-/// before its headers end.
+/// Returns the dynamic loader path of the ELF file that starts with `head`, or `Some(None)` if it is
+/// statically linked. Returns `None` if `head` is not an ELF file or its headers are truncated.
 pub fn loader(head: &[u8]) -> Option<Option<&[u8]>> {
     let wide = match head.strip_prefix(b"\x7fELF")? {
         [1, ..] => false,
@@ -72,8 +74,8 @@ pub fn loader(head: &[u8]) -> Option<Option<&[u8]>> {
             bytes.iter().rev().fold(0, add)
         })
     };
-    // Places of the table, of the size and the number of its entries, and in an entry of the name and its
-    // length.
+    // The word size, the offsets of `e_phoff`, `e_phentsize` and `e_phnum` in the ELF header, and the offsets
+    // of `p_offset` and `p_filesz` in a program header.
     let (word, table, entry, count, name, length) = match wide {
         true => (8, 32, 54, 56, 8, 32),
         false => (4, 28, 42, 44, 4, 16),
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn dynamic_programs_name_their_loader() {
-        // Headers at 64 of a program of 64 bits: two entries, the second with a name at 200.
+        // A 64-bit ELF file with two program headers at offset 64. The second one points to a loader path at
+        // offset 200.
         let mut head = vec![0; 256];
         head[..6].copy_from_slice(b"\x7fELF\x02\x01");
         (head[32], head[54], head[56]) = (64, 56, 2);

@@ -1,17 +1,17 @@
-//! Keyrings of the kernel (keyrings(7)).
+//! Manages kernel keyrings (keyrings(7)).
 
 use std::io;
 
-/// `KEYCTL_JOIN_SESSION_KEYRING` of `linux/keyctl.h`.
+/// `KEYCTL_JOIN_SESSION_KEYRING` from `linux/keyctl.h`.
 const JOIN_SESSION_KEYRING: libc::c_ulong = 1;
 
-/// Leaves the caller's session keyring for a new, empty one: keys of the login session (Kerberos, encrypted
-/// directories) would otherwise come along into every container.
+/// Replaces the session keyring with a new, empty one. Otherwise every container would inherit the login
+/// session's keys, such as Kerberos tickets and directory encryption keys.
 ///
-/// Errors: ENOSYS (no keyrings in the kernel), EDQUOT.
+/// Fails with `ENOSYS` if the kernel has no keyring support, or with `EDQUOT`.
 pub fn forget_session() -> io::Result<()> {
     let none: *const libc::c_char = std::ptr::null();
-    // SAFETY: a null name asks for an anonymous keyring; integers else.
+    // SAFETY: a null name requests an anonymous keyring, and all other arguments are integers.
     let serial = unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, none, 0, 0, 0) };
     super::process::check(if serial == -1 { -1 } else { 0 })
 }

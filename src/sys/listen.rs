@@ -1,4 +1,4 @@
-//! Listening TCP sockets with the options that services want (tcp(7), socket(7)).
+//! Creates listening TCP sockets with configurable socket options (tcp(7), socket(7)).
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,34 +9,35 @@ use nix::sys::socket::{bind, getsockname, getsockopt, sockopt, SockaddrStorage};
 
 use super::process::check;
 
-/// How to listen.
+/// Socket options for a listening TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// `SO_REUSEADDR`: connections of a former listener do not prevent this one.
+    /// Sets `SO_REUSEADDR`, so that connections left over from a previous listener do not block the bind.
     pub reuse_addr: bool,
-    /// `SO_REUSEPORT`: several sockets of the same user share the address.
+    /// Sets `SO_REUSEPORT`, so that several sockets of the same user can bind the address.
     pub reuse_port: bool,
-    /// `O_NONBLOCK`.
+    /// Sets `O_NONBLOCK` on the socket.
     pub non_block: bool,
-    /// Not `IPV6_V6ONLY`: a socket at `::` takes connections of IPv4, too.
+    /// Clears `IPV6_V6ONLY`, so that a socket bound to `::` also accepts IPv4 connections.
     pub dual_stack: bool,
-    /// Connections that wait for accept(2).
+    /// Maximum number of connections waiting for accept(2).
     pub backlog: i32,
 }
 
-/// Opens, binds and listens; close-on-exec. `net.ipv6.bindv6only` of the machine does not matter.
+/// Creates a close-on-exec TCP socket that listens on `address`. The host's `net.ipv6.bindv6only` setting has
+/// no effect.
 ///
-/// Errors: EADDRINUSE, EACCES (ports below 1024), EADDRNOTAVAIL.
+/// Fails with `EADDRINUSE`, `EACCES` (ports below 1024) or `EADDRNOTAVAIL`.
 pub fn tcp(address: SocketAddr, options: &Options) -> io::Result<OwnedFd> {
     let family = match address {
         SocketAddr::V4(_) => libc::AF_INET,
         SocketAddr::V6(_) => libc::AF_INET6,
     };
     let block = if options.non_block { libc::SOCK_NONBLOCK } else { 0 };
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     let fd = unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC | block, 0) };
     check(fd)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: `socket` just returned this descriptor, so nothing else owns it.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     if address.is_ipv6() {
         set(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, !options.dual_stack)?;
@@ -48,17 +49,17 @@ pub fn tcp(address: SocketAddr, options: &Options) -> io::Result<OwnedFd> {
         set(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)?;
     }
     bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     check(unsafe { libc::listen(fd.as_raw_fd(), options.backlog) })?;
     Ok(fd)
 }
 
-/// Takes over the socket of an address that was inherited under a known number. `None`: there is something
-/// else, which stays whose it is, or nothing. It listens again, should another process that shared it have
-/// shut it down.
+/// Takes ownership of the inherited descriptor `number` if it is a socket bound to `address`. Otherwise
+/// returns `None` and leaves the descriptor open. Calls listen(2) again, in case another process that shared
+/// the socket shut it down.
 pub fn inherited(number: i32, address: SocketAddr, options: &Options) -> Option<OwnedFd> {
     let fd = super::descriptors::inherited(number)?;
-    // SAFETY: integer arguments only; anything but a bound socket refuses it.
+    // SAFETY: the call takes only integer arguments. It fails harmlessly if the descriptor is not a socket.
     unsafe { libc::listen(number, options.backlog) };
     if listens_at(fd.as_fd()) == Some(address) {
         return Some(fd);
@@ -67,17 +68,15 @@ pub fn inherited(number: i32, address: SocketAddr, options: &Options) -> Option<
     None
 }
 
-/// Makes a socket wait or not, as it was made. This belongs to all who share it, and a former holder may have
-/// changed it (fcntl(2)).
-///
-/// Errors: EBADF.
+/// Sets or clears `O_NONBLOCK` on `socket`. All processes that share a socket also share this flag, so a
+/// previous user may have changed it (fcntl(2)). Fails with `EBADF`.
 pub fn set_non_block(socket: BorrowedFd<'_>, on: bool) -> io::Result<()> {
     let flags = if on { OFlag::O_NONBLOCK } else { OFlag::empty() };
     fcntl(socket, FcntlArg::F_SETFL(flags))?;
     Ok(())
 }
 
-/// Where a descriptor listens; `None`: it is no listening TCP socket.
+/// Returns the address that `fd` listens on, or `None` if it is not a listening TCP socket.
 pub fn listens_at(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
     let listens = getsockopt(&fd.as_fd(), sockopt::AcceptConn).ok()?;
     let address: SockaddrStorage = getsockname(fd.as_raw_fd()).ok()?;
@@ -90,7 +89,7 @@ pub fn listens_at(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
     v4.or(v6).filter(|_| listens)
 }
 
-/// [`tcp`] with the socket's inode belonging to a user and group of the host.
+/// Creates a listening socket like [`tcp`], with its inode owned by the host IDs `uid` and `gid`.
 pub fn tcp_owned(address: SocketAddr, options: &Options, uid: u32, gid: u32) -> io::Result<OwnedFd> {
     let (user, group) = (filesystem_user(uid), filesystem_group(gid));
     let result = tcp(address, options);
@@ -99,15 +98,15 @@ pub fn tcp_owned(address: SocketAddr, options: &Options, uid: u32, gid: u32) -> 
     result
 }
 
-/// setfsuid(2), of this thread; returns what it was.
+/// Sets this thread's file system UID with setfsuid(2) and returns the previous value.
 fn filesystem_user(uid: u32) -> u32 {
-    // SAFETY: integer arguments only; it never fails, at most it has no effect.
+    // SAFETY: the call takes only an integer argument. Without permission it has no effect.
     unsafe { libc::syscall(libc::SYS_setfsuid, uid) as u32 }
 }
 
-/// setfsgid(2), of this thread; returns what it was.
+/// Sets this thread's file system GID with setfsgid(2) and returns the previous value.
 fn filesystem_group(gid: u32) -> u32 {
-    // SAFETY: as above.
+    // SAFETY: the call takes only an integer argument. Without permission it has no effect.
     unsafe { libc::syscall(libc::SYS_setfsgid, gid) as u32 }
 }
 
@@ -115,10 +114,10 @@ fn set(fd: &OwnedFd, level: i32, option: i32, on: bool) -> io::Result<()> {
     set_option(fd.as_fd(), level, option, on.into())
 }
 
-/// setsockopt(2) for an option that is an integer.
+/// Sets an integer socket option with setsockopt(2).
 pub(super) fn set_option(fd: BorrowedFd<'_>, level: i32, option: i32, value: libc::c_int) -> io::Result<()> {
     let size = size_of_val(&value) as libc::socklen_t;
-    // SAFETY: a readable integer of the size told.
+    // SAFETY: the pointer refers to `value`, which is `size` bytes long.
     check(unsafe { libc::setsockopt(fd.as_raw_fd(), level, option, (&raw const value).cast(), size) })
 }
 
@@ -137,7 +136,7 @@ mod tests {
             backlog: 5,
         };
         for host in ["127.0.0.1:0", "[::1]:0"] {
-            // A machine may have no IPv6.
+            // The host may not support IPv6.
             let Ok(fd) = tcp(host.parse().unwrap(), &options) else {
                 assert!(host.starts_with('['));
                 continue;
@@ -162,12 +161,12 @@ mod tests {
         let free = tcp("127.0.0.1:0".parse().unwrap(), &options).unwrap();
         let address = listens_at(free.as_fd()).unwrap();
         drop(free);
-        // With a port that was asked for, which is kept over a shutdown.
+        // Bind to an explicit port, because the kernel keeps such a port after a shutdown.
         let fd = tcp(address, &options).unwrap();
         let number = fd.as_raw_fd();
         let other = "127.0.0.1:1".parse().unwrap();
         assert!(inherited(number, other, &options).is_none());
-        // What is not taken stays open, and belongs to whom it did.
+        // A descriptor that was not taken over stays open for its original owner.
         nix::sys::socket::shutdown(number, nix::sys::socket::Shutdown::Both).unwrap();
         assert!(TcpStream::connect(address).is_err());
         std::mem::forget(fd);

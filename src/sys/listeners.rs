@@ -1,5 +1,5 @@
-//! Whose listening socket is it? The kernel names the sockets of a network by their inodes (`/proc/net/tcp`,
-//! `tcp6`), and the descriptors of a process by what they are (`/proc/PID/fd`). No connection is made.
+//! Finds the process that owns a listening TCP socket without connecting to it. Socket inodes from
+//! `/proc/net/tcp` and `/proc/net/tcp6` are matched against the links in `/proc/PID/fd`.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -10,28 +10,28 @@ use std::os::unix::ffi::OsStrExt;
 use super::at;
 use super::proc::{number, Proc, Stat};
 
-/// `TCP_LISTEN` and `TCP_ESTABLISHED` in the column of states.
+/// Values of the state column in `/proc/net/tcp`.
 const LISTENS: &[u8] = b"0A";
 const ESTABLISHED: &[u8] = b"01";
 
-/// The owner of the socket that listens at an address.
+/// The result of checking whether a set of processes owns the socket that listens on an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
-    /// No socket of this network. A program that answers all the same is on another machine, or behind a
-    /// packet filter.
+    /// No socket in this network namespace listens on the address. If connections still succeed, the server
+    /// is on another host or a packet filter redirects them.
     Nobody,
-    /// One of the processes that were asked about.
+    /// One of the candidate processes owns the socket.
     Ours,
-    /// None of them.
+    /// None of the candidate processes owns the socket.
     Other,
-    /// Some of them may not be looked into, and none of the others does.
+    /// Some candidate processes cannot be inspected, and none of the rest owns the socket.
     Unknown,
 }
 
-/// Which process listens at `address` in the network of this process; `ours` are process ids as this `/proc`
-/// has them.
+/// Checks whether one of `candidate_pids` listens on `address` in the current network namespace. The PIDs
+/// must be those used by `proc`.
 ///
-/// Where several sockets could answer, that of the more exact address counts, as for the kernel.
+/// If several sockets match, the most specific bind address wins, as in the kernel.
 pub fn holder(proc: &mut Proc, address: &SocketAddr, ours: &[u32]) -> io::Result<Holder> {
     let sockets = sockets(proc, address)?;
     if sockets.is_empty() {
@@ -48,13 +48,13 @@ pub fn holder(proc: &mut Proc, address: &SocketAddr, ours: &[u32]) -> io::Result
     Ok(if hidden { Holder::Unknown } else { Holder::Other })
 }
 
-/// Inodes of the sockets that answer at an address.
+/// Returns the inodes of the listening sockets that would receive connections to `address`.
 pub fn sockets(proc: &Proc, address: &SocketAddr) -> io::Result<Vec<u64>> {
     let mut found = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
         match proc.keep(table) {
             Ok(file) => listening(file.into(), address, &mut found)?,
-            // A kernel without IPv6.
+            // The kernel was built without IPv6.
             Err(e) if e.kind() == io::ErrorKind::NotFound && table == "net/tcp6" => {}
             Err(e) => return Err(e),
         }
@@ -64,7 +64,8 @@ pub fn sockets(proc: &Proc, address: &SocketAddr) -> io::Result<Vec<u64>> {
     Ok(found.into_iter().map(|(_, inode)| inode).collect())
 }
 
-/// Where these processes listen, which are all in the network of the first. A process that may not be inspected has none.
+/// Returns the addresses that the processes `pids` listen on. All of them must be in the network namespace of
+/// the first. Processes that cannot be inspected are skipped.
 pub fn of_processes(proc: &Proc, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
     let Some(first) = pids.first() else {
         return Ok(Vec::new());
@@ -85,7 +86,7 @@ pub fn of_processes(proc: &Proc, pids: &[u32]) -> io::Result<Vec<SocketAddr>> {
     Ok(found.into_iter().map(|(address, _)| address).collect())
 }
 
-/// The addresses at which a program listens on a port, in the network of this process.
+/// Returns the bind addresses of all sockets that listen on `port` in the current network namespace.
 pub fn places(proc: &Proc, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut found = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
@@ -99,7 +100,7 @@ pub fn places(proc: &Proc, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// Adds what listens in this table for `address`.
+/// Appends the match rank and inode of each socket in `table` that listens on `address`.
 fn listening(table: File, address: &SocketAddr, found: &mut Vec<(u8, u64)>) -> io::Result<()> {
     each(table, |local, inode| {
         let distance = distance(local.ip(), address.ip()).filter(|_| local.port() == address.port());
@@ -107,12 +108,13 @@ fn listening(table: File, address: &SocketAddr, found: &mut Vec<(u8, u64)>) -> i
     })
 }
 
-/// The listening sockets of a table: address and inode. They come first: thousands of connections are not read.
+/// Calls `visit` with the address and inode of each listening socket in `table`. The kernel lists these
+/// sockets first, so reading stops before the possibly thousands of connections.
 fn each(table: File, mut tell: impl FnMut(SocketAddr, Option<u64>)) -> io::Result<()> {
     for line in BufReader::new(table).split(b'\n').skip(1) {
         let line = line?;
         let mut words = line.split(u8::is_ascii_whitespace).filter(|w| !w.is_empty());
-        // sl local_address rem_address st queues timer retransmits uid timeout inode
+        // Columns: `sl local_address rem_address st queues timer retransmits uid timeout inode`.
         let (local, state, inode) = (words.nth(1), words.nth(1), words.nth(5));
         if state != Some(LISTENS) {
             break;
@@ -124,8 +126,9 @@ fn each(table: File, mut tell: impl FnMut(SocketAddr, Option<u64>)) -> io::Resul
     Ok(())
 }
 
-/// The user who opened the connection of this machine that leads from one address to another. `None`: it belongs
-/// to another network, or its program has closed it: then the kernel shows root instead.
+/// Returns the UID that owns the established local TCP connection from `from` to `to`. Returns `None` if the
+/// connection is in another network namespace or has been closed. The kernel would show root as the owner of
+/// a closed connection.
 pub fn user(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
     let ends = [from, to].map(canonical);
@@ -145,7 +148,8 @@ pub fn user(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     })
 }
 
-/// How near a socket is to an address: the kernel takes the nearest. `None`: it does not hear it.
+/// Ranks how specifically a socket bound to `bound` matches `target`. The kernel picks the socket with the
+/// lowest rank. Returns `None` if the socket does not receive connections to `target`.
 fn distance(listens: IpAddr, asked: IpAddr) -> Option<u8> {
     let (listens, asked) = (listens.to_canonical(), asked.to_canonical());
     match listens.is_unspecified() {
@@ -156,7 +160,8 @@ fn distance(listens: IpAddr, asked: IpAddr) -> Option<u8> {
     }
 }
 
-/// `0100007F:1F90`: words of four bytes in the order of this machine, then the port.
+/// Parses an address such as `0100007F:1F90` from `/proc/net/tcp`. It consists of hexadecimal 32-bit words in
+/// host byte order, followed by the port.
 fn socket_address(word: &[u8]) -> Option<SocketAddr> {
     let (address, port) = std::str::from_utf8(word).ok()?.split_once(':')?;
     let part = |n: usize| u32::from_str_radix(address.get(8 * n..8 * n + 8)?, 16).ok();
@@ -174,7 +179,8 @@ fn socket_address(word: &[u8]) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
-/// True when the process has one of these sockets open. Errors: EACCES, and ENOENT when it has ended.
+/// Returns whether process `pid` has one of the socket inodes in `sockets` open. Fails with `EACCES`, or with
+/// `ENOENT` if the process has exited.
 pub fn holds(proc: &Proc, pid: u32, sockets: &[u64]) -> io::Result<bool> {
     let dir = proc.keep(&format!("{pid}/fd"))?;
     let is_one = |link: &[u8]| {
@@ -186,7 +192,8 @@ pub fn holds(proc: &Proc, pid: u32, sockets: &[u64]) -> io::Result<bool> {
     for fd in at::list(dir.as_fd())? {
         match at::read_link(dir.as_fd(), &fd.name) {
             Ok(link) if is_one(link.as_bytes()) => return Ok(true),
-            // Listing needs only the same user. Reading a link also needs all capabilities of the process.
+            // Listing the directory only requires the same user. Reading a link also requires all
+            // capabilities that the process has.
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied => return Err(e),
             // The descriptor may have been closed in the meantime.
             _ => {}
@@ -195,9 +202,9 @@ pub fn holds(proc: &Proc, pid: u32, sockets: &[u64]) -> io::Result<bool> {
     Ok(false)
 }
 
-/// False for a process that has ended or is just ending, however long that takes with much memory, and for
-/// one that was only forked, from a process that hides itself, and is to become another program: it opens no
-/// sockets.
+/// Returns whether process `pid` could own a socket. This is false for a process that has exited or is
+/// exiting, which can take long if it has much memory. It is also false for a forked child that has not
+/// called exec yet, which opens no sockets but inherits its parent's non-dumpable flag.
 fn has_program(proc: &mut Proc, pid: u32) -> bool {
     let stat = proc.read(pid, "stat").ok().and_then(Stat::parse);
     stat.is_some_and(|stat| stat.is_alive() && !stat.is_ending && stat.has_executed)

@@ -1,5 +1,5 @@
-//! Loop devices (loop(4)): a regular file as a block device, read-only. The kernel takes a device back when
-//! nothing has it open or mounted any more, however the process that asked for it has ended.
+//! Read-only loop devices (loop(4)), which expose a regular file as a block device. The kernel frees a device
+//! once it is neither open nor mounted, even if the process that created it crashed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -12,16 +12,16 @@ use nix::fcntl::{Flock, FlockArg};
 use super::at::fstat;
 use super::process::check;
 
-// Values of <linux/loop.h>, the same on all architectures.
+// Constants from `linux/loop.h`, which are the same on all architectures.
 const LOOP_GET_STATUS64: u32 = 0x4C05;
 const LOOP_CONFIGURE: u32 = 0x4C0A;
 const LOOP_CTL_GET_FREE: u32 = 0x4C82;
 const LO_FLAGS_READ_ONLY: u32 = 1;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
-/// How often another process may take the device that was free.
+/// Number of attempts to configure a free device, which another process may take first.
 const ATTEMPTS: u32 = 100;
 
-/// `struct loop_info64`.
+/// The kernel's `struct loop_info64`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Info {
@@ -37,7 +37,7 @@ struct Info {
     init: [u64; 2],
 }
 
-/// `struct loop_config`.
+/// The kernel's `struct loop_config`.
 #[repr(C)]
 struct Config {
     fd: u32,
@@ -59,7 +59,7 @@ const NOTHING: Info = Info {
     init: [0; 2],
 };
 
-/// A device that stays as long as this is open, or a file system on it mounted.
+/// An open loop device. It stays attached while this value exists or a file system on it is mounted.
 #[derive(Debug)]
 pub struct LoopDevice {
     file: File,
@@ -67,19 +67,19 @@ pub struct LoopDevice {
 }
 
 impl LoopDevice {
-    /// Makes `file`, which is open for reading, readable as a device. Where there is one for the same file it
-    /// is shared, and with it all that the kernel keeps in memory of a file system on it.
+    /// Attaches `file`, which must be open for reading, to a read-only loop device. An existing device for
+    /// the same file is reused, so that mounts of the file also share the kernel's caches.
     ///
-    /// Errors: EACCES or EPERM for users other than root, ENOENT where there are no loop devices.
+    /// Fails with `EACCES` or `EPERM` for non-root users, and with `ENOENT` if loop devices are unavailable.
     pub fn of(file: &File) -> io::Result<LoopDevice> {
         let control = open(Path::new("/dev/loop-control"))?;
-        // One after the other, or two that want the same file would not find each other's device.
+        // Serialize callers. Otherwise two processes that attach the same file could each create a device.
         let control = Flock::lock(control, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
         if let Some(shared) = existing(file)? {
             return Ok(shared);
         }
         for _ in 0..ATTEMPTS {
-            // SAFETY: a descriptor and an integer.
+            // SAFETY: the call takes only an open descriptor and an integer.
             let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE as _) };
             check(number)?;
             let device = LoopDevice::open(format!("/dev/loop{number}").into())?;
@@ -91,7 +91,7 @@ impl LoopDevice {
         Err(io::Error::from_raw_os_error(libc::EBUSY))
     }
 
-    /// `/dev/loopN`.
+    /// Returns the device path, `/dev/loopN`.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -113,14 +113,14 @@ impl LoopDevice {
             },
             reserved: [0; 8],
         };
-        // SAFETY: the structure has the kernel's layout and outlives the call.
+        // SAFETY: `config` has the layout of `struct loop_config` and outlives the call.
         check(unsafe { libc::ioctl(self.file.as_raw_fd(), LOOP_CONFIGURE as _, &config) }).map(drop)
     }
 
-    /// `None`: it stands for no file.
+    /// Returns the device's status, or `None` if no file is attached.
     fn info(&self) -> Option<Info> {
         let mut info = NOTHING;
-        // SAFETY: the structure has the kernel's layout and outlives the call.
+        // SAFETY: `info` has the layout of `struct loop_info64` and outlives the call.
         let n = unsafe { libc::ioctl(self.file.as_raw_fd(), LOOP_GET_STATUS64 as _, &mut info) };
         (n == 0).then_some(info)
     }
@@ -134,12 +134,13 @@ fn open(path: &Path) -> io::Result<File> {
     opened.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", path.display())))
 }
 
-/// A device as we would make it. It cannot go away once it is open.
+/// Finds and opens a read-only, auto-clearing loop device that covers all of `file`. The device cannot be
+/// freed while it is open.
 fn existing(file: &File) -> io::Result<Option<LoopDevice>> {
     let stat = fstat(file.as_fd())?;
     let flags = LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR;
     for entry in fs::read_dir("/sys/block").into_iter().flatten().flatten() {
-        // Only those that stand for something have this directory.
+        // Only attached loop devices have a `loop` directory.
         if !entry.path().join("loop").exists() {
             continue;
         }
@@ -185,7 +186,7 @@ mod tests {
         File::open(first.path()).unwrap().read_exact(&mut read).unwrap();
         assert_eq!(&read, b"xxxxxxxx");
         drop((first, second));
-        // Children of other tests have copies of the descriptors until they end.
+        // Child processes of other tests hold copies of the descriptors until they exit.
         let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
         while existing(&file).unwrap().is_some() {
             assert!(std::time::Instant::now() < until, "it is still there");

@@ -1,26 +1,26 @@
-//! The loopback interface of a fresh network namespace (netdevice(7)).
+//! Enables the loopback interface in a new network namespace (netdevice(7)).
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 use super::process::check;
 
-/// Brings `lo` up in the network namespace of this process. The kernel gives it 127.0.0.1 and ::1 itself.
+/// Brings `lo` up in the current network namespace. The kernel assigns 127.0.0.1 and ::1 automatically.
 ///
-/// Errors: EPERM without CAP_NET_ADMIN in the namespace.
+/// Fails with `EPERM` without `CAP_NET_ADMIN` in the namespace.
 pub fn up() -> io::Result<()> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     let fd = unsafe { libc::socket(libc::AF_INET, libc::SOCK_DGRAM | libc::SOCK_CLOEXEC, 0) };
     check(fd)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: `socket` just returned this descriptor, so nothing else owns it.
     let socket = unsafe { OwnedFd::from_raw_fd(fd) };
-    // SAFETY: ifreq is plain data; zero is a valid value.
+    // SAFETY: `ifreq` is a plain C struct for which all zeros is a valid value.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (to, from) in request.ifr_name.iter_mut().zip(b"lo") {
         *to = *from as libc::c_char;
     }
     request.ifr_ifru.ifru_flags = (libc::IFF_UP | libc::IFF_RUNNING) as i16;
-    // SAFETY: SIOCSIFFLAGS reads an ifreq with name and flags.
+    // SAFETY: `SIOCSIFFLAGS` only reads the name and flags from `request`.
     check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &request) })
 }
 

@@ -1,41 +1,42 @@
-//! The machine as a whole: turning it off, and what its first process has to say about the keyboard.
+//! Host power control for PID 1: syncing disks, powering off, rebooting and handling Ctrl-Alt-Delete.
 
 use std::io;
 
 use super::process::check;
 
-/// What happens to the machine.
+/// A choice between powering off and rebooting the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Power {
-    /// It is turned off.
+    /// Powers the host off.
     Off,
-    /// It starts again.
+    /// Reboots the host.
     Restart,
 }
 
-/// Writes what is only in memory to the disks (sync(2)).
+/// Flushes all cached file system data to disk (sync(2)).
 pub fn sync() {
-    // SAFETY: no arguments.
+    // SAFETY: `sync` takes no arguments.
     unsafe { libc::sync() }
 }
 
-/// Turns the machine off or starts it anew, at once: no data is written, no process is asked to end
-/// (reboot(2)). In a PID namespace of its own only that namespace ends. Returns only on failure: EPERM (no
-/// CAP_SYS_BOOT).
+/// Powers off or reboots the host immediately with reboot(2), without syncing disks or stopping processes. In
+/// a child PID namespace, this only terminates the namespace.
+///
+/// Returns only on failure, with `EPERM` if the process lacks `CAP_SYS_BOOT`.
 pub fn set_power(power: Power) -> io::Error {
     let command = match power {
         Power::Off => libc::RB_POWER_OFF,
         Power::Restart => libc::RB_AUTOBOOT,
     };
-    // SAFETY: an integer argument only.
+    // SAFETY: the call takes only an integer argument.
     unsafe { libc::reboot(command) };
     io::Error::last_os_error()
 }
 
-/// Ctrl-Alt-Delete sends SIGINT to the first process, rather than starting the machine anew at once.
+/// Makes Ctrl-Alt-Delete send SIGINT to PID 1 instead of rebooting immediately.
 ///
-/// Errors: EPERM, EINVAL (in a PID namespace of its own).
+/// Fails with `EPERM`, or with `EINVAL` in a child PID namespace.
 pub fn keyboard_asks() -> io::Result<()> {
-    // SAFETY: an integer argument only.
+    // SAFETY: the call takes only an integer argument.
     check(unsafe { libc::reboot(libc::RB_DISABLE_CAD) })
 }

@@ -1,32 +1,32 @@
-//! Memory of this process that is given back to the system. Nothing that is in use may change by it.
+//! Returns unused memory of this process to the operating system, without affecting any data in use.
 
 use std::io;
 use std::ptr;
 
-/// Gives back what only the past has needed: freed pieces of the heap (malloc_trim(3)), and the program's
-/// code from our page table (madvise(2), `MADV_DONTNEED`). Code that runs again is mapped again from the page
-/// cache, 16 pages at a time.
+/// Releases free heap memory (malloc_trim(3)) and drops the program's code pages from the page table
+/// (`MADV_DONTNEED` in madvise(2)). Code that runs again is faulted back in from the page cache, 16 pages at
+/// a time.
 ///
-/// For long-lived programs after work that does not come often: the next work pays some microseconds.
-///
-/// Errors: of madvise.
+/// Long-running programs call this after infrequent work. It costs a few microseconds when they next become
+/// active. Fails if madvise(2) fails.
 pub fn give_back() -> io::Result<()> {
     trim_heap();
     let (start, length) = code();
-    // SAFETY: private mappings of the program's file that cannot be written to: all their pages are those of
-    // the file, and come back from there.
+    // SAFETY: the range consists of read-only private mappings of the executable. Their pages are identical
+    // to the file and are reloaded from it.
     match unsafe { libc::madvise(start as *mut libc::c_void, length, libc::MADV_DONTNEED) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// Memory that is freed stays for the next use, up to so many bytes, until [`give_back`]: for a program that makes and drops large
-/// buffers all the time, each of whose pages the kernel would otherwise take and clear again.
+/// Lets malloc keep up to `bytes` of freed memory for reuse until `release_unused` is called. This helps
+/// programs that constantly allocate and free large buffers, whose pages the kernel would otherwise reclaim
+/// and zero each time.
 #[cfg(feature = "verwalter")]
 pub fn keep_freed(bytes: i32) {
     #[cfg(target_env = "gnu")]
-    // SAFETY: only numbers; one that is out of range is refused, and changes nothing.
+    // SAFETY: the calls take only integers. An out-of-range value is rejected without effect.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, bytes);
         libc::mallopt(libc::M_TRIM_THRESHOLD, bytes);
@@ -35,8 +35,8 @@ pub fn keep_freed(bytes: i32) {
     let _ = bytes;
 }
 
-/// Address and length of the program's constants and code, whole pages: from the ELF header to the end of the
-/// code, by the symbols that linkers define for them (end(3)).
+/// Returns the start address and length of the executable's constants and code, rounded down to whole pages.
+/// The range runs from the ELF header to the linker symbol `etext` (see end(3)).
 fn code() -> (usize, usize) {
     extern "C" {
         static __executable_start: u8;
@@ -47,35 +47,36 @@ fn code() -> (usize, usize) {
     (start, end.saturating_sub(start))
 }
 
-/// Alignment of mappings on all machines with smaller pages, too.
+/// The largest page size of the supported architectures. It is also a valid alignment for smaller pages.
 const PAGE: usize = 64 << 10;
 
-/// Gives back freed pieces of the heap (malloc_trim(3)), of a C library that can.
+/// Releases free heap memory with malloc_trim(3), which only glibc provides.
 #[cfg(target_env = "gnu")]
 fn trim_heap() {
-    // SAFETY: takes no pointer and touches only memory that is free.
+    // SAFETY: `malloc_trim` takes no pointer and only touches free memory.
     unsafe { libc::malloc_trim(0) };
 }
 
 #[cfg(not(target_env = "gnu"))]
 fn trim_heap() {}
 
-/// Range below a place in use that deeper calls may have touched, bytes: less than the kernel leaves free
-/// below a first stack (`stack_guard_gap`, 1 MiB).
+/// Size of the stack range below the current frame that `trim_stack` releases. It is smaller than the gap
+/// that the kernel keeps free below the main stack (`stack_guard_gap`, 1 MiB).
 const DEPTH: usize = 256 << 10;
 
-/// Gives back what deeper calls have used of the stack of the first thread; in other threads it does nothing.
+/// Releases the main thread's stack pages that earlier, deeper calls have used. Does nothing in other
+/// threads.
 pub fn trim_stack() {
-    /// Left alone: what this function and what it calls use.
+    /// Stack space that is kept for this function and its callees.
     const OURS: usize = 4 << 10;
     let here = 0u8;
     let end = (ptr::from_ref(&here) as usize & !4095) - OURS;
     let start = end - DEPTH;
-    // SAFETY: no arguments, cannot fail.
+    // SAFETY: both calls take no arguments and cannot fail.
     let first = unsafe { libc::gettid() == libc::getpid() };
     if first {
-        // SAFETY: in the first thread there is nothing but its stack in this range, which ends below all
-        // frames in use. What is not mapped is ENOMEM, after the rest was done.
+        // SAFETY: in the main thread, this range contains only stack memory and ends below all live frames.
+        // If part of it is unmapped, `madvise` handles the rest and then returns `ENOMEM`.
         unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
     }
 }

@@ -1,8 +1,8 @@
-//! Memory shared with other processes through a file (mmap(2)), as whole words that are read and written
-//! atomically.
+//! Shares memory with other processes through a memory-mapped file (mmap(2)), as an array of atomic 64-bit
+//! words.
 //!
-//! The length is fixed when the file is mapped. A file that is shortened later would end this process
-//! (SIGBUS), so only files that no other user may write to belong here.
+//! The length is fixed when the file is mapped. Truncating the file later would kill this process with
+//! SIGBUS, so only map files that no other user can write.
 
 use std::fs::File;
 use std::io;
@@ -10,10 +10,10 @@ use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Bytes of a word.
 pub const WORD: usize = 8;
 
-/// The first words of a file, shared with every process that maps or reads it.
+/// An array of atomic 64-bit words mapped from the start of a file. It is shared with every process that maps
+/// or reads the file.
 #[derive(Debug)]
 pub struct SharedWords {
     start: NonNull<AtomicU64>,
@@ -21,9 +21,9 @@ pub struct SharedWords {
 }
 
 impl SharedWords {
-    /// Maps the first `words` words of a file that is open for reading and writing.
+    /// Maps the first `words` words of `file`, which must be open for reading and writing.
     ///
-    /// Errors: `UnexpectedEof` when the file is shorter; what mmap(2) says.
+    /// Fails with `UnexpectedEof` if the file is too short, or with the error from mmap(2).
     pub fn map(file: &File, words: usize) -> io::Result<SharedWords> {
         let bytes = words.checked_mul(WORD).ok_or(io::ErrorKind::InvalidInput)?;
         if file.metadata()?.len() < bytes as u64 {
@@ -34,7 +34,8 @@ impl SharedWords {
             return Ok(SharedWords { start, words });
         }
         let protection = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: a fresh mapping at an address of the kernel's choice; the descriptor is open.
+        // SAFETY: the descriptor is open, and the kernel chooses the address, so no existing mapping is
+        // replaced.
         let at = unsafe {
             libc::mmap(
                 std::ptr::null_mut(),
@@ -57,12 +58,12 @@ impl SharedWords {
         (index < self.words).then(|| unsafe { self.start.add(index).as_ref() })
     }
 
-    /// The word at an index; 0 beyond the end.
+    /// Returns the word at `index`, or 0 if `index` is out of bounds.
     pub fn load(&self, index: usize) -> u64 {
         self.word(index).map_or(0, |w| w.load(Ordering::Relaxed))
     }
 
-    /// Sets the word at an index; nothing happens beyond the end.
+    /// Sets the word at `index`. Does nothing if `index` is out of bounds.
     pub fn store(&self, index: usize, value: u64) {
         if let Some(word) = self.word(index) {
             word.store(value, Ordering::Relaxed);
@@ -73,7 +74,7 @@ impl SharedWords {
 impl Drop for SharedWords {
     fn drop(&mut self) {
         if self.words > 0 {
-            // SAFETY: exactly the mapping made in `map`, to which no reference remains.
+            // SAFETY: this is exactly the mapping created in `map`, and no references to it remain.
             unsafe { libc::munmap(self.start.as_ptr().cast(), self.words * WORD) };
         }
     }

@@ -1,6 +1,8 @@
-//! The kernel: every syscall and every `unsafe` of the toolkit, one file per kernel facility.
+//! Wrappers around Linux kernel interfaces, with one submodule per facility. All raw system calls and
+//! `unsafe` code of the toolkit live here.
 //!
-//! Functions are thin, take and return safe types, report `std::io::Error`, and never log, print or panic.
+//! The wrappers are thin. They take and return safe types, report errors as `std::io::Error`, and never log,
+//! print or panic.
 
 pub mod at;
 pub mod block;

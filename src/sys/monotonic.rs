@@ -1,45 +1,49 @@
-//! Time that never goes back, as numbers that survive an exec and mean the same in every process
-//! (clock_gettime(2)).
+//! Monotonic time as plain integers, from clock_gettime(2). The values stay valid across exec and can be
+//! compared between processes.
 
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 
-/// The clock of this process.
+/// The clock that `millis` and `micros` read.
 static CLOCK: AtomicI32 = AtomicI32::new(libc::CLOCK_MONOTONIC);
 
-/// From now on the time in which the machine is suspended counts, too. That is for programs that tell how long ago something was,
-/// or whose peers go on meanwhile; not for those that give a process some time, which sleeps with them. To be called before the
-/// first moment is taken.
+/// Switches this process to `CLOCK_BOOTTIME`, so that time spent in system suspend is counted. Call this
+/// before taking the first timestamp.
+///
+/// This suits programs that report the age of events or whose peers keep running during a suspend. It does
+/// not suit timeouts for local processes, which are suspended too.
 pub fn count_sleep() {
     CLOCK.store(libc::CLOCK_BOOTTIME, Relaxed);
 }
 
-/// Milliseconds of `CLOCK_MONOTONIC`, or see [`count_sleep`]; 0 when the kernel has none, which does not happen.
+/// Returns the monotonic time in milliseconds, from `CLOCK_MONOTONIC` unless `include_suspend_time` was
+/// called. Returns 0 if the clock cannot be read, which does not happen in practice.
 pub fn millis() -> u64 {
     micros() / 1000
 }
 
-/// Microseconds of the same clock.
+/// Returns the monotonic time in microseconds, from the same clock as [`millis`].
 pub fn micros() -> u64 {
     read(CLOCK.load(Relaxed))
 }
 
-/// Milliseconds since the machine was started, by which the kernel tells when processes were.
+/// Returns the milliseconds since boot, including suspend. The kernel uses this clock for process start
+/// times.
 pub fn millis_with_sleep() -> u64 {
     read(libc::CLOCK_BOOTTIME) / 1000
 }
 
-/// Milliseconds of processor time that this thread has used.
+/// Returns the CPU time used by the current thread in milliseconds.
 pub fn processor_millis() -> u64 {
     read(libc::CLOCK_THREAD_CPUTIME_ID) / 1000
 }
 
-/// Microseconds.
+/// Returns the value of `clock` in microseconds, or 0 on failure.
 fn read(clock: libc::clockid_t) -> u64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: a writable timespec.
+    // SAFETY: `time` is valid for writes.
     if unsafe { libc::clock_gettime(clock, &mut time) } != 0 {
         return 0;
     }
@@ -59,7 +63,7 @@ mod tests {
         );
     }
 
-    /// A time namespace moves the one clock without the other, as a night asleep does.
+    /// Simulates a suspend with a time namespace, which advances `CLOCK_BOOTTIME` but not `CLOCK_MONOTONIC`.
     #[test]
     fn sleep_counts_for_those_who_want_it() {
         use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, WaitOptions};

@@ -1,10 +1,9 @@
-//! Names of hosts (getaddrinfo(3)) and the sources of names (nsswitch.conf(5)).
+//! Resolves host names with getaddrinfo(3) and reads the configured name services from nsswitch.conf(5).
 //!
-//! The GNU C library asks the sources that the host's nsswitch.conf lists, by libraries that it loads. In a
-//! program that is linked statically these bring along a second C library, of the host's version, and the
-//! program dies of it. So only `/etc/hosts` and DNS are asked here, which are built in. What other sources
-//! know (`nas.local`, often the host's own name) is asked of getent(1), a program of the host that has the
-//! host's libraries.
+//! glibc loads a shared library for each service in `nsswitch.conf`. In a statically linked program these
+//! libraries pull in the host's C library as a second copy, which crashes the program. This module therefore
+//! only uses the built-in services, `/etc/hosts` and DNS. Names that need other services, such as `nas.local`
+//! and often the host's own name, are resolved by running the host's getent(1).
 
 use std::ffi::{c_char, c_int};
 use std::fs;
@@ -13,12 +12,13 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::process::{Command, Stdio};
 use std::sync::Once;
 
-/// Where the host says who is asked for what.
+/// The host's name service configuration.
 const SWITCH: &str = "/etc/nsswitch.conf";
 
-/// The addresses of `host`, a name or an address, in the order in which they are to be tried; at least one.
+/// Resolves `host`, a name or an IP address, to a non-empty list of addresses in the order in which to try
+/// them.
 ///
-/// Errors: the name is unknown, or no server that may know it can be asked.
+/// Fails if the name is unknown or no name server is reachable.
 pub fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     ask_built_in_sources();
     #[allow(clippy::disallowed_methods)]
@@ -41,8 +41,8 @@ fn ask_built_in_sources() {
         fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
     }
     static ONCE: Once = Once::new();
-    // SAFETY: two constant strings with their terminators, which the library copies. It fails for unknown
-    // databases only.
+    // SAFETY: both arguments are static NUL-terminated strings, which glibc copies. The call only fails for
+    // an unknown database.
     ONCE.call_once(|| unsafe {
         __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr());
     });
@@ -51,7 +51,8 @@ fn ask_built_in_sources() {
 #[cfg(not(target_env = "gnu"))]
 fn ask_built_in_sources() {}
 
-/// What the host's own program says, where the host has sources that are not built in.
+/// Resolves `host` with getent(1). Returns an empty list if the host has no name services other than `files`
+/// and `dns`.
 fn by_getent(host: &str) -> Vec<IpAddr> {
     let others = sources("hosts")
         .iter()
@@ -63,8 +64,8 @@ fn by_getent(host: &str) -> Vec<IpAddr> {
     listed(&String::from_utf8_lossy(&said.unwrap_or_default()))
 }
 
-/// The host's own program for looking `host` up, for those who cannot wait for it; [`listed`] reads what it
-/// says.
+/// Builds the `getent ahosts` command for `host`, for callers that cannot block on the lookup.
+/// `parse_getent_output` parses its output.
 pub fn getent(host: &str) -> Command {
     let mut command = Command::new("getent");
     command
@@ -74,7 +75,8 @@ pub fn getent(host: &str) -> Command {
     command
 }
 
-/// The addresses in lines such as `192.0.2.1  STREAM name`; each has a line for every type of socket.
+/// Parses the addresses from `getent ahosts` lines such as `192.0.2.1  STREAM name`. Each address is listed
+/// once per socket type, so only `STREAM` lines are used.
 pub fn listed(text: &str) -> Vec<IpAddr> {
     let address = |line: &str| {
         let mut words = line.split_whitespace();
@@ -84,8 +86,8 @@ pub fn listed(text: &str) -> Vec<IpAddr> {
     text.lines().filter_map(address).collect()
 }
 
-/// By which names others know this machine, called `host`: without its domain, in the network at home, and those that
-/// `/etc/hosts` has beside it.
+/// Returns the names under which this host may be reached, given its host name `host`: the name itself, its
+/// short form, `SHORT.local`, and its aliases in `/etc/hosts`.
 pub fn of_this_machine(host: &str) -> Vec<String> {
     let hosts = fs::read_to_string("/etc/hosts").unwrap_or_default();
     beside(host, &hosts)
@@ -107,7 +109,8 @@ fn beside(host: &str, hosts: &str) -> Vec<String> {
     names
 }
 
-/// The sources that the host asks for `database`, such as `files`; none if it does not say.
+/// Returns the name services, such as `files`, that `nsswitch.conf` lists for `database`. The list is empty
+/// if there is no entry.
 pub fn sources(database: &str) -> Vec<String> {
     let text = fs::read_to_string(SWITCH).unwrap_or_default();
     named(&text, database)
@@ -118,7 +121,7 @@ fn named(text: &str, database: &str) -> Vec<String> {
         let (name, rest) = line.split('#').next()?.split_once(':')?;
         name.trim().eq_ignore_ascii_case(database).then_some(rest)
     });
-    // In brackets is what to do next, `[NOTFOUND=return]`.
+    // Skip the actions in brackets, such as `[NOTFOUND=return]`.
     let parts = line.unwrap_or_default().split('[').enumerate();
     let outside = parts.map(|(n, part)| match n {
         0 => part,

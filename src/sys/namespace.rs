@@ -1,4 +1,4 @@
-//! Namespaces of the calling process, and the id maps of user namespaces (user_namespaces(7)).
+//! Creates and enters Linux namespaces, and manages the ID maps of user namespaces (user_namespaces(7)).
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -8,40 +8,40 @@ use std::path::{Path, PathBuf};
 
 use super::process::{self, Child, Namespaces, Status, WaitOptions};
 
-/// Most bytes of the helpers' messages that are kept.
+/// Maximum amount of error output that is read from `newuidmap` and `newgidmap`.
 const MAX_MESSAGE: u64 = 4096;
 
-/// One line of a map: `count` consecutive ids.
+/// One line of a UID or GID map, which maps `count` consecutive IDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct IdMapping {
-    /// First id in the new namespace.
+    /// First ID of the range inside the new namespace.
     pub inside: u32,
-    /// First id in the namespace of the process that writes the map.
+    /// First ID of the range in the namespace of the process that writes the map.
     pub outside: u32,
-    /// How many ids, at least one.
+    /// Number of IDs in the range, at least 1.
     pub count: u32,
 }
 
-/// A uid or gid map; ranges do not overlap.
+/// The UID or GID map of a user namespace. Its ranges do not overlap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct IdMap(pub Vec<IdMapping>);
 
 impl IdMap {
-    /// Id inside for an id outside; `None` = not mapped.
+    /// Translates an ID from the parent namespace into this namespace. Returns `None` if it is unmapped.
     pub fn to_inside(&self, outside: u32) -> Option<u32> {
         self.0
             .iter()
             .find_map(|m| shift(outside, m.outside, m.inside, m.count))
     }
 
-    /// Id outside for an id inside; `None` = not mapped.
+    /// Translates an ID in this namespace to the parent namespace. Returns `None` if it is unmapped.
     pub fn to_outside(&self, inside: u32) -> Option<u32> {
         self.0
             .iter()
             .find_map(|m| shift(inside, m.inside, m.outside, m.count))
     }
 
-    /// For a namespace inside of one with this map: every id stands for itself.
+    /// Returns the map for a nested namespace in which every ID of this namespace maps to itself.
     pub fn identity(&self) -> IdMap {
         let same = |m: &IdMapping| IdMapping {
             outside: m.inside,
@@ -50,7 +50,8 @@ impl IdMap {
         IdMap(self.0.iter().map(same).collect())
     }
 
-    /// Whether the kernel takes a map so long: 340 lines, less than a page of text (user_namespaces(7)).
+    /// Returns whether the map is within the kernel's limits of 340 lines and less than one page of text
+    /// (user_namespaces(7)).
     pub fn fits(&self) -> bool {
         let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)
             .ok()
@@ -59,8 +60,9 @@ impl IdMap {
         self.0.len() <= 340 && self.to_string().len() < page
     }
 
-    /// The same map with lines that each fit into one line of `parent`, the map of the namespace that the
-    /// outside ids belong to: the kernel refuses others (EPERM). What `parent` lacks stays as it is.
+    /// Splits the ranges so that each lies within a single range of `parent`, the map of the parent
+    /// namespace. The kernel rejects other ranges with `EPERM`. IDs that `parent` does not map are left
+    /// unchanged.
     pub fn split_by(&self, parent: &IdMap) -> IdMap {
         let mut lines = Vec::new();
         for m in &self.0 {
@@ -80,7 +82,7 @@ impl IdMap {
         IdMap(lines)
     }
 
-    /// Reads the format of `/proc/PID/uid_map`. Errors: InvalidData naming the line.
+    /// Parses the format of `/proc/PID/uid_map`. Fails with `InvalidData` and the number of the invalid line.
     pub fn parse(text: &str) -> io::Result<IdMap> {
         let mut map = Vec::new();
         for (n, line) in text.lines().enumerate() {
@@ -111,7 +113,7 @@ impl IdMap {
     }
 }
 
-/// At least one id, and the last one still a number.
+/// Returns whether the ID range is non-empty and does not overflow `u32`.
 fn fits(start: u32, count: u32) -> bool {
     count > 0 && start.checked_add(count - 1).is_some()
 }
@@ -121,7 +123,7 @@ fn shift(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
     (offset < count).then(|| to.wrapping_add(offset))
 }
 
-/// The kernel's format: `INSIDE OUTSIDE COUNT` a line.
+/// Formats the map for the kernel, with one `INSIDE OUTSIDE COUNT` line per range.
 impl fmt::Display for IdMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for m in &self.0 {
@@ -131,55 +133,56 @@ impl fmt::Display for IdMap {
     }
 }
 
-/// How maps get into the kernel.
+/// The method used to write the ID maps of a user namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MapMethod {
-    /// Written by this process, which has CAP_SETUID and CAP_SETGID in its namespace.
+    /// This process writes the maps, which requires `CAP_SETUID` and `CAP_SETGID` in its namespace.
     Direct,
-    /// Written by the set-user-id programs of the package `uidmap`.
+    /// The setuid programs from the `uidmap` package write the maps.
     Helpers {
         /// Path of newuidmap(1).
         newuidmap: PathBuf,
         /// Path of newgidmap(1).
         newgidmap: PathBuf,
     },
-    /// One id each, the caller's own; needs no privilege, but setgroups(2) must be denied first.
+    /// Only the caller's own UID and GID are mapped. This needs no privileges, but setgroups(2) must be
+    /// denied first.
     SingleId,
 }
 
 /// Moves this process into new namespaces (unshare(2)).
 pub fn unshare(ns: Namespaces) -> io::Result<()> {
-    // SAFETY: integer argument only; the process is single-threaded.
+    // SAFETY: the call takes only an integer argument, and the process is single-threaded.
     process::check(unsafe { libc::unshare(ns.bits() as libc::c_int) })
 }
 
-/// Moves this process into the namespace of `fd` (setns(2)); `ns` must name its kind, empty = any.
+/// Moves this process into the namespace `fd` (setns(2)). `ns` is the expected namespace type, or empty to
+/// accept any type.
 pub fn setns(fd: BorrowedFd<'_>, ns: Namespaces) -> io::Result<()> {
-    // SAFETY: integer arguments only; the process is single-threaded.
+    // SAFETY: the call takes only integer arguments, and the process is single-threaded.
     process::check(unsafe { libc::setns(fd.as_raw_fd(), ns.bits() as libc::c_int) })
 }
 
-/// The user namespace that a namespace belongs to (ioctl_nsfs(2), NS_GET_USERNS, Linux 4.9).
-/// Errors: EPERM when that is outside of our own.
+/// Returns the user namespace that owns the namespace `ns` (`NS_GET_USERNS` in ioctl_nsfs(2), Linux 4.9).
+/// Fails with `EPERM` if the owner is outside the current user namespace.
 pub fn owner(ns: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-    /// `_IO(NSIO, 0x1)` of linux/nsfs.h.
+    /// `_IO(NSIO, 0x1)` from `linux/nsfs.h`.
     const NS_GET_USERNS: libc::c_ulong = 0xb701;
     // SAFETY: the request takes no argument and returns a new descriptor.
     let fd = unsafe { libc::ioctl(ns.as_raw_fd(), NS_GET_USERNS as _) };
     process::check(fd)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: the ioctl just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Writes both maps of the user namespace of `pid`. Each map can be written once.
-///
-/// Errors say which file or program failed and why.
+/// Writes the UID and GID maps of the user namespace of `pid`. Each map can only be written once. Errors name
+/// the file or program that failed.
 pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
     match how {
         MapMethod::Direct => write_both(pid, uid, gid),
         MapMethod::SingleId => {
             match write_proc(pid, "setgroups", "deny") {
-                // Kernels before 3.19 have no such file and ask for nothing.
+                // Kernels before 3.19 have no `setgroups` file and do not require this step.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 result => result?,
             }
@@ -187,8 +190,7 @@ pub fn write_maps(pid: i32, uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Re
         }
         MapMethod::Helpers { newuidmap, newgidmap } => {
             let (read, write) = process::pipe()?;
-            // Both are started before either is waited for: each takes longer than everything we do
-            // ourselves.
+            // Run both helpers in parallel, because each takes longer than all the rest of the setup.
             let first = start_helper(newuidmap, pid, uid, write.as_fd())?;
             let second = start_helper(newgidmap, pid, gid, write.as_fd());
             drop(write);
@@ -206,7 +208,7 @@ fn write_both(pid: i32, uid: &IdMap, gid: &IdMap) -> io::Result<()> {
     write_proc(pid, "uid_map", &uid.to_string())
 }
 
-/// The kernel takes a map in a single write only.
+/// Writes `content` to `/proc/PID/NAME`. The kernel only accepts an ID map in a single write.
 fn write_proc(pid: i32, name: &str, content: &str) -> io::Result<()> {
     let path = format!("/proc/{pid}/{name}");
     OpenOptions::new()
@@ -216,7 +218,7 @@ fn write_proc(pid: i32, name: &str, content: &str) -> io::Result<()> {
         .map_err(|e| io::Error::new(e.kind(), format!("cannot write {path}: {e}")))
 }
 
-/// Starts `PROGRAM PID INSIDE OUTSIDE COUNT …` with its messages going into `messages`.
+/// Starts `PROGRAM PID INSIDE OUTSIDE COUNT …` with its standard error redirected to `messages`.
 fn start_helper(program: &Path, pid: i32, map: &IdMap, messages: BorrowedFd<'_>) -> io::Result<Child> {
     let mut argv = vec![program.as_os_str().to_owned(), pid.to_string().into()];
     for m in &map.0 {

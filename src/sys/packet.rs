@@ -1,4 +1,4 @@
-//! Whole Ethernet frames on one network device
+//! Sends and receives raw Ethernet frames on one network device
 //! ([`packet(7)`](https://man7.org/linux/man-pages/man7/packet.7.html)).
 
 use std::io;
@@ -9,26 +9,27 @@ use nix::sys::socket::{recv, send, socket, AddressFamily, MsgFlags, SockFlag, So
 
 use super::process::check;
 
-/// A socket of one network namespace; it hears nothing before it is [bound](Wire::bind).
+/// An `AF_PACKET` socket in one network namespace. It receives nothing until `bind` is called.
 #[derive(Debug)]
 pub struct Wire {
     fd: OwnedFd,
 }
 
 impl Wire {
-    /// In the network namespace of this process, whatever that is later.
+    /// Opens a socket in the current network namespace. The socket stays there even if the process later
+    /// changes namespaces.
     ///
-    /// Errors: EPERM without CAP_NET_RAW in that namespace, EAFNOSUPPORT.
+    /// Fails with `EPERM` without `CAP_NET_RAW` in that namespace, or with `EAFNOSUPPORT`.
     pub fn open() -> io::Result<Wire> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Packet, SockType::Raw, flags, None)?;
         Ok(Wire { fd })
     }
 
-    /// From now on this is about one device, and frames of one EtherType that arrive there, whomever they are
-    /// for.
+    /// Binds the socket to the device with index `device`. The socket then receives all frames of type
+    /// `ether_type` that arrive on that device, regardless of their destination.
     ///
-    /// Errors: ENODEV, ENETDOWN.
+    /// Fails with `ENODEV` or `ENETDOWN`.
     pub fn bind(&self, device: u32, kind: u16) -> io::Result<()> {
         // SAFETY: sockaddr_ll is plain data; zero is a valid value.
         let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
@@ -36,18 +37,18 @@ impl Wire {
         address.sll_protocol = kind.to_be();
         address.sll_ifindex = device as i32;
         let size = mem::size_of_val(&address) as libc::socklen_t;
-        // SAFETY: the address is alive and has the size given.
+        // SAFETY: `address` is valid for the given size.
         check(unsafe { libc::bind(self.fd.as_raw_fd(), std::ptr::from_ref(&address).cast(), size) })
     }
 
-    /// Sends a frame, from the addresses at its beginning on. Errors: ENETDOWN, ENOBUFS.
+    /// Sends a complete frame, including its Ethernet header. Fails with `ENETDOWN` or `ENOBUFS`.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
         send(self.fd.as_raw_fd(), frame, MsgFlags::empty())?;
         Ok(())
     }
 
-    /// The next frame, as much of it as fits. Errors: WouldBlock where there is none, ENETDOWN once after the
-    /// end of the device.
+    /// Receives the next frame, truncated to the size of `buffer`. Fails with `WouldBlock` if no frame is
+    /// pending, and once with `ENETDOWN` after the device has gone away.
     pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
         let n = recv(self.fd.as_raw_fd(), buffer, MsgFlags::empty())?;
         Ok(buffer.get(..n).unwrap_or_default())

@@ -1,5 +1,5 @@
-//! Messages with open descriptors between related processes: sequential packets over a Unix socket pair,
-//! SCM_RIGHTS (unix(7)).
+//! Passes messages and open file descriptors between related processes, using a `SOCK_SEQPACKET` Unix socket
+//! pair and `SCM_RIGHTS` (see unix(7)).
 
 use std::io;
 use std::mem;
@@ -8,45 +8,48 @@ use std::ptr;
 
 use super::process::check;
 
-/// Most descriptors in one message; the kernel takes 253.
+/// Maximum number of descriptors in one message. The kernel's own limit is 253.
 const MOST: usize = 16;
-/// Longest text of one message, bytes.
+/// Maximum payload size of one message.
 pub const LONGEST: usize = 4096;
-/// Room for the control message with [`MOST`] descriptors, aligned as `cmsghdr` wants it.
+/// Buffer for a control message with `MAX_FDS_PER_MESSAGE` descriptors, aligned for `cmsghdr`.
 type Control = [u64; 16];
 
-/// One end of the pair.
+/// One end of a Unix socket pair that carries messages and file descriptors.
 #[derive(Debug)]
 pub struct Passage(OwnedFd);
 
 impl Passage {
-    /// Both ends, close-on-exec.
+    /// Creates a connected pair of close-on-exec sockets.
     pub fn pair() -> io::Result<(Passage, Passage)> {
         let mut fds = [-1; 2];
         let kind = libc::SOCK_SEQPACKET | libc::SOCK_CLOEXEC;
-        // SAFETY: room for two descriptors.
+        // SAFETY: `fds` has space for two descriptors.
         check(unsafe { libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()) })?;
-        // SAFETY: both have just been created and belong to us.
+        // SAFETY: `socketpair` has just created both descriptors, so nothing else owns them.
         let [a, b] = fds.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
         Ok((Passage(a), Passage(b)))
     }
 
-    /// Takes over an end that was inherited by number. It then never waits: a full channel is EAGAIN.
+    /// Wraps a socket inherited from the parent process and makes it close-on-exec and non-blocking. Sending
+    /// to a full socket then fails with `EAGAIN`.
     pub fn inherited(fd: OwnedFd) -> io::Result<Passage> {
         let flags = nix::fcntl::FdFlag::FD_CLOEXEC;
         nix::fcntl::fcntl(&fd, nix::fcntl::FcntlArg::F_SETFD(flags))?;
         Passage(fd).impatient()
     }
 
-    /// This end never waits: what would is EAGAIN.
+    /// Makes the socket non-blocking. Operations that would block fail with `EAGAIN`.
     pub fn impatient(self) -> io::Result<Passage> {
         let flags = nix::fcntl::OFlag::O_NONBLOCK;
         nix::fcntl::fcntl(&self.0, nix::fcntl::FcntlArg::F_SETFL(flags))?;
         Ok(self)
     }
 
-    /// Sends a text of 1 to 4096 bytes and up to 16 descriptors. Errors: InvalidInput beyond that, EPIPE when
-    /// the other end is gone (SIGPIPE must be ignored, as Rust does).
+    /// Sends a payload of 1 to 4096 bytes and up to 16 descriptors.
+    ///
+    /// Fails with `InvalidInput` outside these limits, and with `EPIPE` if the peer has closed its end.
+    /// `SIGPIPE` must be ignored, which is the default in Rust programs.
     pub fn send(&self, text: &[u8], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         if text.is_empty() || text.len() > LONGEST || fds.len() > MOST {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -64,7 +67,7 @@ impl Passage {
         message.msg_iovlen = 1;
         if !fds.is_empty() {
             message.msg_control = control.as_mut_ptr().cast();
-            // SAFETY: arithmetic only; 16 descriptors need 80 of the 128 bytes.
+            // SAFETY: `CMSG_SPACE` only does arithmetic. 16 descriptors need 80 of the buffer's 128 bytes.
             message.msg_controllen = unsafe { libc::CMSG_SPACE(bytes as u32) } as _;
             // SAFETY: the control buffer is aligned, zeroed, and holds one header with this many descriptors.
             unsafe {
@@ -75,14 +78,15 @@ impl Passage {
                 ptr::copy_nonoverlapping(fds.as_ptr().cast::<u8>(), libc::CMSG_DATA(header), bytes);
             }
         }
-        // SAFETY: all buffers of the message are alive.
+        // SAFETY: all buffers that `message` points to are valid.
         match unsafe { libc::sendmsg(self.0.as_raw_fd(), &message, 0) } {
             -1 => Err(io::Error::last_os_error()),
             _ => Ok(()),
         }
     }
 
-    /// Waits for the next message; the descriptors are close-on-exec. `None` = the other end is gone.
+    /// Waits for the next message. Received descriptors are close-on-exec. Returns `None` if the peer has
+    /// closed its end.
     pub fn receive(&self) -> io::Result<Option<(Vec<u8>, Vec<OwnedFd>)>> {
         let mut text = vec![0; LONGEST];
         let mut part = libc::iovec {
@@ -97,7 +101,7 @@ impl Passage {
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = mem::size_of_val(&control) as _;
         let n = loop {
-            // SAFETY: all buffers of the message are alive and have the sizes given.
+            // SAFETY: all buffers that `message` points to are valid for the given sizes.
             let n = unsafe { libc::recvmsg(self.0.as_raw_fd(), &mut message, libc::MSG_CMSG_CLOEXEC) };
             let e = io::Error::last_os_error();
             match n {
@@ -113,14 +117,13 @@ impl Passage {
     }
 }
 
-/// An end that was inherited, and waits as the one of [`Passage::pair`] does.
+/// Wraps an inherited socket without making it non-blocking.
 impl From<OwnedFd> for Passage {
     fn from(fd: OwnedFd) -> Passage {
         Passage(fd)
     }
 }
 
-/// As a socket like any other.
 impl From<Passage> for OwnedFd {
     fn from(passage: Passage) -> OwnedFd {
         passage.0
@@ -133,11 +136,11 @@ impl AsFd for Passage {
     }
 }
 
-/// The descriptors of a received message.
+/// Takes ownership of the descriptors in a received message.
 fn take_descriptors(message: &libc::msghdr) -> Vec<OwnedFd> {
     let mut fds = Vec::new();
-    // SAFETY: the kernel has filled the control buffer of this message; headers and lengths in it are its
-    // own, and every descriptor in it is new and belongs to us.
+    // SAFETY: the kernel filled the control buffer of `message`, so its headers and lengths are valid. Every
+    // descriptor in it is new and has no other owner.
     unsafe {
         let mut header = libc::CMSG_FIRSTHDR(message);
         while !header.is_null() {

@@ -1,30 +1,30 @@
-//! Processes by descriptor, also those that are not our children: pidfd_open(2), pidfd_getfd(2),
-//! pidfd_send_signal(2).
+//! Process file descriptors, which also work for processes that are not children of this one. See
+//! pidfd_open(2), pidfd_getfd(2) and pidfd_send_signal(2).
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 
-/// A descriptor of a process, readable when it has ended; close-on-exec.
+/// Opens a close-on-exec pidfd, which becomes readable when the process exits.
 ///
-/// Errors: ESRCH (no such process), ENOSYS (kernels before 5.3).
+/// Fails with `ESRCH` if the process does not exist, or with `ENOSYS` before Linux 5.3.
 pub fn open(pid: i32) -> io::Result<OwnedFd> {
     // SAFETY: integer arguments only.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
     owned(fd)
 }
 
-/// A copy of a descriptor of another process; close-on-exec.
+/// Duplicates the descriptor `fd` of another process. The copy is close-on-exec.
 ///
-/// Errors: EPERM (no right to trace it), EBADF (it has no such descriptor), ESRCH, ENOSYS (kernels before
-/// 5.6).
+/// Fails with `EPERM` without ptrace permission, `EBADF` if the process has no such descriptor, `ESRCH`, or
+/// `ENOSYS` before Linux 5.6.
 pub fn take(process: BorrowedFd<'_>, fd: i32) -> io::Result<OwnedFd> {
     // SAFETY: integer arguments only.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_getfd, process.as_raw_fd(), fd, 0) };
     owned(fd)
 }
 
-/// Sends a signal through a pidfd, which can never hit a process that reuses the number.
+/// Sends a signal through a pidfd. Unlike `kill`, this cannot reach another process that has reused the PID.
 pub fn send_signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     // SAFETY: integer arguments and a null siginfo.
     let r = unsafe {
@@ -43,7 +43,7 @@ fn owned(fd: libc::c_long) -> io::Result<OwnedFd> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: the system call has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
@@ -66,7 +66,7 @@ mod tests {
         let process = open(child.pid).unwrap();
         match take(process.as_fd(), release.as_raw_fd()) {
             Ok(copy) => assert_ne!(copy.as_raw_fd(), release.as_raw_fd()),
-            // Some outer sandboxes refuse it.
+            // Some outer sandboxes block `pidfd_getfd`.
             Err(e) => assert!(
                 matches!(e.raw_os_error(), Some(libc::EPERM | libc::ENOSYS)),
                 "{e}"

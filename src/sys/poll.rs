@@ -1,7 +1,7 @@
-//! Waiting for descriptors, deadlines and signals, and for nothing else: no periodic wake-ups.
+//! Waits for file descriptors, deadlines and signals without periodic wake-ups.
 //!
-//! Signals arrive through a signalfd(2) rather than handlers: vagga forks without exec (launcher, wrapper,
-//! builder), and a handler would write a signal of the child into the pipe of its parent.
+//! Signals are received through a signalfd(2) instead of handlers. vagga forks without exec (launcher,
+//! wrapper, builder), so an inherited handler would write the child's signals into the parent's pipe.
 
 use std::io;
 use std::mem;
@@ -11,11 +11,12 @@ use std::time::Instant;
 
 use super::process::{change_mask, check, default_action};
 
-/// The signals a loop wants to hear about. They stay blocked after it is dropped, so that none is lost
-/// between two loops of one process; children start with an empty mask ([`super::process::fork()`]).
+/// Receives a set of signals through a signalfd. The signals stay blocked after this value is dropped, so
+/// none is lost between two event loops of one process. Children created with [`super::process::fork()`]
+/// start with an empty signal mask.
 ///
-/// A program started through `std::process::Command` inherits the blocked signals: use
-/// [`super::process::fork()`] and [`super::process::exec`] where that matters.
+/// A program started through `std::process::Command` inherits the blocked signals. Use
+/// [`super::process::fork()`] and [`super::process::exec`] if that matters.
 #[derive(Debug)]
 pub struct Signals {
     fd: OwnedFd,
@@ -23,18 +24,19 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// As [`Signals::new`], for a program to which SIGHUP is a request: collected also when the process that
-    /// started it ignores the signal (nohup).
+    /// Like `new`, but receives `SIGHUP` even if the parent process set it to be ignored, as `nohup` does.
+    /// This is for programs that treat `SIGHUP` as a command.
     pub fn with_hangup(signals: &[i32]) -> io::Result<Signals> {
-        // Blocked first: one that comes now waits.
+        // Block `SIGHUP` before restoring its default action, so that a signal arriving in between stays
+        // pending.
         change_mask(libc::SIG_BLOCK, 1 << (libc::SIGHUP - 1))?;
         default_action(libc::SIGHUP)?;
         Signals::new(signals)
     }
 
-    /// Begins to collect the given signals instead of their default action.
+    /// Blocks `signals` and starts receiving them through a signalfd.
     ///
-    /// SIGHUP is left alone when it is ignored (nohup). Errors: EINVAL, EMFILE.
+    /// `SIGHUP` is skipped if it is currently ignored, as under `nohup`. Fails with `EINVAL` or `EMFILE`.
     pub fn new(signals: &[i32]) -> io::Result<Signals> {
         let mut mask = 0u64;
         for &signal in signals {
@@ -50,7 +52,7 @@ impl Signals {
             mask |= 1 << (signal - 1);
         }
         change_mask(libc::SIG_BLOCK, mask)?;
-        // SAFETY: a mask of the 8 bytes announced; the result is a fresh descriptor.
+        // SAFETY: `mask` is 8 bytes long, which is the size passed to the call.
         let fd = unsafe {
             libc::syscall(
                 libc::SYS_signalfd4,
@@ -61,30 +63,30 @@ impl Signals {
             )
         };
         check(fd as i32)?;
-        // SAFETY: the kernel has just given us this descriptor.
+        // SAFETY: `signalfd4` has just returned this descriptor, so nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd as i32) };
         Ok(Signals { fd, mask })
     }
 
-    /// Ends the collecting: from here on the signals do again what they did before, also those that were not
-    /// drained.
+    /// Unblocks the signals, which restores their normal delivery. Pending signals that were not drained are
+    /// delivered too.
     pub fn release(self) -> io::Result<()> {
         change_mask(libc::SIG_UNBLOCK, self.mask).map(|_| ())
     }
 
-    /// Readable when a signal has arrived.
+    /// Returns the signalfd, which is readable while a signal is pending.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 
-    /// The signals that arrived since the last call, in the order the kernel reports them; never blocks.
-    /// Equal signals may have merged, as always in Unix.
+    /// Returns the signals received since the last call, in the order that the kernel reports them. Never
+    /// blocks. Repeated signals may have been coalesced.
     pub fn drain(&self) -> io::Result<Vec<i32>> {
         let mut out = Vec::new();
         loop {
             // SAFETY: signalfd_siginfo is plain data.
             let mut infos: [libc::signalfd_siginfo; 8] = unsafe { mem::zeroed() };
-            // SAFETY: the buffer has the size announced.
+            // SAFETY: `infos` is valid for the given size.
             let n = unsafe {
                 libc::read(
                     self.fd.as_raw_fd(),
@@ -109,43 +111,44 @@ impl Signals {
     }
 }
 
-/// True when one of the blocked signals has arrived and waits.
+/// Returns `true` if any of the given blocked signals is pending.
 pub fn is_pending(signals: &[i32]) -> bool {
-    // SAFETY: sigset_t is plain data, and is only written to and read.
+    // SAFETY: `sigset_t` is plain data, and the calls only access `set`.
     unsafe {
         let mut set: libc::sigset_t = mem::zeroed();
         libc::sigpending(&mut set) == 0 && signals.iter().any(|s| libc::sigismember(&set, *s) == 1)
     }
 }
 
-/// True when the action of the signal is SIG_IGN.
+/// Returns `true` if the disposition of `signal` is `SIG_IGN`.
 pub fn is_ignored(signal: i32) -> bool {
-    // SAFETY: sigaction is plain data, and is only read into.
+    // SAFETY: `sigaction` is plain data, and the call only writes the current action to `old`.
     unsafe {
         let mut old: libc::sigaction = mem::zeroed();
         libc::sigaction(signal, ptr::null(), &mut old) == 0 && old.sa_sigaction == libc::SIG_IGN
     }
 }
 
-/// Waits until one of the descriptors is readable (or hung up, or in error), or the deadline has passed. The
-/// result says for each descriptor whether it is ready; all `false` means the deadline. No deadline =
+/// Waits until a descriptor is readable, hung up or in an error state, or until `deadline`. `None` waits
 /// forever.
+///
+/// Returns one readiness flag per descriptor. All flags are `false` on timeout.
 pub fn wait(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> io::Result<Vec<bool>> {
     wait_also(fds, None, deadline)
 }
 
-/// What to wait for.
+/// A readiness condition on a file descriptor that `wait_with_conditions` can wait for.
 #[derive(Debug, Clone, Copy)]
 pub enum Sign<'a> {
-    /// There is something to read.
+    /// Data is available to read (`POLLIN`).
     Readable(BorrowedFd<'a>),
-    /// A socket that connects has its answer.
+    /// A non-blocking `connect` has succeeded or failed (`POLLOUT`).
     Connected(BorrowedFd<'a>),
-    /// A file of the kernel has changed, see [`wait_change`].
+    /// The contents of a kernel pseudo-file have changed (`POLLPRI`). See [`wait_change`].
     Changed(BorrowedFd<'a>),
 }
 
-/// As [`wait`], and until one of the signs is there; they are the last of the results.
+/// Like [`wait`], but also waits for `conditions`. Their flags follow the flags of `fds` in the result.
 pub fn wait_also<'a>(
     fds: &[BorrowedFd<'_>],
     signs: impl IntoIterator<Item = Sign<'a>>,
@@ -169,7 +172,7 @@ pub fn wait_also<'a>(
     Ok(polls.iter().map(|p| p.revents != 0).collect())
 }
 
-/// True when something can be written at this moment.
+/// Returns `true` if `fd` is currently writable.
 pub fn is_writable(fd: BorrowedFd<'_>) -> bool {
     let mut polls = [libc::pollfd {
         fd: fd.as_raw_fd(),
@@ -179,9 +182,9 @@ pub fn is_writable(fd: BorrowedFd<'_>) -> bool {
     poll(&mut polls, Some(Instant::now())).unwrap_or(false)
 }
 
-/// True when no process has the other end any more; what was sent before may still be there to be read.
+/// Returns `true` if every process has closed the other end of `fd`. Data sent earlier may still be readable.
 pub fn has_hung_up(fd: BorrowedFd<'_>) -> bool {
-    // Reported without being asked for.
+    // `POLLHUP` is reported even if no events are requested.
     let mut polls = [libc::pollfd {
         fd: fd.as_raw_fd(),
         events: 0,
@@ -190,8 +193,8 @@ pub fn has_hung_up(fd: BorrowedFd<'_>) -> bool {
     poll(&mut polls, Some(Instant::now())).unwrap_or(false)
 }
 
-/// Waits until a file of the kernel says that its content has changed since it was last read from the start
-/// (POLLPRI: `cgroup.events`, `memory.events`, `mountinfo`), or the deadline has passed: then `false`.
+/// Waits until a kernel pseudo-file signals with `POLLPRI` that it has changed since it was last read from
+/// the start. This works for `cgroup.events`, `memory.events` and `mountinfo`. Returns `false` on timeout.
 pub fn wait_change(fd: BorrowedFd<'_>, deadline: Option<Instant>) -> io::Result<bool> {
     let mut polls = [libc::pollfd {
         fd: fd.as_raw_fd(),
@@ -201,7 +204,7 @@ pub fn wait_change(fd: BorrowedFd<'_>, deadline: Option<Instant>) -> io::Result<
     poll(&mut polls, deadline)
 }
 
-/// ppoll(2) until one is ready: `true`, or the deadline has passed.
+/// Calls ppoll(2), retrying on `EINTR`. Returns `true` if a descriptor is ready and `false` on timeout.
 fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<bool> {
     loop {
         let timeout = deadline.map(|at| {
@@ -212,7 +215,8 @@ fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<boo
             }
         });
         let timeout = timeout.as_ref().map_or(ptr::null(), ptr::from_ref);
-        // SAFETY: the array has the length given, the timeout is null or alive, no mask.
+        // SAFETY: `polls` is valid for the given length, `timeout` is null or valid, and the signal mask is
+        // null.
         let n = unsafe {
             libc::ppoll(
                 polls.as_mut_ptr(),
@@ -259,7 +263,7 @@ mod tests {
         assert!(has_hung_up(b.as_fd()));
     }
 
-    /// In a child, since the test harness is threaded and the mask belongs to a thread.
+    /// Runs in a child process because the test harness is multithreaded and the signal mask is per thread.
     #[test]
     fn signals_of_this_process_are_collected() {
         let Fork::Parent(child) = process::fork(Namespaces::empty()).unwrap() else {

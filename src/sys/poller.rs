@@ -1,8 +1,7 @@
-//! A set of descriptors that lives as long as the loop (epoll(7), level-triggered), for ten of them or for
-//! thousands.
+//! A level-triggered epoll(7) wrapper for long-lived event loops with up to thousands of descriptors.
 //!
-//! Nothing is allocated in a turn, and one system call tells everything that happened. [`super::poll`] is for
-//! the few descriptors of a short wait.
+//! A loop iteration allocates nothing and fetches its events with one system call. Use [`super::poll`] for a
+//! short wait on a few descriptors.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -11,24 +10,23 @@ use std::rc::Rc;
 use super::monotonic;
 use super::process::check;
 
-/// Events that one call of [`Poller::wait`] can tell; what did not fit comes with the next.
+/// Maximum number of events returned by one `wait` call. Further events are returned by the next call.
 const EVENTS: usize = 256;
 
-/// What one wants to hear about a descriptor. That it is broken or hung up on both sides is always told.
+/// The readiness events to watch a descriptor for. Errors and hang-ups are always reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interest {
-    /// Only that.
+    /// Only errors and hang-ups.
     Nothing,
-    /// There is something to read, or the end.
+    /// Data or end of file is available to read.
     Read,
-    /// There is room for writing, or a connection has its answer.
+    /// The descriptor is writable, or a non-blocking `connect` has finished.
     Write,
-    /// Both.
+    /// Both `Read` and `Write`.
     Both,
 }
 
 impl Interest {
-    /// From what one wants to do.
     pub fn of(read: bool, write: bool) -> Interest {
         match (read, write) {
             (false, false) => Interest::Nothing,
@@ -38,12 +36,10 @@ impl Interest {
         }
     }
 
-    /// Reading is part of it.
     pub fn reads(self) -> bool {
         matches!(self, Interest::Read | Interest::Both)
     }
 
-    /// Writing is part of it.
     pub fn writes(self) -> bool {
         matches!(self, Interest::Write | Interest::Both)
     }
@@ -58,20 +54,21 @@ impl Interest {
     }
 }
 
-/// What happened to one descriptor.
+/// The readiness of one descriptor, as reported by epoll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Event {
-    /// The number it was added with.
+    /// The token that the descriptor was registered with.
     pub token: u64,
-    /// Reading gives something, also the end or an error.
+    /// A read will not block. It may return data, end of file or an error.
     pub readable: bool,
-    /// Writing gets on, or gives an error.
+    /// A write will make progress or return an error.
     pub writable: bool,
-    /// Broken, or closed by both sides; told again in every turn until the descriptor is removed or closed.
+    /// The descriptor is in an error state or closed in both directions. This is reported on every `wait`
+    /// until the descriptor is removed or closed.
     pub hung_up: bool,
 }
 
-/// Room for the events of one turn; made once, used in every turn.
+/// A reusable buffer for the events of one event loop iteration.
 pub struct Events {
     buffer: Vec<libc::epoll_event>,
     count: usize,
@@ -84,7 +81,7 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Empty.
+    /// Creates an empty buffer.
     pub fn new() -> Events {
         Events {
             buffer: vec![libc::epoll_event { events: 0, u64: 0 }; EVENTS],
@@ -92,13 +89,13 @@ impl Events {
         }
     }
 
-    /// The deadline passed and nothing else happened.
+    /// Returns `true` if the last `wait` timed out without any event.
     #[cfg(any(test, feature = "internals"))]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// What the last [`Poller::wait`] told.
+    /// Iterates over the events returned by the last `wait`.
     pub fn iter(&self) -> impl Iterator<Item = Event> + '_ {
         self.buffer.iter().take(self.count).map(|event| {
             let bits = event.events as i32;
@@ -113,38 +110,42 @@ impl Events {
     }
 }
 
-/// The set. Its clones are the same set, so that every part of a program can add its own descriptors. Tokens
-/// are the caller's; `http::Server` and `http::Client` use those from 2⁵⁶ on.
+/// An epoll instance. Clones share the same instance, so each part of a program can register its own
+/// descriptors.
+///
+/// The caller chooses the tokens. `http::Server` and `http::Client` use tokens from 2⁵⁶ upwards.
 #[derive(Debug, Clone)]
 pub struct Poller {
     fd: Rc<OwnedFd>,
 }
 
 impl Poller {
-    /// An empty set. Errors: EMFILE, ENOMEM.
+    /// Creates an epoll instance with no descriptors. Fails with `EMFILE` or `ENOMEM`.
     pub fn new() -> io::Result<Poller> {
         // SAFETY: an integer argument only.
         let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         check(fd)?;
-        // SAFETY: the kernel has just given us this descriptor.
+        // SAFETY: `epoll_create1` has just returned this descriptor, so nothing else owns it.
         let fd = Rc::new(unsafe { OwnedFd::from_raw_fd(fd) });
         Ok(Poller { fd })
     }
 
-    /// Adds a descriptor. It leaves the set when it is closed, if no copy of it is open elsewhere (a child).
+    /// Registers a descriptor. Closing the descriptor unregisters it, unless a duplicate is still open, for
+    /// example in a child process.
     ///
-    /// Errors: EEXIST, EPERM (a regular file, which never waits), ENOSPC
-    /// (`/proc/sys/fs/epoll/max_user_watches`).
+    /// Fails with `EEXIST`, `EPERM` (regular files cannot be polled) or `ENOSPC` (see
+    /// `/proc/sys/fs/epoll/max_user_watches`).
     pub fn add(&self, fd: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_ADD, fd.as_fd(), token, interest)
     }
 
-    /// Changes what is told of a descriptor. Errors: ENOENT.
+    /// Changes the token and interest of a registered descriptor. Fails with `ENOENT` if it is not
+    /// registered.
     pub fn change(&self, fd: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_MOD, fd.as_fd(), token, interest)
     }
 
-    /// Forgets a descriptor that stays open. Errors: ENOENT.
+    /// Unregisters a descriptor without closing it. Fails with `ENOENT` if it is not registered.
     pub fn remove(&self, fd: impl AsFd) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_DEL, fd.as_fd(), 0, Interest::Nothing)
     }
@@ -154,12 +155,12 @@ impl Poller {
             events: interest.bits(),
             u64: token,
         };
-        // SAFETY: both descriptors are open, and the event is alive during the call.
+        // SAFETY: both descriptors are open, and `event` is valid during the call.
         check(unsafe { libc::epoll_ctl(self.fd.as_raw_fd(), what, fd.as_raw_fd(), &mut event) })
     }
 
-    /// Waits until something happens, or until a moment of [`monotonic::millis`]: then `events` is empty.
-    /// `None`: for ever. A moment that has passed does not wait.
+    /// Waits for events until `deadline`, which is a [`monotonic::millis`] timestamp. `events` is empty on
+    /// timeout. `None` waits forever, and a deadline in the past does not block.
     pub fn wait(&self, events: &mut Events, deadline: Option<u64>) -> io::Result<()> {
         events.count = 0;
         loop {
@@ -167,7 +168,7 @@ impl Poller {
                 i32::try_from(at.saturating_sub(monotonic::millis())).unwrap_or(i32::MAX)
             });
             let room = events.buffer.len() as i32;
-            // SAFETY: the buffer has the length told.
+            // SAFETY: the buffer has space for `capacity` events.
             let n =
                 unsafe { libc::epoll_wait(self.fd.as_raw_fd(), events.buffer.as_mut_ptr(), room, timeout) };
             if let Ok(count) = usize::try_from(n) {

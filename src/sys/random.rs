@@ -1,15 +1,16 @@
-//! Random bytes of the kernel, getrandom(2).
+//! Random bytes from the kernel, using getrandom(2).
 
 use std::io;
 
-/// Unpredictable bytes. Waits until the kernel has collected enough at boot.
+/// Returns `N` cryptographically secure random bytes. Blocks during early boot until the kernel has gathered
+/// enough entropy.
 ///
-/// Errors: ENOSYS before Linux 3.17.
+/// Fails with `ENOSYS` before Linux 3.17.
 pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut buffer = [0; N];
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|r| !r.is_empty()) {
-        // SAFETY: the pointer and the length are those of `rest`, which is writable.
+        // SAFETY: the pointer and length describe `rest`, which is writable.
         let n = unsafe { libc::getrandom(rest.as_mut_ptr().cast(), rest.len(), 0) };
         match usize::try_from(n) {
             Ok(n) => filled += n,

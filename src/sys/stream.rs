@@ -1,4 +1,4 @@
-//! TCP connections in a loop: taken without waiting (accept4(2)), and files sent through them (sendfile(2)).
+//! TCP helpers for event loops: non-blocking accept with accept4(2), and file transfer with sendfile(2).
 
 use std::fs::File;
 use std::io;
@@ -9,14 +9,15 @@ use nix::sys::socket::{setsockopt, sockopt};
 
 use super::process::check;
 
-/// Small answers leave at once, also through connections that this listener takes from now on: they inherit
-/// it.
+/// Sets `TCP_NODELAY` so that small responses are sent immediately. Connections accepted afterwards inherit
+/// the option.
 pub fn send_at_once(listener: &TcpListener) -> io::Result<()> {
     Ok(setsockopt(listener, sockopt::TcpNoDelay, &true)?)
 }
 
-/// For connections that this listener takes from now on, and that carry large answers: queues that tell packets apart let others pass
-/// theirs (DSCP AF11), and the kernel takes little more of an answer than it can send, so that the program knows who is still served.
+/// Configures connections accepted afterwards for large responses. Packets are marked with DSCP AF11, so that
+/// QoS-aware queues let other traffic go first. The kernel buffers little unsent data, so the program can see
+/// which transfers are still in progress.
 #[cfg(feature = "verwalter")]
 pub fn carry_bulk(listener: &TcpListener) -> io::Result<()> {
     const AF11: i32 = 0x28;
@@ -31,11 +32,12 @@ pub fn carry_bulk(listener: &TcpListener) -> io::Result<()> {
     Ok(())
 }
 
-/// The next connection, non-blocking and close-on-exec.
+/// Accepts a connection as a non-blocking, close-on-exec socket.
 ///
-/// Errors: EAGAIN (there is none), ECONNABORTED, EMFILE, ENFILE, ENOBUFS, ENOMEM.
+/// Fails with `EAGAIN` if no connection is pending, or with `ECONNABORTED`, `EMFILE`, `ENFILE`, `ENOBUFS` or
+/// `ENOMEM`.
 pub fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
-    // SAFETY: the address is not asked for.
+    // SAFETY: the address pointers are null, so the kernel does not write the peer address.
     let fd = unsafe {
         libc::accept4(
             listener.as_raw_fd(),
@@ -45,17 +47,19 @@ pub fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
         )
     };
     check(fd)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: `accept4` has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { TcpStream::from_raw_fd(fd) })
 }
 
-/// Sends a part of a file as far as there is room; returns how many bytes. 0: the file ends before `offset`.
+/// Sends up to `count` bytes of `file` from `offset`, as far as the socket buffer allows. Returns the number
+/// of bytes sent, which is 0 at the end of the file.
 ///
-/// Errors: EAGAIN (no room), EPIPE, ECONNRESET, EINVAL (a file without pages, as in `/proc`).
+/// Fails with `EAGAIN` if the socket buffer is full, with `EINVAL` if the file is not backed by pages (as in
+/// `/proc`), or with `EPIPE` or `ECONNRESET`.
 pub fn send_file(stream: &TcpStream, file: &File, offset: u64, count: u64) -> io::Result<u64> {
     let mut offset = offset as libc::off_t;
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    // SAFETY: both descriptors are open, and the offset is alive during the call.
+    // SAFETY: both descriptors are open, and `offset` is valid during the call.
     let sent = unsafe { libc::sendfile(stream.as_raw_fd(), file.as_raw_fd(), &mut offset, count) };
     u64::try_from(sent).map_err(|_| io::Error::last_os_error())
 }

@@ -1,24 +1,24 @@
-//! How well the clock keeps the time, as the kernel knows it from the program that corrects it (adjtimex(2)).
+//! Reads the kernel's clock synchronization status, which an NTP daemon maintains (see adjtimex(2)).
 
 use std::io;
 use std::mem;
 
-/// What the kernel says; nothing is changed by asking.
+/// The kernel's clock synchronization status, as returned by a read-only adjtimex(2) call.
 #[derive(Debug, Clone, Copy)]
 pub struct Timex {
-    /// The clock is kept right by a program such as chrony.
+    /// True if a daemon such as chrony keeps the clock synchronized.
     pub is_synchronized: bool,
-    /// Parts of a second in which offset and jitter are counted: a million, or a thousand million.
+    /// Units per second of the offset and jitter values: 10⁶ for microseconds or 10⁹ for nanoseconds.
     pub precision: i64,
-    /// All numbers, in the units of the manual page.
+    /// The raw `timex` values, in the units described in adjtimex(2).
     pub numbers: libc::timex,
 }
 
-/// Asks. Errors: EPERM in some containers.
+/// Reads the clock synchronization status. Fails with `EPERM` in some containers.
 pub fn read() -> io::Result<Timex> {
-    // SAFETY: timex is plain data, and without modes the kernel only fills it in.
+    // SAFETY: `timex` is plain data. With `modes` set to zero, the kernel only fills it in.
     let mut numbers: libc::timex = unsafe { mem::zeroed() };
-    // SAFETY: the pointer is alive during the call.
+    // SAFETY: the pointer is valid during the call.
     let state = unsafe { libc::adjtimex(&mut numbers) };
     if state < 0 {
         return Err(io::Error::last_os_error());
@@ -35,7 +35,7 @@ pub fn read() -> io::Result<Timex> {
 mod tests {
     #[test]
     fn a_tick_is_what_it_is() {
-        // Some sandboxes refuse the question.
+        // Some sandboxes block `adjtimex`.
         if let Ok(clock) = super::read() {
             assert!((9000..=11_000).contains(&clock.numbers.tick), "{clock:?}");
         }

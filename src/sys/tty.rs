@@ -1,4 +1,4 @@
-//! The terminal: is there one, how wide is it, which process group reads from it.
+//! Terminal helpers: detection, window size, settings and the foreground process group.
 
 use std::io;
 use std::mem;
@@ -8,19 +8,20 @@ use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, OutputFlags, SetArg};
 
 use super::process::{change_mask, check, set_mask};
 
-/// True when the descriptor is a terminal.
+/// Returns `true` if `fd` refers to a terminal.
 pub fn is_terminal(fd: BorrowedFd<'_>) -> bool {
     // SAFETY: integer argument only.
     unsafe { libc::isatty(fd.as_raw_fd()) == 1 }
 }
 
-/// True when standard input, output or error is one.
+/// Returns `true` if stdin, stdout or stderr is a terminal.
 pub fn any_standard() -> bool {
     // SAFETY: integer argument only.
     (0..=2).any(|fd| unsafe { libc::isatty(fd) == 1 })
 }
 
-/// Foreground process group of the terminal. Errors: ENOTTY (no terminal, or not the controlling one).
+/// Returns the terminal's foreground process group. Fails with `ENOTTY` if `fd` is not the controlling
+/// terminal.
 pub fn foreground(fd: BorrowedFd<'_>) -> io::Result<i32> {
     // SAFETY: integer argument only.
     let group = unsafe { libc::tcgetpgrp(fd.as_raw_fd()) };
@@ -28,10 +29,11 @@ pub fn foreground(fd: BorrowedFd<'_>) -> io::Result<i32> {
     Ok(group)
 }
 
-/// Gives the terminal to a process group of the same session.
+/// Makes `group` the terminal's foreground process group.
 ///
-/// SIGTTOU is blocked meanwhile: a process in the background that takes the terminal back would otherwise be
-/// stopped. Errors: ENOTTY, EPERM (group of another session), ESRCH.
+/// `SIGTTOU` is blocked during the call, because a background process that reclaims the terminal would
+/// otherwise be stopped. Fails with `ENOTTY`, with `EPERM` if the group is in another session, or with
+/// `ESRCH`.
 pub fn set_foreground(fd: BorrowedFd<'_>, group: i32) -> io::Result<()> {
     let old = change_mask(libc::SIG_BLOCK, 1 << (libc::SIGTTOU - 1))?;
     // SAFETY: integer arguments only.
@@ -40,22 +42,24 @@ pub fn set_foreground(fd: BorrowedFd<'_>, group: i32) -> io::Result<()> {
     result
 }
 
-/// Columns of the terminal; `None` when it is none or does not know.
+/// Returns the terminal's width in columns, or `None` if `fd` is not a terminal or its size is unknown.
 pub fn width(fd: BorrowedFd<'_>) -> Option<u16> {
     size(fd).map(|(columns, _)| columns)
 }
 
-/// Columns (at least 1) and lines of the terminal; `None` when it is none or does not know.
+/// Returns the terminal's size as `(columns, rows)` with at least one column, or `None` if `fd` is not a
+/// terminal or its size is unknown.
 pub fn size(fd: BorrowedFd<'_>) -> Option<(u16, u16)> {
     // SAFETY: winsize is plain data.
     let mut size: libc::winsize = unsafe { mem::zeroed() };
-    // SAFETY: TIOCGWINSZ fills a winsize.
+    // SAFETY: `TIOCGWINSZ` writes one `winsize`.
     let r = unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCGWINSZ, &mut size) };
     (r == 0 && size.ws_col > 0).then_some((size.ws_col, size.ws_row))
 }
 
-/// From now on the master of a pseudo-terminal tells of changed settings: what is read from it begins with a byte that
-/// is 0 before data, and has [`SETTINGS`] when programs have changed them (ioctl_tty(2), TIOCPKT).
+/// Enables packet mode on a pseudo-terminal master so that it reports settings changes (`TIOCPKT`, see
+/// ioctl_tty(2)). Every read then starts with a status byte, which is 0 before data and has `TIOCPKT_IOCTL`
+/// set after a program has changed the settings.
 pub fn watch_settings(master: BorrowedFd<'_>) -> io::Result<()> {
     let mut settings = tcgetattr(master)?;
     settings.local_flags.insert(LocalFlags::EXTPROC);
@@ -65,24 +69,24 @@ pub fn watch_settings(master: BorrowedFd<'_>) -> io::Result<()> {
     check(unsafe { libc::ioctl(master.as_raw_fd(), libc::TIOCPKT, &on) })
 }
 
-/// `TIOCPKT_IOCTL`
+/// Bit in the packet mode status byte that signals changed terminal settings.
 pub const SETTINGS: u8 = 64;
 
-/// Gives a terminal the settings of the pseudo-terminal that a program takes for it, and that passes all output on as
-/// it is.
+/// Copies the settings of the pseudo-terminal `from` to the real terminal `to` that it stands in for. `to`
+/// keeps its output processing (`OPOST`), because the pseudo-terminal passes output through unchanged.
 pub fn adopt_settings(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
     let processes = tcgetattr(to)?.output_flags & OutputFlags::OPOST;
     let mut settings = tcgetattr(from)?;
     settings.local_flags.remove(LocalFlags::EXTPROC);
     settings.output_flags |= processes;
-    // SIGTTOU is for programs that take a terminal from others.
+    // Block `SIGTTOU`, which would stop this process if it is in the background.
     let old = change_mask(libc::SIG_BLOCK, 1 << (libc::SIGTTOU - 1))?;
     let done = tcsetattr(to, SetArg::TCSANOW, &settings);
     set_mask(old)?;
     Ok(done?)
 }
 
-/// Gives a terminal another size. Errors: ENOTTY.
+/// Sets the terminal's window size. Fails with `ENOTTY` if `fd` is not a terminal.
 pub fn set_size(fd: BorrowedFd<'_>, (columns, rows): (u16, u16)) -> io::Result<()> {
     let size = libc::winsize {
         ws_row: rows,
@@ -94,11 +98,11 @@ pub fn set_size(fd: BorrowedFd<'_>, (columns, rows): (u16, u16)) -> io::Result<(
     check(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCSWINSZ, &size) })
 }
 
-/// Stops this process (`group`: its whole process group) by a job-control signal with its default action, as
-/// the terminal would; returns when it is continued. The signal may be blocked at other times.
+/// Stops this process with a job control signal, as the terminal would, and returns once it is continued.
+/// Stops the whole process group if `whole_group` is true. This works even if `signal` is normally blocked.
 ///
-/// Returns at once when the kernel ignores the stop, because no process could continue the group (orphaned,
-/// see setpgid(2)).
+/// Returns immediately if the process group is orphaned, because the kernel then ignores the stop (see
+/// setpgid(2)).
 pub fn suspend(signal: i32, group: bool) -> io::Result<()> {
     super::process::default_action(signal)?;
     match group {
@@ -109,7 +113,7 @@ pub fn suspend(signal: i32, group: bool) -> io::Result<()> {
     set_mask(old).map(drop)
 }
 
-/// Process group of this process.
+/// Returns the process group ID of the current process.
 pub fn own_group() -> i32 {
     // SAFETY: no arguments, cannot fail.
     unsafe { libc::getpgrp() }

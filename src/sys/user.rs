@@ -1,19 +1,19 @@
-//! Users, groups and subordinate ids, read from the files themselves.
+//! Parsers for the user, group and subordinate ID files.
 //!
-//! No NSS: a static binary cannot load its modules, and an image's files must be read without its libraries.
-//! Lines that make no sense are skipped, as the C library and newuidmap(1) do, except a user's own in
-//! subuid(5): a range that is silently ignored makes containers with wrong owners.
+//! NSS is not used, because a static binary cannot load NSS modules and an image's files must be read without
+//! the image's libraries. Malformed lines are skipped, as libc and newuidmap(1) do. The exception is a
+//! malformed subuid(5) line for the requested user, because silently ignoring a range would produce
+//! containers with wrong file owners.
 
 use std::fmt;
 
-/// One line of passwd(5).
+/// A user account from a passwd(5) file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
     /// Login name.
     pub name: String,
-    /// User id.
     pub uid: u32,
-    /// Primary group.
+    /// Primary group ID.
     pub gid: u32,
     /// Home directory, possibly empty.
     pub home: String,
@@ -21,30 +21,30 @@ pub struct User {
     pub shell: String,
 }
 
-/// One line of group(5).
+/// A group from a group(5) file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
-    /// Group name.
     pub name: String,
-    /// Group id.
     pub gid: u32,
-    /// Names of the members.
+    /// Login names of the group's members.
     pub members: Vec<String>,
 }
 
-/// A range of subordinate ids, from subuid(5) or subgid(5).
+/// A range of subordinate IDs from subuid(5) or subgid(5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubId {
-    /// First subordinate id.
+    /// First subordinate ID in the range.
     pub start: u32,
-    /// How many ids, at least one; the last one is at most `u32::MAX - 1`, the last that the kernel knows.
+    /// Number of IDs, at least 1. The last ID is at most `u32::MAX - 1`, which is the highest ID that the
+    /// kernel accepts.
     pub count: u32,
 }
 
-/// A line of the user that is not `name:start:count`.
+/// Error for a subuid or subgid line that belongs to the requested user but is not in the `name:start:count`
+/// format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BadLine {
-    /// Line number, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for BadLine {
 
 impl std::error::Error for BadLine {}
 
-/// Users of a passwd file; bytes that are not UTF-8 are replaced.
+/// Parses a passwd(5) file. Invalid UTF-8 is replaced.
 pub fn parse_passwd(content: &[u8]) -> Vec<User> {
     let text = String::from_utf8_lossy(content);
     text.lines().filter_map(passwd_line).collect()
@@ -75,7 +75,7 @@ fn passwd_line(line: &str) -> Option<User> {
     })
 }
 
-/// Groups of a group file; bytes that are not UTF-8 are replaced.
+/// Parses a group(5) file. Invalid UTF-8 is replaced.
 pub fn parse_group(content: &[u8]) -> Vec<Group> {
     let text = String::from_utf8_lossy(content);
     text.lines().filter_map(group_line).collect()
@@ -94,12 +94,13 @@ fn group_line(line: &str) -> Option<Group> {
     })
 }
 
-/// Not empty, no comment, none of the `+`/`-` lines of NIS.
+/// Returns `false` for empty names, comments and NIS entries (`+` or `-`).
 fn is_name(name: &str) -> bool {
     !name.is_empty() && !name.starts_with(['#', '+', '-'])
 }
 
-/// Ranges that a subuid or subgid file gives to a user with these names (its login name and its number).
+/// Returns the ranges that a subuid or subgid file assigns to a user. `names` holds the user's login name and
+/// numeric ID.
 pub fn parse_subids(content: &[u8], names: &[&str]) -> Result<Vec<SubId>, BadLine> {
     let text = String::from_utf8_lossy(content);
     let mut out = Vec::new();
@@ -112,7 +113,7 @@ pub fn parse_subids(content: &[u8], names: &[&str]) -> Result<Vec<SubId>, BadLin
     Ok(out)
 }
 
-/// Ranges in the words of getsubids(1), `0: alice 100000 65536`.
+/// Parses the output of getsubids(1), whose lines look like `0: alice 100000 65536`.
 pub fn parse_getsubids(text: &str) -> Vec<SubId> {
     let range = |line: &str| {
         let mut numbers = line.rsplit(' ');
@@ -122,16 +123,17 @@ pub fn parse_getsubids(text: &str) -> Vec<SubId> {
     text.lines().filter_map(range).collect()
 }
 
-/// `START:COUNT`.
+/// Parses a range in the `START:COUNT` format.
 fn subid(text: &str) -> Option<SubId> {
     let (start, count) = text.split_once(':')?;
     let (start, count): (u32, u32) = (number(start)?, number(count)?);
-    // The id 2^32-1 is "no id" for the kernel; administrators who give away all ids count it.
+    // The kernel reserves ID 2^32-1 for "no ID". Clamp the range, because administrators who delegate all IDs
+    // include that one.
     let count = count.min(u32::MAX - start);
     (count > 0).then_some(SubId { start, count })
 }
 
-/// Digits only: no sign, no blanks.
+/// Parses a decimal number without a sign or whitespace.
 fn number(text: &str) -> Option<u32> {
     text.bytes()
         .all(|b| b.is_ascii_digit())

@@ -1,23 +1,24 @@
-//! How processes end: waitid(2) and the status for the shell.
+//! Waits for child processes with waitid(2) and converts their status to a shell exit code.
 
 use std::io;
 use std::mem;
 
-/// What happened to a child.
+/// A state change of a child process, as reported by waitid(2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// Ended by itself with this exit code.
+    /// The child exited with this exit code.
     Exited(u8),
-    /// Killed by this signal.
+    /// The child was killed by this signal.
     Signaled(i32),
-    /// Stopped by this signal (only with [`WaitOptions::stopped`]).
+    /// The child was stopped by this signal. Reported only with [`WaitOptions::stopped`].
     Stopped(i32),
-    /// Continued (only with [`WaitOptions::continued`]).
+    /// The child was resumed. Reported only with [`WaitOptions::continued`].
     Continued,
 }
 
 impl Status {
-    /// Exit code as a shell reports it: 128 + signal for signals; 0 for a process that continues.
+    /// Returns the exit code that a shell would report. This is 128 plus the signal number for a killed or
+    /// stopped process, and 0 for a resumed one.
     pub fn exit_code(self) -> u8 {
         match self {
             Status::Exited(code) => code,
@@ -27,19 +28,21 @@ impl Status {
     }
 }
 
-/// How to wait.
+/// Options for [`wait`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WaitOptions {
-    /// Return `None` at once when nothing has happened.
+    /// Returns `None` immediately if no child has changed state.
     pub nohang: bool,
-    /// Report stopped children too.
+    /// Also reports stopped children.
     pub stopped: bool,
-    /// Report continued children too.
+    /// Also reports resumed children.
     pub continued: bool,
 }
 
-/// Waits for a child (`None` = any) and reaps it if it has ended. `Ok(None)` only with `nohang`.
-/// Errors: ECHILD (no such child). Interruption by a signal is retried.
+/// Waits for the child `pid`, or for any child if `pid` is `None`, and reaps it if it has exited. Returns
+/// `Ok(None)` only with `nohang`.
+///
+/// Retries on `EINTR`. Fails with `ECHILD` if there is no such child.
 pub fn wait(pid: Option<i32>, o: WaitOptions) -> io::Result<Option<(i32, Status)>> {
     let (kind, id) = match pid {
         Some(pid) => (libc::P_PID, pid as libc::id_t),
@@ -55,10 +58,10 @@ pub fn wait(pid: Option<i32>, o: WaitOptions) -> io::Result<Option<(i32, Status)
             flags |= flag;
         }
     }
-    // SAFETY: siginfo_t is plain data; zero means "nothing happened", si_pid included.
+    // SAFETY: `siginfo_t` is plain data. A zero `si_pid` means that no child changed state.
     let mut info: libc::siginfo_t = unsafe { mem::zeroed() };
     loop {
-        // SAFETY: a valid siginfo_t to fill.
+        // SAFETY: `info` is valid for writing.
         if unsafe { libc::waitid(kind, id, &mut info, flags) } == 0 {
             break;
         }
@@ -67,7 +70,7 @@ pub fn wait(pid: Option<i32>, o: WaitOptions) -> io::Result<Option<(i32, Status)
             return Err(e);
         }
     }
-    // SAFETY: waitid fills the fields of SIGCHLD, or leaves the zeroes.
+    // SAFETY: `waitid` either fills in the `SIGCHLD` fields or leaves them zeroed.
     let (pid, status) = unsafe { (info.si_pid(), info.si_status()) };
     if pid == 0 {
         return Ok(None);

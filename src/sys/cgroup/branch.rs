@@ -1,4 +1,4 @@
-//! One hierarchy that is used, with the place of our group in it.
+//! Selects the cgroup hierarchies to use, and locates and creates the lithos slice in each of them.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -9,26 +9,27 @@ use super::{control, invalid, Options, Sources, Version, DEFAULT_CONTROLLERS};
 use crate::sys::fs::explain;
 use crate::sys::path::Root;
 
-/// Permissions of the groups we make.
+/// Permissions of newly created cgroup directories.
 const MODE: u32 = 0o755;
 
-/// One hierarchy.
+/// A mounted cgroup hierarchy and the location of the lithos slice in it.
 #[derive(Debug)]
 pub struct Branch {
     pub version: Version,
-    /// Controllers whose limits are set here, in the names of version 2: `cpu`, `memory`, `io`, `pids`…
+    /// Controllers whose limits are set in this hierarchy, by their v2 names (`cpu`, `memory`, `io`, `pids`
+    /// and so on).
     pub controllers: Vec<String>,
-    /// It measures or limits something, rather than only grouping processes.
+    /// Whether the hierarchy accounts for or limits resources, rather than only grouping processes.
     pub measures: bool,
-    /// The top of what is mounted.
+    /// The directory on which the hierarchy is mounted.
     top: Root,
-    /// The group above ours, relative to the top; empty for the top itself.
+    /// The slice's parent cgroup, relative to `mount_root`. Empty if the parent is `mount_root` itself.
     base: PathBuf,
-    /// Name of our group.
     name: String,
 }
 
-/// The hierarchies for the controllers wanted, and the controllers that no hierarchy has.
+/// Returns the hierarchies that provide the requested controllers, and the controllers that no hierarchy
+/// provides.
 pub fn select(options: &Options<'_>, sources: &Sources) -> io::Result<(Vec<Branch>, Vec<String>)> {
     let mounts = layout::mounts(&sources.mountinfo);
     let mut branches = Vec::new();
@@ -46,7 +47,7 @@ pub fn select(options: &Options<'_>, sources: &Sources) -> io::Result<(Vec<Branc
     if let Some(mount) = mounts.iter().find(|mount| mount.version == Version::Two) {
         match Branch::v2(mount, &mut rest, options, sources) {
             Ok(branch) => branches.push(branch),
-            // Version 1 alone does as well.
+            // The v1 hierarchies are sufficient without v2.
             Err(_) if !branches.is_empty() => {}
             Err(e) => return Err(e),
         }
@@ -54,7 +55,7 @@ pub fn select(options: &Options<'_>, sources: &Sources) -> io::Result<(Vec<Branc
     judge(options, branches, rest)
 }
 
-/// A controller that was named must exist.
+/// Fails if no hierarchy was found or if an explicitly configured controller is missing.
 fn judge(
     options: &Options<'_>,
     branches: Vec<Branch>,
@@ -74,7 +75,8 @@ fn judge(
     Ok((branches, rest))
 }
 
-/// `name` alone is systemd's hierarchy, or any that has a name.
+/// Returns whether `mount` provides `controller`. The value `name` matches any named hierarchy, such as
+/// `name=systemd`.
 fn has(mount: &Mount, wanted: &str) -> bool {
     match wanted {
         "name" => mount.controllers.iter().any(|c| c.starts_with("name=")),
@@ -82,7 +84,7 @@ fn has(mount: &Mount, wanted: &str) -> bool {
     }
 }
 
-/// The name of version 2; `None` for what it does without a controller.
+/// Returns the v2 name of a v1 controller, or `None` if v2 provides the feature without a controller.
 fn modern(controller: &str) -> Option<&str> {
     match controller {
         "blkio" => Some("io"),
@@ -98,7 +100,7 @@ impl Branch {
         let path = layout::group_in(&sources.first, mount).unwrap_or("/");
         let first = layout::below_mount(mount, path).ok_or_else(|| outside(mount, path))?;
         let base = layout::base(&first, options.name).unwrap_or(&first).to_path_buf();
-        // The accounting of processor time comes with a hierarchy of its own, but sets no limits.
+        // `cpuacct` may have its own hierarchy, but it only does accounting and sets no limits.
         let limits = |c: &String| (c != "cpuacct").then(|| modern(c).map(String::from)).flatten();
         Ok(Branch {
             measures: here.iter().any(|c| c != "name" && !c.starts_with("name=")),
@@ -141,7 +143,9 @@ impl Branch {
         Ok(branch)
     }
 
-    /// Our group if it is ours alone, the root otherwise.
+    /// Returns the parent cgroup for the slice on v2. This is the base of an existing slice or `supervisor`
+    /// cgroup that contains the process, else the process's cgroup if no other process is in it, else the
+    /// root.
     fn base_v2(&self, mount: &Mount, sources: &Sources) -> io::Result<PathBuf> {
         let path = layout::group_in(&sources.own, mount).unwrap_or("/");
         let own = layout::below_mount(mount, path).ok_or_else(|| outside(mount, path))?;
@@ -152,32 +156,32 @@ impl Branch {
         let first = layout::below_mount(mount, path).unwrap_or_default();
         let root = layout::without_init_scope(&first);
         let members = control::members(self.group(&own)?.as_fd());
-        // Under systemd a unit's own group is no place, not even a delegated one: it could not start a next
-        // tree there while containers are below. Such a tree begins in a `supervisor` below its unit, which
-        // is answered above.
+        // Under systemd, do not use the unit's own cgroup as the base, even if it is delegated. systemd could
+        // not start a new `lithos_tree` in it while containers run below it. Such a `lithos_tree` starts in
+        // the unit's `supervisor` subgroup, which is handled above.
         if members.is_ok_and(|pids| pids == [sources.pid]) && root == first {
             return Ok(own);
         }
         Ok(layout::base(root, &self.name).unwrap_or(root).to_path_buf())
     }
 
-    /// Our group, relative to the top.
+    /// Returns the path of the slice relative to the hierarchy's mount point.
     fn slice(&self) -> PathBuf {
         self.base.join(&self.name)
     }
 
-    /// Name of the directory where the hierarchy is mounted.
+    /// Returns the name of the directory on which the hierarchy is mounted.
     pub fn mounted(&self) -> String {
         let name = self.top.path().file_name().unwrap_or_default();
         name.to_string_lossy().into_owned()
     }
 
-    /// Path of a scope for messages and records.
+    /// Returns the full path of `scope`, for messages and records.
     pub fn shown(&self, scope: &str) -> PathBuf {
         self.top.path().join(self.slice()).join(scope)
     }
 
-    /// Makes a group in our open one; `false`: it is there.
+    /// Creates the cgroup `name` inside `slice`. Returns `false` if it already exists.
     pub fn make_in(&self, slice: &Root, name: &str) -> io::Result<bool> {
         match slice.mkdir(name, MODE) {
             Ok(()) => Ok(true),
@@ -186,8 +190,8 @@ impl Branch {
         }
     }
 
-    /// A cpuset of version 1 takes no process before it has processors and parts of the memory
-    /// (`cgroup-v1/cpusets.rst`): it gets those of the group above it.
+    /// Copies the CPUs and memory nodes from `parent` to `group` if they are unset. A v1 cpuset accepts no
+    /// processes until both are set (`cgroup-v1/cpusets.rst`).
     pub fn fill(&self, above: &Root, group: &Root) -> io::Result<()> {
         if self.version == Version::Two || !self.controllers.iter().any(|c| c == "cpuset") {
             return Ok(());
@@ -203,18 +207,18 @@ impl Branch {
         Ok(())
     }
 
-    /// Whether the kernel goes by weights of disk access, as far as control files say.
+    /// Returns whether the `io.cost` controller, which enforces I/O weights, is enabled for any disk.
     pub fn has_cost_model(&self) -> bool {
         let qos = control::read(self.top.as_fd(), "io.cost.qos");
         qos.is_ok_and(|text| text.contains("enable=1"))
     }
 
-    /// Our group itself.
+    /// Opens the slice directory.
     pub fn slice_root(&self) -> io::Result<Root> {
         self.top.sub(self.slice())
     }
 
-    /// Names of the groups in ours, if it exists.
+    /// Returns the names of the slice's child cgroups, or an empty list if the slice does not exist.
     pub fn names(&self) -> io::Result<Vec<String>> {
         let slice = match self.slice_root() {
             Err(e) if control::is_gone(&e) => return Ok(Vec::new()),
@@ -227,7 +231,7 @@ impl Branch {
             .collect())
     }
 
-    /// Processes where the tree is, but not those of scopes.
+    /// Returns the PIDs in the cgroup of `lithos_tree`, excluding processes in container scopes.
     pub fn members(&self) -> io::Result<Vec<i32>> {
         let slice = self.slice_root()?;
         let group = match self.version {
@@ -238,7 +242,7 @@ impl Branch {
         control::members(dir.as_fd())
     }
 
-    /// See [`super::Cgroups::prepare`].
+    /// Creates the slice and, on v2, enables the controllers for the children of the base and the slice.
     pub fn prepare(&self) -> io::Result<()> {
         self.make_slice()?;
         match self.version {
@@ -249,16 +253,20 @@ impl Branch {
         }
     }
 
-    /// See [`super::Cgroups::enter`].
+    /// Prepares the slice and moves this single-threaded process into it (on v2, into its `supervisor`
+    /// cgroup).
     pub fn enter(&self) -> io::Result<()> {
         if self.version == Version::Two {
-            // Left by a tree that was killed with its group (cgroup.kill), it would be the death of all that
-            // we start into others: see `cgroup` of `process::Options`. It stays if a process is in it.
+            // Recreate the `supervisor` cgroup in case a previous `lithos_tree` was killed through
+            // `cgroup.kill`. Otherwise the kernel would kill every process that is spawned from there into
+            // another cgroup (see the `cgroup` field of `process::Options`). The removal fails if the cgroup
+            // contains a process.
             let _ = self.top.rmdir(self.slice().join(SUPERVISOR));
         }
         self.make_slice()?;
         match self.version {
-            // A thread that moves itself does not stop all forks of the machine meanwhile, as a process does.
+            // Move the thread rather than the process. Moving a process blocks all forks on the host while it
+            // is in progress.
             Version::One => self.write(&self.slice(), "tasks", "0"),
             Version::Two => self.leave().and_then(|()| self.prepare()),
         }
@@ -277,12 +285,13 @@ impl Branch {
         }
     }
 
-    /// Processes may not be where controllers are handed down.
+    /// Moves this process into the `supervisor` cgroup, because a v2 cgroup that enables controllers for its
+    /// children cannot contain processes.
     fn leave(&self) -> io::Result<()> {
         self.write(&self.slice().join(SUPERVISOR), "cgroup.procs", "0")
     }
 
-    /// Has `group` give its controllers to the groups below it.
+    /// Enables this hierarchy's controllers for the children of `group`.
     fn hand_down(&self, group: &Path) -> io::Result<()> {
         let given = self.read(group, "cgroup.subtree_control")?;
         let missing = |c: &&String| !given.split_whitespace().any(|given| given == c.as_str());
@@ -298,7 +307,8 @@ impl Branch {
         Ok(())
     }
 
-    /// Processes are in the group. If it is only this one, it can go.
+    /// Moves this process out of `group` and retries enabling a controller. Fails if `group` contains other
+    /// processes.
     fn hand_down_after_leaving(&self, group: &Path, value: &str) -> io::Result<()> {
         self.leave()?;
         self.write(group, "cgroup.subtree_control", value).map_err(|e| {
@@ -331,7 +341,7 @@ impl Branch {
 
 #[cfg(test)]
 impl Branch {
-    /// Removes our group with all below it.
+    /// Removes the slice and all cgroups below it.
     pub fn remove_slice(&self) {
         let base = self.group(&self.base).unwrap();
         control::remove(base.as_fd(), std::ffi::OsStr::new(&self.name)).unwrap();

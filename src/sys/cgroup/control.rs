@@ -1,4 +1,5 @@
-//! Control files of a group, by the descriptor of its directory: never a path from the top, never a new file.
+//! Reads and writes cgroup control files through the descriptor of the cgroup's directory. Paths are never
+//! resolved from the root, and files are never created.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -10,42 +11,44 @@ use nix::fcntl::OFlag;
 use crate::sys::at;
 use crate::sys::fs::Kind;
 
-/// Nesting of groups that is looked into; containers that we start have no deeper ones.
+/// Maximum cgroup nesting depth that is traversed. Containers started by lithos do not nest deeper.
 const DEPTH: u32 = 64;
 
-/// Writes a value in one call. Errors: ENOENT (the kernel has no such file), and what the kernel says to the
-/// value.
+/// Writes `value` to a control file in a single call. Fails with `ENOENT` if the kernel lacks the file, or
+/// with the kernel's error if it rejects the value.
 pub fn write(group: BorrowedFd<'_>, file: &str, value: &str) -> io::Result<()> {
     let file = File::from(at::open(group, OsStr::new(file), OFlag::O_WRONLY, 0)?);
     (&file).write_all(value.as_bytes())
 }
 
-/// Opens for reading.
+/// Opens a control file for reading.
 pub fn open(group: BorrowedFd<'_>, file: &str) -> io::Result<File> {
     Ok(File::from(at::open(group, OsStr::new(file), OFlag::O_RDONLY, 0)?))
 }
 
-/// The whole text.
+/// Returns the contents of a control file.
 pub fn read(group: BorrowedFd<'_>, file: &str) -> io::Result<String> {
     let mut text = String::new();
     open(group, file)?.read_to_string(&mut text)?;
     Ok(text)
 }
 
-/// The number after `key` in a text of lines `KEY NUMBER`.
+/// Returns the number for `key` in `text`, which consists of `KEY NUMBER` lines.
 pub fn field(text: &str, key: &str) -> Option<u64> {
     let value = |line: &str| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok();
     text.lines().find_map(value)
 }
 
-/// Ids (of our PID namespace) of the processes in the group and in groups below it.
+/// Returns the PIDs of all processes in `group` and its descendants that are visible in the current PID
+/// namespace.
 pub fn processes(group: BorrowedFd<'_>) -> io::Result<Vec<i32>> {
     let mut found = Vec::new();
     collect(group, DEPTH, &mut found)?;
     Ok(found)
 }
 
-/// The same for the group alone; 0 stands for a process that our namespace cannot see.
+/// Returns the PIDs of the processes directly in `group`. A process outside the current PID namespace appears
+/// as 0.
 pub fn members(group: BorrowedFd<'_>) -> io::Result<Vec<i32>> {
     let text = read(group, "cgroup.procs")?;
     Ok(text.lines().filter_map(|line| line.trim().parse().ok()).collect())
@@ -63,7 +66,7 @@ fn collect(group: BorrowedFd<'_>, depth: u32, found: &mut Vec<i32>) -> io::Resul
     Ok(())
 }
 
-/// Names of the groups directly below.
+/// Returns the names of the direct child cgroups.
 pub fn children(group: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
     let dir = at::open_dir(group, OsStr::new("."))?;
     let entries = at::list(dir.as_fd())?;
@@ -71,8 +74,8 @@ pub fn children(group: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
     Ok(dirs.map(|entry| entry.name).collect())
 }
 
-/// Removes a group and those below it, none of which may have processes. One that is gone is fine. Errors:
-/// EBUSY.
+/// Removes a cgroup and its descendants. Succeeds if the cgroup does not exist. Fails with `EBUSY` if any of
+/// the cgroups contains a process.
 pub fn remove(parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     remove_to(parent, name, DEPTH)
 }
@@ -96,7 +99,8 @@ fn has_content(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EBUSY | libc::ENOTEMPTY))
 }
 
-/// A group may disappear at any moment, ENODEV is what its open files then say.
+/// Treats a missing cgroup as success. A cgroup can be removed at any time, after which its open files return
+/// `ENODEV`.
 pub fn gone_is_fine(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(e) if is_gone(&e) => Ok(()),
@@ -104,7 +108,7 @@ pub fn gone_is_fine(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The group (or the file asked for) does not exist.
+/// Returns whether `error` means that the cgroup or the control file does not exist.
 pub fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
 }

@@ -1,40 +1,39 @@
-//! Which control group hierarchies there are and where a process is in them: texts of `/proc` as values.
+//! Parses the files in `/proc` that list the mounted cgroup hierarchies and a process's cgroups.
 //!
-//! Pure: no file is opened here. Formats: `proc_pid_mountinfo(5)`, `cgroups(7)`.
+//! This module does no I/O. The formats are described in `proc_pid_mountinfo(5)` and `cgroups(7)`.
 
 use std::path::{Path, PathBuf};
 
 use super::Version;
 use crate::sys::mount::unescape;
 
-/// The group of the tree's own processes below a group that has members of its own forbidden (v2), and the
-/// value for `DelegateSubgroup=` of a systemd unit.
+/// Name of the leaf cgroup for the processes of `lithos_tree` on v2, where the parent cgroup cannot contain
+/// processes. It is also the value for `DelegateSubgroup=` in the systemd unit.
 pub const SUPERVISOR: &str = "supervisor";
 
-/// One mounted hierarchy.
+/// A mounted cgroup hierarchy, as listed in `mountinfo`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mount {
-    /// First or second version.
     pub version: Version,
-    /// `cpu`, `memory`, `name=systemd`… of v1; empty for v2, whose groups say themselves what they have.
+    /// The v1 controllers, such as `cpu`, `memory` or `name=systemd`. Empty for v2, where each cgroup lists
+    /// its own controllers.
     pub controllers: Vec<String>,
-    /// The group that is visible as the top of the mount.
+    /// The cgroup that appears as the root of the mount.
     pub root: String,
-    /// Where it is mounted.
     pub point: PathBuf,
 }
 
-/// One line of `/proc/PID/cgroup`.
+/// A process's cgroup in one hierarchy, parsed from a line of `/proc/PID/cgroup`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
-    /// As in [`Mount`]; empty for v2.
+    /// The controllers of a v1 hierarchy. Empty for v2.
     pub controllers: Vec<String>,
-    /// The process's group, from the root of our cgroup namespace.
+    /// Path of the process's cgroup, relative to the root of the current cgroup namespace.
     pub path: String,
 }
 
-/// The hierarchies of a `mountinfo`, each once, in its order. Of several mounts of one the first that shows
-/// most of it counts.
+/// Returns the cgroup hierarchies in `mountinfo`, in order and without duplicates. If a hierarchy is mounted
+/// several times, the first mount with the shortest root path is used.
 pub fn mounts(mountinfo: &[u8]) -> Vec<Mount> {
     let mut found: Vec<Mount> = Vec::new();
     for mount in mountinfo.split(|b| *b == b'\n').filter_map(mount) {
@@ -49,7 +48,8 @@ pub fn mounts(mountinfo: &[u8]) -> Vec<Mount> {
     found
 }
 
-/// `ID PARENT DEVICE ROOT POINT OPTIONS [TAGS…] - TYPE SOURCE SUPER_OPTIONS`
+/// Parses a `mountinfo` line if it describes a cgroup mount. The format is `ID PARENT DEVICE ROOT POINT
+/// OPTIONS [TAGS…] - TYPE SOURCE SUPER_OPTIONS`.
 fn mount(line: &[u8]) -> Option<Mount> {
     let fields: Vec<&[u8]> = line.split(|b| *b == b' ').collect();
     let dash = fields.iter().position(|field| *field == b"-")?;
@@ -74,7 +74,8 @@ fn mount(line: &[u8]) -> Option<Mount> {
     })
 }
 
-/// Not one of the options of the mount itself (`cgroup1_show_options` of the kernel).
+/// Returns whether `option` names a controller rather than a generic mount option (see `cgroup1_show_options`
+/// in the kernel).
 fn is_controller(option: &str) -> bool {
     const OTHERS: &[&str] = &[
         "rw",
@@ -91,7 +92,7 @@ fn is_controller(option: &str) -> bool {
     !OTHERS.contains(&option) && !option.starts_with("release_agent=")
 }
 
-/// The lines of a `/proc/PID/cgroup`; what does not look like one is left out.
+/// Parses the contents of `/proc/PID/cgroup`, skipping malformed lines.
 pub fn memberships(text: &str) -> Vec<Membership> {
     let line = |line: &str| {
         let mut fields = line.splitn(3, ':');
@@ -108,7 +109,7 @@ pub fn memberships(text: &str) -> Vec<Membership> {
     text.lines().filter_map(line).collect()
 }
 
-/// Where a process is in the hierarchy of `mount`.
+/// Returns the path of the process's cgroup in the hierarchy of `mount`.
 pub fn group_in<'a>(memberships: &'a [Membership], mount: &Mount) -> Option<&'a str> {
     let same = |m: &&Membership| match mount.version {
         Version::Two => m.controllers.is_empty(),
@@ -117,7 +118,8 @@ pub fn group_in<'a>(memberships: &'a [Membership], mount: &Mount) -> Option<&'a 
     memberships.iter().find(same).map(|m| m.path.as_str())
 }
 
-/// The group `path` as a path below the mount point; `None` when it is outside of what is mounted.
+/// Converts the cgroup `path` to a path relative to the mount point. Returns `None` if the cgroup is outside
+/// the mounted subtree.
 pub fn below_mount(mount: &Mount, path: &str) -> Option<PathBuf> {
     let rest = Path::new(path).strip_prefix(&mount.root).ok()?;
     let plain = rest
@@ -126,9 +128,9 @@ pub fn below_mount(mount: &Mount, path: &str) -> Option<PathBuf> {
     plain.then(|| rest.to_path_buf())
 }
 
-/// The group below which ours (`name`) is or will be, from the group a process of ours is in: that group
-/// itself, or what is above the parts that we have added. So a tree that starts again finds the same one, and
-/// never nests.
+/// Returns the parent of the slice `name`, given the cgroup `path` of a lithos process. It strips a trailing
+/// slice or `supervisor` component, or both, and returns `None` if `path` ends in neither. A restarted
+/// `lithos_tree` therefore finds the same base and never nests slices.
 pub fn base<'a>(path: &'a Path, name: &str) -> Option<&'a Path> {
     let (parent, last) = (path.parent(), path.file_name());
     if last.is_some_and(|last| last == name) {
@@ -141,7 +143,7 @@ pub fn base<'a>(path: &'a Path, name: &str) -> Option<&'a Path> {
     }
 }
 
-/// Above the group that systemd keeps for itself: the root of the machine or the container.
+/// Strips a trailing `init.scope`, systemd's own cgroup, to get the root cgroup of the host or container.
 pub fn without_init_scope(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if path.file_name().is_some_and(|last| last == "init.scope") => parent,
@@ -233,7 +235,7 @@ mod tests {
         assert_eq!(below_mount(&mount, "/docker/123"), None);
     }
 
-    /// [F33]: a tree that is the first process computes its place from its own group.
+    /// `[F33]`: when `lithos_tree` is PID 1, it derives the base from its own cgroup.
     #[test]
     fn a_place_below_ours_leads_back_to_the_base() {
         let base = |path| base(Path::new(path), "lithos.slice").map(|p| p.to_str().unwrap());

@@ -1,16 +1,17 @@
-//! Control groups of version 1, version 2 and both at once (hybrid): a group of ours, and in it one for each
-//! container.
+//! Manages cgroups for lithos on cgroup v1, v2 and hybrid hosts. lithos owns one cgroup, the *slice*, which
+//! contains one cgroup per container, a *scope*.
 //!
-//! Where the groups are: below *base* there is `NAME` (`lithos.slice`), and in it `SB:PROC.N.scope` for each
-//! container and, in version 2, `supervisor` for the processes of the tree, since a group that hands
-//! controllers down may have no processes itself. The base is the group of the first process (v1); in v2 it
-//! is our own group if no other process is in it, or under systemd the unit in whose subgroup `supervisor` we
-//! begin, otherwise the root. It is the same again after a restart, whether the tree is the first process or
-//! not.
+//! The slice (`lithos.slice` by default) is a child of the *base* cgroup. Scopes are named
+//! `SANDBOX:PROCESS.N.scope`. On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
+//! helpers, because a cgroup that enables controllers for its children cannot contain processes.
 //!
-//! Everything is done by descriptor beneath the mounted hierarchies, and nothing is written to groups that
-//! are not ours, but for the list of controllers that the base hands down. No error here is worth a
-//! container's life: limits that could not be set are reported, see [`Scope::unset`].
+//! On v1 the base is the cgroup of PID 1. On v2 it is the current cgroup if no other process is in it, or the
+//! systemd unit if the process started in that unit's `supervisor` subgroup, or else the root. A restart
+//! finds the same base, whether or not `lithos_tree` is PID 1.
+//!
+//! All access goes through file descriptors inside the mounted hierarchies. The only file written outside the
+//! slice is the base's `cgroup.subtree_control`. A limit that cannot be set does not stop the container. It
+//! is reported through `Scope::unset` instead.
 
 mod branch;
 mod control;
@@ -32,41 +33,42 @@ pub use scope::{OomCounter, Scope};
 
 use super::block;
 
-/// The version of a hierarchy.
+/// The cgroup version of a hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// A hierarchy for each controller, or for a few.
+    /// cgroup v1, with a separate hierarchy per controller or set of controllers.
     One,
-    /// One hierarchy for all.
+    /// cgroup v2, with a single hierarchy for all controllers.
     Two,
 }
 
-/// Controllers that are used when none are named, in the names of version 1. `name` is the hierarchy without
-/// controllers, by which systemd and others group processes.
+/// Controllers to use if none are configured, given by their v1 names. `name` stands for the named hierarchy
+/// without controllers, which systemd and other tools use to group processes.
 pub const DEFAULT_CONTROLLERS: [&str; 6] = ["name", "cpu", "cpuacct", "memory", "blkio", "pids"];
 
-/// What to look for.
+/// Options that select the slice and the controllers for `CgroupManager::detect`.
 #[derive(Debug, Clone, Copy)]
 pub struct Options<'a> {
-    /// Name of our group, one component.
+    /// Name of the slice cgroup, a single path component.
     pub name: &'a str,
-    /// Controllers in the names of version 1 (`name`, `name=systemd`, `cpu`, `cpuacct`, `memory`, `blkio`,
-    /// `pids`…); empty: [`DEFAULT_CONTROLLERS`], as far as they exist.
+    /// Controllers by their v1 names, such as `name`, `name=systemd`, `cpu`, `cpuacct`, `memory`, `blkio` and
+    /// `pids`. If the list is empty, the available [`DEFAULT_CONTROLLERS`] are used.
     pub controllers: &'a [String],
-    /// The running tree, if this process is not it and was not started by it: its groups are meant.
+    /// PID of the running `lithos_tree` whose cgroups should be used. `None` if this process is `lithos_tree`
+    /// or was started by it.
     pub tree: Option<i32>,
 }
 
-/// The texts of `/proc` that everything is found from.
+/// The data from `/proc` that is needed to locate the cgroup hierarchies and the slice.
 struct Sources {
     mountinfo: Vec<u8>,
     own: Vec<Membership>,
     first: Vec<Membership>,
-    /// The process that `own` is about.
+    /// The process that `process_cgroups` describes.
     pid: i32,
 }
 
-/// The hierarchies to use, with the place of our group in each.
+/// Creates and opens container cgroups in all cgroup hierarchies that are in use.
 #[derive(Debug)]
 pub struct Cgroups {
     branches: Vec<Branch>,
@@ -74,10 +76,10 @@ pub struct Cgroups {
 }
 
 impl Cgroups {
-    /// Finds the hierarchies. Changes nothing.
+    /// Finds the mounted cgroup hierarchies without modifying them.
     ///
-    /// Errors: no hierarchy is mounted, a controller that was named does not exist, `/proc` is not readable;
-    /// the text says what to do.
+    /// Fails if no hierarchy is mounted, a configured controller does not exist, or `/proc` cannot be read.
+    /// The error message suggests a fix.
     pub fn detect(options: &Options<'_>) -> io::Result<Cgroups> {
         Cgroups::from_sources(options, &Sources::read(options.tree)?)
     }
@@ -94,32 +96,30 @@ impl Cgroups {
         Ok(Cgroups { branches, absent })
     }
 
-    /// Controllers of the default list that this machine does not offer: their limits cannot be enforced.
+    /// Returns the default controllers that this host lacks. Their limits cannot be enforced.
     #[cfg(test)]
     pub fn absent(&self) -> &[String] {
         &self.absent
     }
 
-    /// Makes our group where it is missing and has its controllers handed down. Moves this process into
-    /// `supervisor` where the rule of version 2 demands it. For programs that create scopes without a tree;
-    /// the tree calls [`enter`].
+    /// Creates the slice if it is missing and enables controllers for its children. On v2, moves this process
+    /// into the `supervisor` cgroup if the "no internal processes" rule requires it.
     ///
-    /// Errors: EACCES, EROFS, EBUSY (others are in the group that has to hand down its controllers), with a
-    /// text.
+    /// This is for programs that create scopes without `lithos_tree`, which calls `enter` instead.
     ///
-    /// [`enter`]: Cgroups::enter
+    /// Fails with `EACCES` or `EROFS`, or with `EBUSY` if other processes are in a cgroup whose controllers
+    /// must be enabled.
     pub fn prepare(&self) -> io::Result<()> {
         self.branches.iter().try_for_each(Branch::prepare)
     }
 
-    /// [`prepare`](Cgroups::prepare), and this (single-threaded) process becomes a member of our group.
+    /// Prepares the slice like `prepare` and moves this process into it. The process must be single-threaded.
     pub fn enter(&self) -> io::Result<()> {
         self.branches.iter().try_for_each(Branch::enter)
     }
 
-    /// Makes the group of a container (`SB/PROC.N`), or takes the one that is there, and sets its limits. Our
-    /// own group must exist, see [`prepare`](Cgroups::prepare). Values that could not be set:
-    /// [`Scope::unset`].
+    /// Creates or reuses the cgroup of `container` (`SANDBOX/PROCESS.N`) and applies `limits`. The slice must
+    /// already exist (see `prepare`). Limits that cannot be set are reported through `Scope::unset`.
     pub fn create(&self, container: &str, limits: &Limits) -> io::Result<Scope> {
         let mut scope = Scope::create(&self.branches, container)?;
         scope.limit(limits, &self.absent);
@@ -137,18 +137,19 @@ impl Cgroups {
         block::has_scheduler("bfq") || self.branches.iter().any(Branch::has_cost_model)
     }
 
-    /// The group of a container, `None` if there is none.
+    /// Opens the cgroup of `container`. Returns `None` if it does not exist.
     pub fn open(&self, container: &str) -> io::Result<Option<Scope>> {
         Scope::open(&self.branches, container)
     }
 
-    /// Processes that are where [`enter`](Cgroups::enter) leads, as far as that can be read.
+    /// Returns the PIDs in the cgroups that `enter` joins. Hierarchies that cannot be read are skipped.
     pub fn members(&self) -> BTreeSet<i32> {
         let members = |branch: &Branch| branch.members().unwrap_or_default();
         self.branches.iter().flat_map(members).collect()
     }
 
-    /// Containers that have a group, in any hierarchy, and other groups in ours (the second list), sorted.
+    /// Lists the slice's child cgroups across all hierarchies. Returns the names of the containers that have
+    /// a scope and the names of all other cgroups except `supervisor`. Both lists are sorted.
     pub fn scopes(&self) -> io::Result<(Vec<String>, Vec<String>)> {
         let mut names = BTreeSet::new();
         for branch in &self.branches {
@@ -172,7 +173,7 @@ impl Sources {
             None => "/proc/self/cgroup".to_string(),
         };
         let read = |path: &str| {
-            // Files of /proc have no size that could be asked for.
+            // Files in `/proc` report a size of 0, so reserve a typical size.
             let mut bytes = Vec::with_capacity(4096);
             let read = File::open(path).and_then(|mut file| file.read_to_end(&mut bytes));
             read.map(|_| bytes)

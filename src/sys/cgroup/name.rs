@@ -1,12 +1,12 @@
-//! Names of scopes: `SB:PROC.N.scope` for the container `SB/PROC.N`. They are the public handle for
-//! monitoring.
+//! Converts between container names (`SANDBOX/PROCESS.N`) and cgroup scope names (`SANDBOX:PROCESS.N.scope`).
+//! Scope names are a public interface that monitoring tools rely on.
 
 use std::io;
 
-/// Longest file name, bytes.
+/// Maximum length of a file name in bytes.
 const NAME_MAX: usize = 255;
 
-/// The name of a container's group. Errors: the name cannot be one component of a path.
+/// Returns the name of the cgroup for `container`. Fails if that name is not a valid path component.
 pub fn scope_name(container: &str) -> io::Result<String> {
     let name = format!("{}.scope", container.replacen('/', ":", 1));
     let refused = container.is_empty() || name.contains(['/', '\0', '\n']) || name.len() > NAME_MAX;
@@ -17,7 +17,8 @@ pub fn scope_name(container: &str) -> io::Result<String> {
     Ok(name)
 }
 
-/// The container of a group; `None` for groups of others.
+/// Returns the container name for the cgroup `scope`, or `None` if the cgroup is not a lithos container
+/// scope.
 pub fn container_name(scope: &str) -> Option<String> {
     let (sandbox, rest) = scope.strip_suffix(".scope")?.split_once(':')?;
     let (process, number) = rest.rsplit_once('.')?;

@@ -1,4 +1,5 @@
-//! Access control lists (acl(5)): further users who may write, by their names and not by a mode for all.
+//! POSIX access control lists (acl(5)), used to give specific users write access without making a file
+//! world-writable.
 
 use std::ffi::OsStr;
 use std::io;
@@ -6,7 +7,8 @@ use std::os::fd::BorrowedFd;
 
 use super::xattr;
 
-/// Name and version of the attribute, and its tags (linux/posix_acl_xattr.h, linux/posix_acl.h).
+/// Name of the extended attribute that stores the ACL. The version and tags below come from
+/// `linux/posix_acl_xattr.h` and `linux/posix_acl.h`.
 const NAME: &str = "system.posix_acl_access";
 const VERSION: u32 = 2;
 const OWNER: u16 = 1;
@@ -16,10 +18,10 @@ const MASK: u16 = 0x10;
 const OTHERS: u16 = 0x20;
 const NOBODY: u32 = u32::MAX;
 
-/// Lets these users read, write and enter, whatever `mode` says to all others. The mode that is shown then has the
-/// most that any of them may in the place of the group.
+/// Sets an ACL that gives the UIDs in `users` read, write and execute permission, and applies `mode` to
+/// everyone else. Afterwards the group bits of the file mode show the ACL mask, `rwx`.
 ///
-/// Errors: EOPNOTSUPP where the file system has no such lists.
+/// Fails with `EOPNOTSUPP` if the file system does not support ACLs.
 pub fn permit(fd: BorrowedFd<'_>, mode: u32, users: &[u32]) -> io::Result<()> {
     xattr::set(fd, OsStr::new(NAME), &list(mode, users))
 }

@@ -1,4 +1,4 @@
-//! The chain of directories from the top of a tree to where we are, with a bounded number of descriptors.
+//! A stack of directories for traversing a tree of any depth with a bounded number of open descriptors.
 
 use std::ffi::OsStr;
 use std::io;
@@ -9,10 +9,11 @@ use nix::fcntl::OFlag;
 
 use crate::sys::at;
 
-/// Levels kept open; what lies higher is reopened through `..` on the way back.
+/// Number of innermost directories that stay open. Higher directories are closed, and reopened through `..`
+/// when the traversal returns to them.
 const OPEN_LEVELS: usize = 32;
 
-/// A stack of directories; never empty once entered.
+/// The directories from the root of a traversal down to the current directory.
 #[derive(Debug, Default)]
 pub struct Descent {
     levels: Vec<Level>,
@@ -20,16 +21,18 @@ pub struct Descent {
 
 #[derive(Debug)]
 struct Level {
-    /// Closed when the level is far above.
+    /// `None` while the directory is closed to save descriptors.
     fd: Option<OwnedFd>,
-    /// Device and inode: proves that `..` led back to it.
+    /// Device and inode, used to verify that `..` leads back to this directory.
     id: (u64, u64),
-    /// Stays open: the top, or `..` of the level below leads elsewhere.
+    /// Whether the descriptor must stay open, because this is the root or because the next level's `..` leads
+    /// to a different directory.
     pinned: bool,
 }
 
 impl Descent {
-    /// Begins in a directory to which [`Descent::leave_to_top`] can return at any time.
+    /// Creates a stack that starts at `root`. The root stays open so that `leave_to_root` can return to it at
+    /// any time.
     pub fn from_top(top: BorrowedFd<'_>) -> io::Result<Descent> {
         let mut descent = Descent::default();
         descent.enter(top.try_clone_to_owned()?)?;
@@ -39,12 +42,12 @@ impl Descent {
         Ok(descent)
     }
 
-    /// Goes back to the directory of [`Descent::from_top`].
+    /// Returns to the directory that was passed to `with_root`.
     pub fn leave_to_top(&mut self) {
         self.levels.truncate(1);
     }
 
-    /// Goes back up by one, but never above the top.
+    /// Moves up one level unless the current directory is the root.
     pub fn leave_below_top(&mut self) -> io::Result<()> {
         match self.depth() {
             0 | 1 => Ok(()),
@@ -52,7 +55,7 @@ impl Descent {
         }
     }
 
-    /// Goes down into an open directory.
+    /// Makes the open subdirectory `fd` the current directory.
     pub fn enter(&mut self, fd: OwnedFd) -> io::Result<()> {
         let stat = at::fstat(fd.as_fd())?;
         self.levels.push(Level {
@@ -69,7 +72,8 @@ impl Descent {
         Ok(())
     }
 
-    /// Goes into a directory that does not lie in the current one (by a symbolic link).
+    /// Enters a directory that was reached through a symlink, and so may not be a child of the current
+    /// directory.
     pub fn enter_elsewhere(&mut self, fd: OwnedFd) -> io::Result<()> {
         if let Some(level) = self.levels.last_mut() {
             level.pinned = true;
@@ -77,7 +81,7 @@ impl Descent {
         self.enter(fd)
     }
 
-    /// Goes back up by one. Errors: `ESTALE` when the directory was moved elsewhere meanwhile.
+    /// Moves up one level. Fails with `ESTALE` if the directory was moved during the traversal.
     pub fn leave(&mut self) -> io::Result<()> {
         let below = self.levels.pop();
         let (Some(Level { fd: Some(below), .. }), Some(top)) = (below, self.levels.last_mut()) else {
@@ -95,13 +99,13 @@ impl Descent {
         Ok(())
     }
 
-    /// The directory we are in. Errors: `EBADF` when none was entered.
+    /// Returns the current directory. Fails with `EBADF` if the stack is empty.
     pub fn here(&self) -> io::Result<BorrowedFd<'_>> {
         let fd = self.levels.last().and_then(|level| level.fd.as_ref());
         Ok(fd.ok_or(Errno::EBADF)?.as_fd())
     }
 
-    /// Number of directories entered and not left.
+    /// Returns the number of directories on the stack.
     pub fn depth(&self) -> usize {
         self.levels.len()
     }

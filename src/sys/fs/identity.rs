@@ -1,20 +1,22 @@
-//! Which file or directory something is, whatever it is called.
+//! Identifies a file or directory independently of its path.
 
 use std::io;
 use std::mem;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Inode and time of birth in nanoseconds since the epoch, 0 where the file system keeps none. Numbers of
-/// inodes are used again, often at once; the number of the device is left out, since it changes when a file
-/// system is mounted again.
+/// A file's inode number and birth time in nanoseconds since the Unix epoch (0 if the file system does not
+/// record it).
+///
+/// The birth time is needed because inode numbers are often reused immediately. The device number is omitted
+/// because it can change when the file system is mounted again.
 pub type Identity = (u64, i64);
 
-/// What `fd` is open on; `O_PATH` is enough.
+/// Returns the identity of the open file `fd`. An `O_PATH` descriptor is sufficient.
 pub fn identity(fd: BorrowedFd<'_>) -> io::Result<Identity> {
-    // SAFETY: plain data, to be filled.
+    // SAFETY: `statx` is a plain C struct for which all zeros is a valid value.
     let mut about: libc::statx = unsafe { mem::zeroed() };
     let wanted = libc::STATX_INO | libc::STATX_BTIME;
-    // SAFETY: an empty terminated string, and a structure to fill.
+    // SAFETY: the path is an empty NUL-terminated string, and `metadata` is valid for writes.
     let done = unsafe {
         libc::statx(
             fd.as_raw_fd(),

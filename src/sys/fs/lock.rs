@@ -1,5 +1,4 @@
-//! Locks between processes: `flock(2)` on a file made for the purpose. The kernel drops them when the holder
-//! dies.
+//! Inter-process locks that use `flock(2)` on a lock file. The kernel releases a lock when its holder exits.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -7,14 +6,15 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// A lock held until the value is dropped (or every copy of its descriptor in forked children is closed).
+/// An `flock(2)` lock. It is released once this value is dropped and all forked children have closed their
+/// copies of the descriptor.
 #[derive(Debug)]
 pub struct Lock {
     file: File,
 }
 
 impl Lock {
-    /// The locked file.
+    /// Returns the locked file.
     pub fn file(&self) -> &File {
         &self.file
     }
@@ -26,11 +26,11 @@ impl AsFd for Lock {
     }
 }
 
-/// Locks `path`, creating the file (mode 0644) if it is missing. `None`: another process holds it and `wait`
-/// is false.
+/// Locks `path`, creating the file with mode 0644 if it is missing. Returns `None` if another process holds
+/// the lock and `wait` is false.
 ///
-/// A lock on a file that was removed or replaced while we waited protects nothing, so it is taken again on
-/// the new one. A symbolic link in place of the file is an error (`ELOOP`).
+/// If the file is removed or replaced during the wait, the lock is taken again on the new file, because a
+/// lock on the old file protects nothing. Fails with `ELOOP` if `path` is a symlink.
 pub fn lock(path: &Path, exclusive: bool, wait: bool) -> io::Result<Option<Lock>> {
     loop {
         let file = open(path)?;
@@ -48,13 +48,13 @@ pub fn lock(path: &Path, exclusive: bool, wait: bool) -> io::Result<Option<Lock>
     }
 }
 
-/// Locks a file that is open already, exclusively or shared, without waiting. `None`: another process holds
-/// it.
+/// Takes an exclusive or shared lock on an open file without blocking. Returns `None` if another process
+/// holds a conflicting lock.
 pub fn lock_file(file: File, exclusive: bool) -> io::Result<Option<Lock>> {
     Ok(flock(&file, exclusive, false)?.then_some(Lock { file }))
 }
 
-/// Locks `path` exclusively as [`lock`] does; calls `say` before it has to wait for another holder.
+/// Locks `path` exclusively, blocking if necessary. Calls `on_wait` before it blocks.
 pub fn lock_waiting(path: &Path, say: impl FnOnce()) -> io::Result<Lock> {
     if let Some(held) = lock(path, true, false)? {
         return Ok(held);
@@ -63,7 +63,8 @@ pub fn lock_waiting(path: &Path, say: impl FnOnce()) -> io::Result<Lock> {
     lock(path, true, true)?.ok_or_else(|| io::Error::from_raw_os_error(libc::EWOULDBLOCK))
 }
 
-/// A reader's lock may also be taken on a file we must not write.
+/// Opens or creates a lock file. Falls back to read-only access, so that a file that is not writable can
+/// still be locked.
 fn open(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options
@@ -81,7 +82,7 @@ fn flock(file: &File, exclusive: bool, wait: bool) -> io::Result<bool> {
     let kind = if exclusive { libc::LOCK_EX } else { libc::LOCK_SH };
     let operation = if wait { kind } else { kind | libc::LOCK_NB };
     loop {
-        // SAFETY: takes a descriptor we own and an integer.
+        // SAFETY: `file` keeps the descriptor open, and `operation` is an integer.
         if unsafe { libc::flock(file.as_raw_fd(), operation) } == 0 {
             return Ok(true);
         }

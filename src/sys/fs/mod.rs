@@ -1,7 +1,7 @@
-//! Files as data: what `stat` says, locks, atomic replacement, copying and removing of trees.
+//! File system utilities: metadata, locking, atomic replacement, and copying and removing directory trees.
 //!
-//! Whatever is done to a tree is done by descriptor, one directory at a time: neither a link nor a deep or
-//! long path can lead out, overflow the stack or exceed the kernel's limit on paths.
+//! Tree operations use directory descriptors, one level at a time. Symlinks therefore cannot escape the tree,
+//! and deep or long paths cannot overflow the stack or exceed `PATH_MAX`.
 
 pub mod access;
 mod copy;
@@ -32,7 +32,7 @@ pub use scratch::Scratch;
 pub use space::{space, Space};
 pub use walk::{survey, walk, Moment, Visit};
 
-/// What an entry of a directory is.
+/// The type of a file, such as regular file, directory or symlink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A regular file.
@@ -49,12 +49,12 @@ pub enum Kind {
     CharDevice,
     /// A block device.
     BlockDevice,
-    /// Something younger than this program.
+    /// A file type that this program does not recognize.
     Unknown,
 }
 
 impl Kind {
-    /// From the type bits of `st_mode`.
+    /// Extracts the file type from `st_mode`.
     pub fn from_mode(mode: u32) -> Kind {
         match mode & libc::S_IFMT {
             libc::S_IFREG => Kind::File,
@@ -68,72 +68,73 @@ impl Kind {
         }
     }
 
-    /// From `d_type` of a directory entry; `None` when the file system does not tell.
+    /// Converts the `d_type` of a directory entry. Returns `None` if the file system does not report the
+    /// type.
     pub fn from_dirent(kind: u8) -> Option<Kind> {
         match kind {
             libc::DT_UNKNOWN => None,
-            // The values are the type bits of the mode, shifted.
+            // `d_type` equals the file type bits of `st_mode`, shifted right by 12.
             kind => Some(Kind::from_mode(u32::from(kind) << 12)),
         }
     }
 }
 
-/// A point of time of the file system's clock.
+/// A file timestamp with nanosecond resolution.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time {
-    /// Seconds since the epoch.
+    /// Seconds since the Unix epoch.
     pub sec: i64,
-    /// Nanoseconds, 0..1e9.
+    /// Fractional part in nanoseconds, below 1,000,000,000.
     pub nsec: u32,
 }
 
-/// What the kernel knows about a file, see `stat(2)`.
+/// File metadata, as returned by `stat(2)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stat {
-    /// Type and the 12 permission bits.
+    /// The file type and the 12 permission bits.
     pub mode: u32,
-    /// Owner as seen in our user namespace.
+    /// The owner's UID in the current user namespace.
     pub uid: u32,
-    /// Group as seen in our user namespace.
+    /// The GID in the current user namespace.
     pub gid: u32,
-    /// Bytes; of a link the length of its text.
+    /// Size in bytes. For a symlink, the length of its target path.
     pub size: u64,
-    /// Space allocated, in units of 512 bytes.
+    /// Allocated space in 512-byte units.
     pub blocks: u64,
-    /// Last change of the content.
+    /// Time of the last content modification.
     pub mtime: Time,
-    /// Last access.
+    /// Time of the last access.
     pub atime: Time,
-    /// Last change of anything but the name; it cannot be set.
+    /// Time of the last change to the content or metadata. It cannot be set explicitly.
     pub ctime: Time,
-    /// Device holding the file.
+    /// Number of the device that contains the file.
     pub dev: u64,
-    /// Number on that device.
+    /// The inode number.
     pub ino: u64,
-    /// Names of the file.
+    /// Number of hard links.
     pub nlink: u64,
-    /// Number of the device the file stands for.
+    /// For a device file, the number of the device that it represents.
     pub rdev: u64,
 }
 
 impl Stat {
-    /// What it is.
+    /// Returns the file type.
     pub fn kind(&self) -> Kind {
         Kind::from_mode(self.mode)
     }
 
-    /// The 12 permission bits.
+    /// Returns the 12 permission bits, including setuid, setgid and sticky.
     pub fn permissions(&self) -> u32 {
         self.mode & 0o7777
     }
 
-    /// True when both are about the same file.
+    /// Returns whether both values refer to the same inode on the same device.
     pub fn same_file(&self, other: &Stat) -> bool {
         (self.dev, self.ino) == (other.dev, other.ino)
     }
 }
 
-// Widths of the fields differ between architectures.
+// The field widths of `libc::stat` differ between architectures.
 #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
 impl From<libc::stat> for Stat {
     fn from(s: libc::stat) -> Stat {
@@ -163,11 +164,11 @@ impl From<libc::stat> for Stat {
     }
 }
 
-/// Removes a range from a file and moves what follows to the front (fallocate(2),
-/// `FALLOC_FL_COLLAPSE_RANGE`). A process that appends to the file at the same time loses nothing.
+/// Removes a byte range from `file` and shifts the following data down (`FALLOC_FL_COLLAPSE_RANGE` in
+/// fallocate(2)). Concurrent appends are not lost.
 ///
-/// Errors: `Unsupported` on most file systems (ext4 and xfs can do it); `InvalidInput` for what is not whole
-/// blocks or reaches the end.
+/// Fails with `Unsupported` on most file systems other than ext4 and XFS. Fails with `InvalidInput` if the
+/// range is not block-aligned or reaches the end of the file.
 pub fn collapse(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
     fallocate(
         file,
@@ -177,9 +178,8 @@ pub fn collapse(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> 
     )
 }
 
-/// Makes a hole in a file, whose size stays: what was there takes no room any more (`FALLOC_FL_PUNCH_HOLE`).
-///
-/// Errors: `Unsupported` on few file systems.
+/// Deallocates a byte range of `file` without changing its size (`FALLOC_FL_PUNCH_HOLE`). Fails with
+/// `Unsupported` on the few file systems that lack this operation.
 pub fn make_hole(file: std::os::fd::BorrowedFd<'_>, offset: u64, length: u64) -> io::Result<()> {
     use nix::fcntl::FallocateFlags as How;
     let how = How::FALLOC_FL_PUNCH_HOLE | How::FALLOC_FL_KEEP_SIZE;
@@ -200,7 +200,8 @@ fn fallocate(
     })
 }
 
-/// An error of the same kind whose text says what was done to which file; of a very long path only the end.
+/// Prefixes `error` with the operation `verb` and `path`, keeping its kind. A very long path is shortened to
+/// its end.
 pub(crate) fn explain(error: io::Error, verb: &str, path: &Path) -> io::Error {
     const SHOWN: usize = 300;
     let bytes = path.as_os_str().as_bytes();
@@ -215,23 +216,25 @@ pub(crate) fn explain(error: io::Error, verb: &str, path: &Path) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Content of a file that is small as a rule: its size is not looked up before.
+/// Reads a file that is usually small, without querying its size first.
 pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     const USUAL: usize = 4096;
     let mut data = vec![0; USUAL];
     let mut file = std::fs::File::open(path)?;
     let first = file.read(&mut data)?;
     data.truncate(first);
-    // Files of the kernel end a part early where the next line does not fit; so much room is only left at the end.
+    // Kernel files return a short read when the next line does not fit. A read that fills at most half the
+    // buffer is therefore taken as the end of the file.
     if first > USUAL / 2 {
         file.read_to_end(&mut data)?;
     }
     Ok(data)
 }
 
-/// Directory and last component of a path of the host, for calls that take an open directory.
+/// Opens the parent directory of the host path `path` and returns it with the file name, for use with the
+/// `*at` system calls.
 ///
-/// Errors: the path ends in no name, or the directory cannot be opened.
+/// Fails if `path` has no file name or the directory cannot be opened.
 pub fn split(path: &Path) -> io::Result<(super::path::Root, &OsStr)> {
     let invalid = || {
         io::Error::new(

@@ -1,4 +1,5 @@
-//! Removing trees: by descriptor, without following links, without crossing mount points, without recursion.
+//! Removes directory trees using directory descriptors. Removal is iterative, and never follows symlinks or
+//! crosses mount points.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -14,9 +15,10 @@ use super::Kind;
 use crate::sys::at;
 use crate::sys::mount::{mount_id, same_mount};
 
-/// Removes a file, link or directory with everything below it. What is missing is fine.
+/// Removes a file, symlink or directory tree. Succeeds if `path` does not exist.
 ///
-/// Mount points below are left alone with what is mounted there: `EBUSY` after everything else is gone.
+/// Mount points in the tree are skipped together with their contents. In that case everything else is removed
+/// and `EBUSY` is returned.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
     let (dir, name) = match super::split(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -25,28 +27,30 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
     remove_at(dir.as_fd(), name)
 }
 
-/// [`remove_tree`] for an entry of an open directory.
+/// Removes the entry `name` of `dir`, like [`remove_tree`].
 pub fn remove_at(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     remove(dir, name, &Manner::default())
 }
 
-/// [`remove_at`] for what others may still have open. Each directory is made ours alone before it is emptied:
-/// a process that goes on making files there could keep us busy, and the directory in place, for ever.
+/// Removes a tree that other processes may still have open. Each directory is chowned to the current user and
+/// made private before it is emptied. Otherwise a process that keeps creating files could prevent the removal
+/// forever.
 ///
-/// Errors: `TimedOut` when something is left at this time, or certainly will be.
+/// Fails with `TimedOut` if `deadline` passes, or if a directory is too large to empty by then.
 pub fn take_away_at(dir: BorrowedFd<'_>, name: &OsStr, until: Option<Instant>) -> io::Result<()> {
     remove(dir, name, &Manner { take: true, until })
 }
 
-/// Size of a directory that is too large to be looked at in passing, bytes: some thousand names.
+/// Size of the largest directory that is listed when a deadline is set. This corresponds to a few thousand
+/// entries.
 const LARGE: u64 = 64 << 10;
 
-/// How a tree is removed.
+/// Options for removing a directory tree.
 #[derive(Default)]
 struct Manner {
-    /// Its directories become ours first.
+    /// Whether to take ownership of each directory before emptying it.
     take: bool,
-    /// Not longer than that.
+    /// Time after which the removal fails with `TimedOut`.
     until: Option<Instant>,
 }
 
@@ -58,7 +62,7 @@ impl Manner {
         }
     }
 
-    /// To list a directory takes as long as it is large.
+    /// Fails with `TimedOut` if a deadline is set and `dir` is too large to list quickly.
     fn allows(&self, dir: BorrowedFd<'_>) -> io::Result<()> {
         match self.until.is_some() && at::fstat(dir)?.size > LARGE {
             true => Err(io::ErrorKind::TimedOut.into()),
@@ -80,7 +84,7 @@ fn remove(dir: BorrowedFd<'_>, name: &OsStr, manner: &Manner) -> io::Result<()> 
         Err(e) => e,
         Ok(()) => return Ok(()),
     };
-    // Linux says EISDIR of a directory; POSIX allows EPERM.
+    // Unlinking a directory fails with `EISDIR` on Linux, and POSIX also allows `EPERM`.
     if !matches!(error.raw_os_error(), Some(libc::EISDIR | libc::EPERM)) {
         return Err(error);
     }
@@ -96,7 +100,7 @@ fn remove(dir: BorrowedFd<'_>, name: &OsStr, manner: &Manner) -> io::Result<()> 
     at::rmdir(dir, name)
 }
 
-/// Removes everything in an open directory (`O_PATH` is enough), not the directory.
+/// Removes the contents of `dir` but not the directory itself. An `O_PATH` descriptor is sufficient.
 pub fn remove_contents(dir: BorrowedFd<'_>) -> io::Result<()> {
     let here = OsStr::new(".");
     let before = at::fstat(dir)?.permissions();
@@ -107,11 +111,11 @@ pub fn remove_contents(dir: BorrowedFd<'_>) -> io::Result<()> {
     }
 }
 
-/// One directory being emptied.
+/// A directory that is being emptied.
 struct Level {
-    /// Its name in the one above.
+    /// The directory's name in its parent.
     name: OsString,
-    /// Subdirectories still to be done.
+    /// Subdirectories that remain to be removed.
     rest: Vec<OsString>,
 }
 
@@ -142,7 +146,7 @@ fn empty(top: OwnedFd, manner: &Manner) -> io::Result<()> {
         if let (Some(done), false) = (done, levels.is_empty()) {
             descent.leave()?;
             match at::rmdir(descent.here()?, &done.name) {
-                // A mount point below it is still there.
+                // The directory still contains a mount point.
                 Err(e) if busy && e.raw_os_error() == Some(libc::ENOTEMPTY) => {}
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 done => done?,
@@ -161,7 +165,7 @@ fn make_ours(dir: &OwnedFd) -> io::Result<()> {
     Ok(nix::sys::stat::fchmod(dir, nix::sys::stat::Mode::S_IRWXU)?)
 }
 
-/// Removes what is not a directory and returns the names of the directories.
+/// Unlinks all non-directory entries of `dir` and returns the names of its subdirectories.
 fn unlink_files(dir: BorrowedFd<'_>, manner: &Manner) -> io::Result<Vec<OsString>> {
     let mut directories = Vec::new();
     manner.allows(dir)?;
@@ -173,7 +177,7 @@ fn unlink_files(dir: BorrowedFd<'_>, manner: &Manner) -> io::Result<Vec<OsString
         }
         match at::unlink(dir, &entry.name) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            // Became a directory since it was listed.
+            // The entry was replaced by a directory after it was listed.
             Err(e) if e.raw_os_error() == Some(libc::EISDIR) => directories.push(entry.name),
             done => done?,
         }
@@ -181,8 +185,9 @@ fn unlink_files(dir: BorrowedFd<'_>, manner: &Manner) -> io::Result<Vec<OsString
     Ok(directories)
 }
 
-/// The entries of an open directory. Where a server judges (FUSE, NFS) the rights of root in a user namespace do not
-/// count, and it may judge only now; an overlay leaves a directory that nobody may read.
+/// Lists `dir`, and retries with mode 0700 if permission is denied. On FUSE and NFS the server checks
+/// permissions, possibly only at this point, and ignores the privileges of root in a user namespace. This
+/// matters because overlayfs leaves behind a directory that no user can read.
 fn list(dir: BorrowedFd<'_>) -> io::Result<Vec<at::DirEntry>> {
     let here = OsStr::new(".");
     match at::list(dir) {
@@ -198,17 +203,18 @@ fn is_denied(e: &io::Error) -> bool {
     e.kind() == io::ErrorKind::PermissionDenied
 }
 
-/// Opens a directory so that its entries can be listed and removed: one of our own without the permissions
-/// gets them.
+/// Opens a directory for listing and removing its entries. Adds missing owner permissions if the current user
+/// owns the directory.
 fn open(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let privileged = nix::unistd::geteuid().is_root();
     if !privileged && at::stat(dir, name)?.mode & 0o700 != 0o700 {
-        // Not ours, or a read-only file system: what follows tells.
+        // chmod fails on another user's directory or a read-only file system. The following calls report any
+        // resulting error.
         let _ = at::chmod(dir, name, 0o700);
     }
     let open = || at::open(dir, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0);
     match open() {
-        // As in `list`.
+        // FUSE and NFS servers can deny access even to root (see `list`).
         Err(e) if privileged && is_denied(&e) => {
             at::chmod(dir, name, 0o700).map_err(|_| e)?;
             open()

@@ -1,4 +1,5 @@
-//! Atomic replacement: kill -9 at any instant leaves the old or the new file, never half of one.
+//! Atomic file replacement. Even if the process is killed, the path holds either the old or the new file,
+//! never a partial one.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -13,16 +14,17 @@ use nix::fcntl::OFlag;
 use crate::sys::at;
 use crate::sys::path::Root;
 
-/// Names tried before we conclude that they are occupied on purpose.
+/// Number of temporary names to try before assuming that they are blocked deliberately.
 const ATTEMPTS: u32 = 100;
 
-/// Makes `bytes` the content of the file `path`, mode exactly `mode`; whatever was there (a link too) is
-/// replaced.
+/// Atomically replaces `path` with a file that contains `bytes` and has exactly the permissions `mode`. An
+/// existing symlink is replaced, not followed.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     replace_owned(path, bytes, mode, None)
 }
 
-/// The same for a file of a user and a group, as far as this process may give one away.
+/// Atomically replaces a file like [`replace`], and sets its UID and GID to `owner` as far as the process has
+/// permission.
 pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u32)>) -> io::Result<()> {
     let (dir, name) = super::split(path)?;
     with_temporary(&dir, name, |dir, temporary| {
@@ -30,7 +32,7 @@ pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u
         let mut file = File::from(at::open(dir, temporary, flags, 0o600)?);
         let written = file.write_all(bytes).and_then(|()| {
             if let Some((user, group)) = owner {
-                // An ordinary user may choose among his groups only.
+                // An unprivileged user cannot change the owner, but may still be able to change the group.
                 let _ = fchown(&file, Some(user), Some(group)).or_else(|_| fchown(&file, None, Some(group)));
             }
             nix::sys::stat::fchmod(&file, nix::sys::stat::Mode::from_bits_truncate(mode & 0o7777))?;
@@ -40,7 +42,7 @@ pub fn replace_owned(path: &Path, bytes: &[u8], mode: u32, owner: Option<(u32, u
     })
 }
 
-/// Makes `path` a symbolic link with the text `target`; a file or link that was there is replaced.
+/// Atomically replaces `path` with a symlink to `target`. An existing file or symlink is overwritten.
 pub fn replace_symlink(path: &Path, target: &Path) -> io::Result<()> {
     let (dir, name) = super::split(path)?;
     with_temporary(&dir, name, |dir, temporary| {
@@ -48,12 +50,12 @@ pub fn replace_symlink(path: &Path, target: &Path) -> io::Result<()> {
     })
 }
 
-/// The same for a symbolic link in an open directory, without waiting for the disk.
+/// Atomically replaces the entry `name` of `dir` with a symlink to `target`, without syncing to disk.
 pub fn replace_symlink_at(dir: BorrowedFd<'_>, name: &OsStr, target: &OsStr) -> io::Result<()> {
     swap_in(dir, name, |dir, temporary| at::symlink(target, dir, temporary))
 }
 
-/// Lets `make` create an entry under a temporary name and renames it to `name`, durably.
+/// Calls `create` with a temporary name, renames the new entry to `name`, and syncs the directory.
 fn with_temporary(
     dir: &Root,
     name: &OsStr,
@@ -91,8 +93,8 @@ fn discard_on_error(dir: BorrowedFd<'_>, name: &OsStr, result: io::Result<()>) -
     result
 }
 
-/// A hidden name that no other call of this or another process uses now: pid and time against other processes
-/// (pids of two namespaces may be equal), a counter against ourselves.
+/// Returns a unique hidden file name. The counter distinguishes calls within this process. The PID and the
+/// time distinguish processes, since PIDs can be equal across namespaces.
 fn temporary_name() -> OsString {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);

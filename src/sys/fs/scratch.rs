@@ -1,5 +1,5 @@
-//! Directories for temporary files in a place that several processes share: everyone has its own, and one
-//! that was killed leaves nothing for long.
+//! Private temporary directories inside a parent that several processes share. A directory left behind by a
+//! killed process is removed when the next one is created.
 
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -11,12 +11,11 @@ use std::path::{Path, PathBuf};
 use super::{lock_file, remove_tree, Lock};
 use crate::sys::random;
 
-/// Names tried before we conclude that they are occupied on purpose.
+/// Number of random names to try before assuming that they are blocked deliberately.
 const ATTEMPTS: u32 = 100;
 
-/// A directory of this process, mode 0700, with a random name: process ids would not do, as every build is
-/// process 1 of a PID namespace. It is locked (flock(2)) while it is used and removed when the value is
-/// dropped.
+/// A temporary directory with mode 0700 that is locked with flock(2) while in use and removed on drop. Its
+/// name is random rather than based on the PID, because every build is PID 1 in its own namespace.
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
@@ -24,8 +23,8 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Makes `PARENT/PREFIX.RANDOM`. Those of the same prefix that no process holds any more are removed
-    /// first, as far as this user may.
+    /// Creates the directory `PARENT/PREFIX.RANDOM`. First removes unlocked directories with the same prefix,
+    /// as far as permissions allow.
     pub fn new(parent: &Path, prefix: &str) -> io::Result<Scratch> {
         sweep(parent, prefix)?;
         for _ in 0..ATTEMPTS {
@@ -35,7 +34,7 @@ impl Scratch {
                 Err(e) if e.kind() == io::ErrorKind::AlreadyExists => continue,
                 made => made?,
             }
-            // Until it is locked, the sweep of another process may remove it.
+            // Another process may remove the directory as stale until it is locked.
             if let Some(lock) = hold(&path)? {
                 return Ok(Scratch { path, _lock: lock });
             }
@@ -46,7 +45,6 @@ impl Scratch {
         ))
     }
 
-    /// The directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -60,7 +58,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Locks a directory. `None`: it is locked, removed or replaced.
+/// Locks the directory `path`. Returns `None` if it is already locked, or was removed or replaced.
 fn hold(path: &Path) -> io::Result<Option<Lock>> {
     let absent = |e: io::Error| match e.kind() {
         io::ErrorKind::NotFound => Ok(None),
@@ -81,7 +79,8 @@ fn hold(path: &Path) -> io::Result<Option<Lock>> {
     }
 }
 
-/// Removes the directories `PREFIX.*` whose holders are gone. What cannot be removed is another user's.
+/// Removes the `PREFIX.*` directories that no process has locked. Removal errors are ignored, because a
+/// directory may belong to another user.
 fn sweep(parent: &Path, prefix: &str) -> io::Result<()> {
     let ours = |name: &OsStr| {
         let rest = name.as_bytes().strip_prefix(prefix.as_bytes());

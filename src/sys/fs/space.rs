@@ -1,27 +1,28 @@
-//! How large a file system is, and what is left of it (statvfs(3)).
+//! Reports the size and free space of a file system, using statvfs(3).
 
 use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 use serde_derive::{Deserialize, Serialize};
 
-/// See the module.
+/// The capacity and free space of a file system, in bytes and inodes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Space {
-    /// Bytes in all; 0 where it does not tell.
+    /// Total size in bytes, or 0 if the file system does not report it.
     pub size: u64,
-    /// Bytes that are free for root.
+    /// Free bytes, including those reserved for root.
     pub free: u64,
-    /// Bytes that are free for all others.
+    /// Free bytes available to unprivileged users.
     pub available: u64,
-    /// Inodes in all; 0 where there is no limit.
+    /// Total number of inodes, or 0 if there is no limit.
     pub files: u64,
-    /// Those that are free.
+    /// Number of free inodes.
     pub files_free: u64,
 }
 
-/// Of the file system that a path is on. It waits for as long as that does not answer.
-// They are other types on machines of 32 bits.
+/// Returns the capacity and free space of the file system that contains `path`. Blocks while that file system
+/// is unresponsive.
+// The `statvfs` field types differ on 32-bit targets.
 #[allow(clippy::unnecessary_cast)]
 pub fn space(path: &Path) -> nix::Result<Space> {
     let about = statvfs(path)?;

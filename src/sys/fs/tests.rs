@@ -1,4 +1,4 @@
-//! What the tests of this room share.
+//! Shared test helpers: temporary directories and process isolation.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,9 +23,11 @@ impl Drop for Temp {
     }
 }
 
-/// Runs the body of the test `name` of `module` (as `module_path!()` tells) in a process of its own: this
-/// program is started again for that test alone. For what changes a process for good: namespaces, limits,
-/// filters, ids.
+/// Runs `body` in a separate process by re-executing the test binary for the single test `name`. `module` is
+/// the caller's `module_path!()`.
+///
+/// Use this for tests that permanently change the process, such as its namespaces, resource limits, seccomp
+/// filters or IDs.
 pub(crate) fn isolated(module: &str, name: &str, body: impl FnOnce()) {
     const MARK: &str = "ORCHESTRATION_ISOLATED_TEST";
     let (_, module) = module.split_once("::").unwrap();
@@ -33,8 +35,8 @@ pub(crate) fn isolated(module: &str, name: &str, body: impl FnOnce()) {
     if std::env::var(MARK).is_ok_and(|mark| mark == test) {
         return body();
     }
-    // What it leaves behind, because something is mounted there in its own namespace only, goes with this
-    // directory.
+    // Use a private `TMPDIR`. The child cannot remove directories that are mount points in its own namespace,
+    // so the parent cleans them up.
     let t = Temp::new();
     let output = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &test, "--test-threads=1", "--nocapture"])

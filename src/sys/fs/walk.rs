@@ -1,5 +1,4 @@
-//! Visiting every entry of a tree in an order that depends on the names alone, without changing anything
-//! itself.
+//! Read-only traversal of a directory tree in a deterministic order that depends only on the file names.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -13,34 +12,33 @@ use super::{explain, Kind, Stat};
 use crate::sys::at;
 use crate::sys::path::Root;
 
-/// What a visit is about.
+/// The kind of event that a directory walk reports for an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
-    /// A directory, before anything in it.
+    /// A directory, reported before its contents.
     Enter,
-    /// Anything but a directory.
+    /// An entry that is not a directory.
     Entry,
-    /// The directory again, after everything in it.
+    /// A directory, reported again after its contents.
     Leave,
 }
 
-/// One entry of the tree.
+/// An entry reported by a directory walk.
 #[derive(Debug)]
 pub struct Visit<'a> {
-    /// Why it is visited.
     pub moment: Moment,
-    /// The directory that holds it; may be `O_PATH`.
+    /// The parent directory. It may be an `O_PATH` descriptor.
     pub dir: BorrowedFd<'a>,
-    /// Its name there; `.` for the top itself.
+    /// The entry's name in `dir`, or `.` for the root of the walk.
     pub name: &'a OsStr,
-    /// Path relative to the top, which itself is empty.
+    /// The path relative to the root of the walk. Empty for the root itself.
     pub path: &'a Path,
-    /// What the kernel knew when it was met, links not followed.
+    /// The entry's metadata when it was first reached. Symlinks are not followed.
     pub stat: Stat,
 }
 
 impl Visit<'_> {
-    /// Opens the file or directory for reading. Errors: it was replaced by something else since it was met.
+    /// Opens the file or directory for reading. Fails if it was replaced after the walk reached it.
     pub fn open(&self) -> io::Result<OwnedFd> {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
         let fd = at::open(self.dir, self.name, flags, 0)?;
@@ -54,17 +52,17 @@ impl Visit<'_> {
     }
 }
 
-/// A directory being visited.
+/// A directory that the walk is currently inside.
 struct Level {
     name: OsString,
     stat: Stat,
-    /// Subdirectories to come, the next one last.
+    /// Subdirectories that remain to be visited, in reverse order.
     rest: Vec<(OsString, Stat)>,
 }
 
-/// Visits the directory `root` and everything below it: of each directory first what is not a directory, then
-/// the directories, each group sorted by the bytes of the names. Links are not followed. An error of `visit`
-/// ends the walk.
+/// Calls `visit` for `root` and everything below it. Within each directory, non-directories come first and
+/// then subdirectories, each sorted bytewise by name. Symlinks are not followed. An error from `visit` aborts
+/// the walk.
 pub fn walk(root: &Root, visit: &mut dyn FnMut(&Visit<'_>) -> io::Result<()>) -> io::Result<()> {
     let here = OsStr::new(".");
     let stat = at::stat(root.as_fd(), here)?;
@@ -97,7 +95,8 @@ pub fn walk(root: &Root, visit: &mut dyn FnMut(&Visit<'_>) -> io::Result<()>) ->
     Ok(())
 }
 
-/// [`walk`] without the top and without [`Moment::Leave`]: path relative to `root`, and what `lstat` says.
+/// Calls `visit` once for every entry below `root`, in [`walk`] order, with the entry's relative path and
+/// `lstat` metadata.
 pub fn survey(root: &Root, visit: &mut dyn FnMut(&Path, &Stat) -> io::Result<()>) -> io::Result<()> {
     walk(root, &mut |found| match found.moment {
         Moment::Leave => Ok(()),
@@ -106,7 +105,7 @@ pub fn survey(root: &Root, visit: &mut dyn FnMut(&Path, &Stat) -> io::Result<()>
     })
 }
 
-/// Goes into a directory and visits it and its files.
+/// Visits a directory and its non-directory entries, and pushes the directory onto `stack`.
 fn enter(
     descent: &mut Descent,
     (dir, name, stat): (BorrowedFd<'_>, &OsStr, Stat),

@@ -1,4 +1,4 @@
-//! Extended attributes of something open, `O_PATH` and symbolic links included.
+//! Reads and writes extended attributes of open files, including `O_PATH` descriptors and symlinks.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::io;
@@ -7,13 +7,15 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use crate::sys::at;
 
-/// Names of the attributes we may see; empty where the file system has none.
+/// Returns the names of the extended attributes that this process can see. The list is empty if the file
+/// system does not support them.
 pub fn list(fd: BorrowedFd<'_>) -> io::Result<Vec<OsString>> {
     let names = match fill(|buffer, size| {
         // SAFETY: the kernel writes at most `size` bytes into `buffer`.
         let n = unsafe { libc::flistxattr(fd.as_raw_fd(), buffer.cast(), size) };
         or_by_path(n, fd, |path| {
-            // SAFETY: as above; the path is NUL-terminated and outlives the call.
+            // SAFETY: the kernel writes at most `size` bytes into `buffer`. `path` is NUL-terminated and
+            // outlives the call.
             unsafe { libc::listxattr(path.as_ptr(), buffer.cast(), size) }
         })
     }) {
@@ -24,8 +26,8 @@ pub fn list(fd: BorrowedFd<'_>) -> io::Result<Vec<OsString>> {
     Ok(names.map(|name| OsString::from_vec(name.to_vec())).collect())
 }
 
-/// Names and values, sorted, of the attributes that belong to a file wherever it is: its capabilities and
-/// those of users. Others belong to the machine, or to an overlay.
+/// Returns the sorted names and values of the extended attributes that stay meaningful on another host: file
+/// capabilities and `user.*`. Host-specific and overlayfs attributes are omitted.
 pub fn portable(fd: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut found = Vec::new();
     for name in list(fd)? {
@@ -41,14 +43,15 @@ pub fn portable(fd: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     Ok(found)
 }
 
-/// Value of an attribute, `None` when it is not set.
+/// Returns the value of the extended attribute `name`, or `None` if it is not set.
 pub fn get(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Vec<u8>>> {
     let name = CString::new(name.as_bytes())?;
     let value = fill(|buffer, size| {
-        // SAFETY: the kernel writes at most `size` bytes into `buffer`; the name is NUL-terminated.
+        // SAFETY: the kernel writes at most `size` bytes into `buffer`, and `name` is NUL-terminated.
         let n = unsafe { libc::fgetxattr(fd.as_raw_fd(), name.as_ptr(), buffer.cast(), size) };
         or_by_path(n, fd, |path| {
-            // SAFETY: as above; the path is NUL-terminated and outlives the call.
+            // SAFETY: the kernel writes at most `size` bytes into `buffer`. `path` and `name` are
+            // NUL-terminated and outlive the call.
             unsafe { libc::getxattr(path.as_ptr(), name.as_ptr(), buffer.cast(), size) }
         })
     });
@@ -58,21 +61,23 @@ pub fn get(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Sets an attribute, new or not.
+/// Creates or replaces the extended attribute `name`.
 pub fn set(fd: BorrowedFd<'_>, name: &OsStr, value: &[u8]) -> io::Result<()> {
     let name = CString::new(name.as_bytes())?;
     let data = value.as_ptr().cast();
-    // SAFETY: the name is NUL-terminated, the kernel reads exactly `value.len()` bytes of `value`.
+    // SAFETY: `name` is NUL-terminated, and the kernel reads exactly `value.len()` bytes from `value`.
     let n = unsafe { libc::fsetxattr(fd.as_raw_fd(), name.as_ptr(), data, value.len(), 0) };
     or_by_path(n as isize, fd, |path| {
-        // SAFETY: as above; the path is NUL-terminated and outlives the call.
+        // SAFETY: `path` and `name` are NUL-terminated and outlive the call, and the kernel reads exactly
+        // `value.len()` bytes from `value`.
         unsafe { libc::setxattr(path.as_ptr(), name.as_ptr(), data, value.len(), 0) as isize }
     })
     .map(drop)
 }
 
-/// A descriptor opened with `O_PATH` answers `EBADF`; then the way through `/proc` is taken. It ends at the
-/// file that is open, even if that is a symbolic link.
+/// Converts `n`, the return value of an `f*xattr` call, to a result. Those calls fail with `EBADF` on an
+/// `O_PATH` descriptor, so `by_path` is then tried with `/proc/self/fd/N`. That path refers to the open file
+/// itself, even if it is a symlink.
 fn or_by_path(n: isize, fd: BorrowedFd<'_>, by_path: impl FnOnce(&CString) -> isize) -> io::Result<usize> {
     if let Ok(n) = usize::try_from(n) {
         return Ok(n);
@@ -85,7 +90,7 @@ fn or_by_path(n: isize, fd: BorrowedFd<'_>, by_path: impl FnOnce(&CString) -> is
     usize::try_from(by_path(&path)).map_err(|_| io::Error::last_os_error())
 }
 
-/// Calls with a growing buffer until the answer fits.
+/// Repeats `call` with a growing buffer until the result fits.
 fn fill(call: impl Fn(*mut u8, usize) -> io::Result<usize>) -> io::Result<Vec<u8>> {
     let mut buffer = vec![0u8; 256];
     loop {

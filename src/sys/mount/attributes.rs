@@ -1,4 +1,4 @@
-//! Flags and identity of mounts that exist: by descriptor, or by `/proc` where the kernel is too old.
+//! Reads and changes the flags and IDs of existing mounts. Falls back to `/proc` on older kernels.
 
 use std::collections::HashSet;
 use std::ffi::OsString;
@@ -13,12 +13,12 @@ use super::{call, is_missing, Flags};
 use crate::sys::at;
 use crate::sys::path::Root;
 
-/// Bit of `stx_mask` for `stx_mnt_id` (Linux 5.8).
+/// The `stx_mask` bit for `stx_mnt_id` (Linux 5.8).
 const STATX_MNT_ID: u32 = 0x1000;
 
-/// Adds restrictions to the mount whose top `fd` is open on; with `recursive` to everything mounted below as
-/// well. Flags the mounts already have stay, also those locked because the mount comes from outside of the
-/// user namespace.
+/// Adds `flags` to the mount whose root is `fd`, and to all its submounts if `recursive` is true. Existing
+/// flags are kept, including the flags that are locked because the mount comes from outside the user
+/// namespace.
 pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: Flags) -> io::Result<()> {
     match call::mount_setattr(fd, recursive, flags) {
         Err(e) if is_missing(&e) => {}
@@ -33,24 +33,24 @@ pub fn set_flags(fd: BorrowedFd<'_>, recursive: bool, flags: Flags) -> io::Resul
     Ok(())
 }
 
-/// Whether the kernel can restrict a mount with all below it before it is visible: mount_setattr(2), Linux
-/// 5.12.
+/// Returns whether the kernel has mount_setattr(2) (Linux 5.12), which can restrict a mount tree before it is
+/// attached.
 pub fn can_restrict() -> bool {
-    // Without flags the call changes nothing, which every process may do.
+    // With no flags the call changes nothing, so every process may make it.
     let asked = Root::open("/").and_then(|root| call::mount_setattr(root.as_fd(), false, Flags::empty()));
     !matches!(asked, Err(e) if e.raw_os_error() == Some(libc::ENOSYS))
 }
 
-/// True when both descriptors are open in the same mount.
+/// Returns whether both descriptors belong to the same mount.
 pub fn same_mount(a: BorrowedFd<'_>, b: BorrowedFd<'_>) -> io::Result<bool> {
     Ok(mount_id(a)? == mount_id(b)?)
 }
 
-/// The kernel's number of the mount that `fd` is open in; unique among mounts that exist.
+/// Returns the ID of the mount that contains `fd`. The ID is unique among existing mounts.
 pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
-    // SAFETY: an all-zero `struct statx` is valid, it is plain data.
+    // SAFETY: `statx` is a plain C struct for which all zeros is a valid value.
     let mut data: libc::statx = unsafe { std::mem::zeroed() };
-    // SAFETY: a NUL-terminated string and a structure of the kernel's layout, which outlive the call.
+    // SAFETY: the path is NUL-terminated, `data` has the kernel's layout, and both outlive the call.
     let n = unsafe {
         libc::statx(
             fd.as_raw_fd(),
@@ -75,18 +75,19 @@ pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
     })
 }
 
-/// `mount(2)` replaces all flags of a mount, so those it has are read first.
+/// Adds `flags` to a mount with `mount(2)`. That call replaces all flags, so the current flags are read
+/// first.
 fn remount(top: BorrowedFd<'_>, flags: Flags) -> io::Result<()> {
     let all = libc::MS_REMOUNT | libc::MS_BIND | current_flags(top)? | flags.bits();
     call::mount(None, &at::handle(top), None, all, None)
 }
 
-/// `MS_*` flags of the mount that `fd` is open in.
+/// Returns the `MS_*` flags of the mount that contains `fd`.
 #[allow(clippy::unnecessary_cast)]
 fn current_flags(fd: BorrowedFd<'_>) -> io::Result<u64> {
-    // SAFETY: an all-zero `struct statvfs` is valid, it is plain data.
+    // SAFETY: `statvfs` is a plain C struct for which all zeros is a valid value.
     let mut data: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the structure outlives the call. (fstatvfs works with O_PATH since Linux 3.6.)
+    // SAFETY: `data` is valid for writes. `fstatvfs` accepts `O_PATH` descriptors since Linux 3.6.
     if unsafe { libc::fstatvfs(fd.as_raw_fd(), &mut data) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -106,10 +107,10 @@ fn current_flags(fd: BorrowedFd<'_>) -> io::Result<u64> {
         .fold(0, |flags, (_, ms)| flags | *ms))
 }
 
-/// Opens the tops of all mounts below the mount `top`. Ones hidden by a later mount cannot be reached and are
-/// left out.
+/// Opens the root of every submount of the mount with ID `top_id`. Mounts that are hidden by a later mount
+/// are unreachable and are skipped.
 fn mounts_below(top: u64) -> io::Result<Vec<OwnedFd>> {
-    // Namespaces belong to threads.
+    // Use `thread-self`, because each thread can be in a different mount namespace.
     let text = std::fs::read("/proc/thread-self/mountinfo")?;
     let mut found = Vec::new();
     for (id, path) in descendants(&text, top) {
@@ -125,13 +126,14 @@ fn mounts_below(top: u64) -> io::Result<Vec<OwnedFd>> {
     Ok(found)
 }
 
-/// Ids and mount points of what is mounted below the mount `top`, from the text of `mountinfo`
-/// (`proc_pid_mountinfo(5)`: id, parent's id, device, root, mount point, …).
+/// Returns the ID and mount point of every submount of the mount `top_id`. Each line of `mountinfo` starts
+/// with the ID, parent ID, device, root and mount point (see `proc_pid_mountinfo(5)`).
 fn descendants(mountinfo: &[u8], top: u64) -> Vec<(u64, OsString)> {
     let lines: Vec<(u64, u64, &[u8])> = mountinfo.split(|b| *b == b'\n').filter_map(parse_line).collect();
     let mut below = HashSet::from([top]);
     let mut found = Vec::new();
-    // A mount may be listed before its parent when the parent was moved: repeat until nothing is added.
+    // A mount can be listed before its parent if the parent was moved, so repeat until no more mounts are
+    // added.
     loop {
         let before = found.len();
         for (id, parent, path) in &lines {
@@ -152,7 +154,7 @@ fn parse_line(line: &[u8]) -> Option<(u64, u64, &[u8])> {
     Some((id, parent, fields.nth(2)?))
 }
 
-/// Undoes `\040` and the like.
+/// Decodes the octal escapes in a `mountinfo` field, such as `\040` for a space.
 pub fn unescape(text: &[u8]) -> OsString {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;

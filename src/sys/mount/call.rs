@@ -1,4 +1,4 @@
-//! The system calls of mounting themselves, one function each.
+//! Thin wrappers around the mount-related system calls.
 
 use std::ffi::{CStr, OsStr};
 use std::io;
@@ -8,7 +8,7 @@ use std::ptr;
 
 use super::{c_string, Flags};
 
-// Values of <linux/mount.h> and the system call table, the same on all architectures we support.
+// System call numbers and constants from `linux/mount.h`, which are the same on all supported architectures.
 const SYS_OPEN_TREE: libc::c_long = 428;
 const SYS_MOVE_MOUNT: libc::c_long = 429;
 const SYS_FSOPEN: libc::c_long = 430;
@@ -30,7 +30,7 @@ const AT_RECURSIVE: libc::c_uint = 0x8000;
 const AT_SYMLINK_NOFOLLOW: libc::c_uint = libc::AT_SYMLINK_NOFOLLOW as libc::c_uint;
 const EMPTY: &CStr = c"";
 
-/// `struct mount_attr` of <linux/mount.h>.
+/// The kernel's `struct mount_attr` from `linux/mount.h`.
 #[repr(C)]
 struct MountAttr {
     attr_set: u64,
@@ -39,7 +39,7 @@ struct MountAttr {
     userns_fd: u64,
 }
 
-/// `mount(2)`; `None` where the call takes a null pointer.
+/// Calls `mount(2)`. Each `None` argument is passed as a null pointer.
 pub fn mount(
     source: Option<&OsStr>,
     target: &OsStr,
@@ -65,50 +65,50 @@ pub fn mount(
     check(n.into()).map(drop)
 }
 
-/// `umount2(2)` with `MNT_DETACH`.
+/// Calls `umount2(2)` with `MNT_DETACH`.
 pub fn umount(target: &OsStr) -> io::Result<()> {
     let target = c_string(target)?;
-    // SAFETY: a NUL-terminated string that outlives the call.
+    // SAFETY: `target` is NUL-terminated and outlives the call.
     check(unsafe { libc::umount2(target.as_ptr(), libc::MNT_DETACH) }.into()).map(drop)
 }
 
-/// `pivot_root(".", ".")`.
+/// Calls `pivot_root(".", ".")`.
 pub fn pivot_root() -> io::Result<()> {
     let here = c".";
-    // SAFETY: two NUL-terminated strings.
+    // SAFETY: both arguments are static NUL-terminated strings.
     check(unsafe { libc::syscall(libc::SYS_pivot_root, here.as_ptr(), here.as_ptr()) }).map(drop)
 }
 
-/// A detached copy of the mount that `source` lies in, with `source` at its top.
+/// Creates a detached bind mount of `source` with `open_tree(2)`.
 pub fn open_tree(source: BorrowedFd<'_>, recursive: bool) -> io::Result<OwnedFd> {
     let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_EMPTY_PATH | depth(recursive);
-    // SAFETY: a descriptor, a NUL-terminated string and flags.
+    // SAFETY: the arguments are an open descriptor, a static NUL-terminated string and flags.
     let n = unsafe { libc::syscall(SYS_OPEN_TREE, source.as_raw_fd(), EMPTY.as_ptr(), flags) };
     descriptor(n)
 }
 
-/// The same of a path, which a descriptor would be opened for otherwise; links are followed.
+/// Creates a detached, non-recursive bind mount of `path`, following symlinks.
 pub fn open_tree_at(path: &OsStr) -> io::Result<OwnedFd> {
     let path = c_string(path)?;
     let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC;
-    // SAFETY: a NUL-terminated string that outlives the call, and flags.
+    // SAFETY: `path` is NUL-terminated and outlives the call. The other arguments are integers.
     let n = unsafe { libc::syscall(SYS_OPEN_TREE, libc::AT_FDCWD, path.as_ptr(), flags) };
     descriptor(n)
 }
 
-/// The same of `name` in a directory, with everything mounted below; a link is taken itself.
+/// Creates a detached, recursive bind mount of the entry `name` of `dir`, without following a symlink.
 pub fn open_part(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
     let name = c_string(name)?;
     let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | AT_SYMLINK_NOFOLLOW | AT_RECURSIVE;
-    // SAFETY: a descriptor, a NUL-terminated string that outlives the call, and flags.
+    // SAFETY: `dir` is open, and `name` is NUL-terminated and outlives the call.
     let n = unsafe { libc::syscall(SYS_OPEN_TREE, dir.as_raw_fd(), name.as_ptr(), flags) };
     descriptor(n)
 }
 
-/// Attaches a detached mount over `name` in a directory; a link is not followed.
+/// Attaches the detached mount `tree` over the entry `name` of `dir`, without following a symlink.
 pub fn move_mount_beside(tree: BorrowedFd<'_>, dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     let name = c_string(name)?;
-    // SAFETY: two descriptors, two NUL-terminated strings that outlive the call, and flags.
+    // SAFETY: both descriptors are open, and both strings are NUL-terminated and outlive the call.
     let n = unsafe {
         libc::syscall(
             SYS_MOVE_MOUNT,
@@ -122,9 +122,9 @@ pub fn move_mount_beside(tree: BorrowedFd<'_>, dir: BorrowedFd<'_>, name: &OsStr
     check(n).map(drop)
 }
 
-/// Attaches a detached mount over what `target` is open on.
+/// Attaches the detached mount `tree` over the open file or directory `target`.
 pub fn move_mount(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: two descriptors, two NUL-terminated strings and flags.
+    // SAFETY: both descriptors are open, and both paths are static NUL-terminated strings.
     let n = unsafe {
         libc::syscall(
             SYS_MOVE_MOUNT,
@@ -138,10 +138,10 @@ pub fn move_mount(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()
     check(n).map(drop)
 }
 
-/// Attaches a detached mount over the path `target`, links followed.
+/// Attaches the detached mount `tree` over the path `target`, following symlinks.
 pub fn move_mount_to_path(tree: BorrowedFd<'_>, target: &OsStr) -> io::Result<()> {
     let target = c_string(target)?;
-    // SAFETY: a descriptor, two NUL-terminated strings and flags.
+    // SAFETY: `tree` is open, and both strings are NUL-terminated and outlive the call.
     let n = unsafe {
         libc::syscall(
             SYS_MOVE_MOUNT,
@@ -155,13 +155,13 @@ pub fn move_mount_to_path(tree: BorrowedFd<'_>, target: &OsStr) -> io::Result<()
     check(n).map(drop)
 }
 
-/// Adds flags to the mount whose top `fd` is, or to it and all below.
+/// Adds `flags` to the mount whose root is `fd`, and to its submounts if `recursive` is true.
 pub fn mount_setattr(fd: BorrowedFd<'_>, recursive: bool, flags: Flags) -> io::Result<()> {
     set_attributes(fd, recursive, flags, 0)
 }
 
-/// Adds flags to the mount whose top `fd` is and to all below, and ends the exchange of mounts with what they
-/// are copies of.
+/// Adds `flags` to the mount whose root is `fd` and to all its submounts, and sets their propagation to
+/// private.
 pub fn make_private(fd: BorrowedFd<'_>, flags: Flags) -> io::Result<()> {
     set_attributes(fd, true, flags, libc::MS_PRIVATE)
 }
@@ -173,7 +173,7 @@ fn set_attributes(fd: BorrowedFd<'_>, recursive: bool, flags: Flags, propagation
         propagation,
         userns_fd: 0,
     };
-    // SAFETY: the structure has the layout and size told, and outlives the call.
+    // SAFETY: `attr` has the kernel's layout and the size that is passed, and it outlives the call.
     let n = unsafe {
         libc::syscall(
             SYS_MOUNT_SETATTR,
@@ -187,10 +187,11 @@ fn set_attributes(fd: BorrowedFd<'_>, recursive: bool, flags: Flags, propagation
     check(n).map(drop)
 }
 
-/// A detached mount of a file system; `source` is a device, or any text where it needs none.
+/// Creates a detached mount of a new file system. `source` is a device path, or an arbitrary string if the
+/// file system needs no device.
 pub fn new_filesystem(kind: &str, source: &OsStr, flags: Flags, options: &OsStr) -> io::Result<OwnedFd> {
     let name = c_string(OsStr::new(kind))?;
-    // SAFETY: a NUL-terminated string and flags.
+    // SAFETY: `name` is NUL-terminated and outlives the call.
     let context = descriptor(unsafe { libc::syscall(SYS_FSOPEN, name.as_ptr(), FSOPEN_CLOEXEC) })?;
     let context = context.as_fd();
     fsconfig(
@@ -215,7 +216,7 @@ pub fn new_filesystem(kind: &str, source: &OsStr, flags: Flags, options: &OsStr)
         }
     }
     fsconfig(context, FSCONFIG_CMD_CREATE, None, None)?;
-    // SAFETY: a descriptor and flags.
+    // SAFETY: the arguments are an open descriptor and integers.
     let n = unsafe {
         libc::syscall(
             SYS_FSMOUNT,
@@ -266,6 +267,6 @@ fn check(n: libc::c_long) -> io::Result<libc::c_long> {
 
 fn descriptor(n: libc::c_long) -> io::Result<OwnedFd> {
     let fd = check(n)?;
-    // SAFETY: the call succeeded, so that this is a new descriptor without another owner.
+    // SAFETY: the system call succeeded, so `fd` is a new descriptor with no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as libc::c_int) })
 }

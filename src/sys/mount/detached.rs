@@ -1,6 +1,8 @@
-//! A directory without what is mounted below it, attached nowhere: by `open_tree(2)`, or where that is
-//! missing through a bind mount that only a short-lived child can see. Nothing of it is ever visible to
-//! others.
+//! Creates and attaches detached mounts, which are not part of any mount tree and are invisible to other
+//! processes.
+//!
+//! If `open_tree(2)` is unavailable, `clone_tree` uses a bind mount in the private namespace of a short-lived
+//! child process.
 
 use std::ffi::OsStr;
 use std::io;
@@ -13,14 +15,15 @@ use crate::sys::passing::Passage;
 use crate::sys::path::Root;
 use crate::sys::process::{self, Fork, Namespaces, WaitOptions};
 
-/// Where the child mounts; it is there wherever these calls can work (they need `/proc/self/fd`).
+/// The mount point that the child process uses. It always exists, because the `mount(2)` fallback needs
+/// `/proc/self/fd` anyway.
 const PLACE: &str = "/proc";
 
-/// A private copy of the mount that `source` lies in, with the directory `source` at its top; nothing that is
-/// mounted below is in it. `None` without the right to mount anything.
+/// Creates a detached bind mount of the directory `source` without its submounts. Returns `None` if the
+/// process lacks permission to mount.
 ///
-/// Errors: EINVAL when something is mounted below that came from outside of our user namespace, so that it
-/// may not be uncovered.
+/// Fails with `EINVAL` if a submount was inherited from outside the current user namespace, because the
+/// kernel does not allow revealing the files under it.
 pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     match call::open_tree(source, false) {
         Err(e) if is_missing(&e) => by_child(source),
@@ -28,52 +31,54 @@ pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// A private copy of what `source` is open on with everything mounted below it, `flags` on all of it: what it
-/// shows and forbids is settled before it is attached ([`attach`]), also in a namespace with fewer rights.
+/// Creates a detached, recursive bind mount of `source` with private propagation and `flags` on every mount.
+/// Its contents and restrictions are fixed before [`attach`] is called, which may happen in a less privileged
+/// namespace.
 ///
-/// Private, since the mounts of a host are shared (systemd makes them so), and a copy would be, too: whatever
-/// a container mounts on it would appear on the host, and stay.
+/// Private propagation is needed because systemd makes the host's mounts shared. Otherwise mounts that a
+/// container creates inside the copy would appear on the host and stay there.
 ///
-/// Errors: EPERM without CAP_SYS_ADMIN, ENOSYS before Linux 5.12.
+/// Fails with `EPERM` without `CAP_SYS_ADMIN`, and with `ENOSYS` before Linux 5.12.
 pub fn detach(source: BorrowedFd<'_>, flags: Flags) -> io::Result<OwnedFd> {
     let tree = copy(source)?;
     call::make_private(tree.as_fd(), flags)?;
     Ok(tree)
 }
 
-/// The same of what is private already, with the flags that it has.
+/// Creates a detached, recursive bind mount of `source` and keeps its flags. `source` must already have
+/// private propagation.
 pub fn copy(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     call::open_tree(source, true)
 }
 
-/// A new file system of type `kind` that is attached nowhere yet; `options` as `mount -o` has them.
+/// Creates a detached mount of a new file system of type `fs_type`. `options` uses the syntax of `mount -o`.
 ///
-/// Errors: EPERM without CAP_SYS_ADMIN, ENOSYS before Linux 5.2.
+/// Fails with `EPERM` without `CAP_SYS_ADMIN`, and with `ENOSYS` before Linux 5.2.
 pub fn detached_filesystem(kind: &str, flags: Flags, options: &OsStr) -> io::Result<OwnedFd> {
     call::new_filesystem(kind, kind.as_ref(), flags, options)
 }
 
-/// The file system of type `kind` on a block device, read-only whatever the flags of the mount, attached
-/// nowhere yet.
+/// Creates a detached mount of the `fs_type` file system on a block device. The file system is read-only
+/// regardless of `flags`.
 ///
-/// Errors: as [`detached_filesystem`], ENODEV when the kernel does not know the type, EINVAL when it is
-/// another one or damaged.
+/// Fails like [`detached_filesystem`], with `ENODEV` if the kernel does not support the type, and with
+/// `EINVAL` if the device holds a different or corrupt file system.
 pub fn detached_disk(kind: &str, device: &Path, flags: Flags) -> io::Result<OwnedFd> {
     call::new_filesystem(kind, device.as_os_str(), flags, "ro".as_ref())
 }
 
-/// Attaches a detached mount over what `target` is open on.
+/// Attaches the detached mount `tree` over the open file or directory `target`.
 pub fn attach(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
     call::move_mount(tree, target)
 }
 
-/// The same over an absolute path of this process's root, links followed.
+/// Attaches the detached mount `tree` over the absolute path `target`, following symlinks.
 pub fn attach_to_path(tree: BorrowedFd<'_>, target: &str) -> io::Result<()> {
     call::move_mount_to_path(tree, OsStr::new(target))
 }
 
-/// A child in a mount namespace of its own binds the directory, opens it and hands us the descriptor. The
-/// mount lives as long as the descriptor does; our own namespace is not touched.
+/// Forks a child that bind-mounts `source` in a new mount namespace and sends back a descriptor for the
+/// mount. The mount exists as long as the descriptor does. The caller's namespace is unchanged.
 fn by_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     let (ours, theirs) = Passage::pair()?;
     match process::fork(Namespaces::empty())? {
@@ -109,8 +114,10 @@ fn understand(answer: Option<(Vec<u8>, Vec<OwnedFd>)>) -> io::Result<Option<Owne
     }
 }
 
-/// In the child. A new mount namespace takes the current directory along, while descriptors stay in the old
-/// one, where mount(2) does not accept them any more.
+/// Bind-mounts `source` in a new mount namespace and opens the mount. Runs in the child process.
+///
+/// `source` is passed as the working directory, which moves to the new namespace. Descriptors stay in the old
+/// namespace, so mount(2) would reject them.
 fn bound(source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     nix::unistd::fchdir(source)?;
     unshare(Namespaces::MOUNT)?;

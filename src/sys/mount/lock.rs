@@ -1,4 +1,4 @@
-//! Mounts that no program can take away.
+//! Locks a container's mounts so that even root in the container cannot unmount them.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,13 +9,15 @@ use crate::sys::descriptors;
 use crate::sys::namespace::{self, IdMap, MapMethod};
 use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
 
-/// Goes on in a further user namespace, where every id of `uid` and `gid` (the maps of ours, made by `how`)
-/// stands for itself, with a copy of all mounts. The kernel locks mounts that come from outside of a user
-/// namespace (mount_namespaces(7)): root there has all capabilities and may mount, but cannot take away, or look
-/// behind, what has been mounted up to now.
+/// Locks all current mounts by entering a nested user and mount namespace with an identity ID mapping. `uid`
+/// and `gid` are the maps of the current namespace, and `method` is how they were written.
 ///
-/// Errors: ENOSPC, EPERM (user namespaces exhausted or forbidden); EBUSY when our network belongs to our user
-/// namespace: root would lose it.
+/// The kernel locks mounts that are inherited from outside a user namespace (mount_namespaces(7)). Root in
+/// the nested namespace keeps all capabilities and can create mounts, but cannot unmount the existing mounts
+/// or see what they cover.
+///
+/// Fails with `ENOSPC` or `EPERM` if user namespaces are exhausted or forbidden. Fails with `EBUSY` if the
+/// current user namespace owns the network namespace, because root would lose control of the network.
 pub fn lock(uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
@@ -25,7 +27,8 @@ pub fn lock(uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
         namespace::unshare(Namespaces::USER | Namespaces::MOUNT)?;
         return namespace::write_maps(std::process::id() as i32, &uid, &gid, how);
     }
-    // More than one id can only be mapped from outside: a process keeps the namespace until we are in it.
+    // A map with several IDs can only be written from outside the namespace. A helper process keeps the
+    // namespace alive until this process has opened it.
     let (wait, end) = process::pipe()?;
     match process::fork(Namespaces::USER)? {
         Fork::Child => {
@@ -44,15 +47,17 @@ pub fn lock(uid: &IdMap, gid: &IdMap, how: &MapMethod) -> io::Result<()> {
     }
 }
 
-/// Lets `work` run, as [`process::vfork`] does, in a process that is where [`lock`] would lead; ours stays. That takes one process
-/// less. No program that comes after it can look into either.
+/// Runs `work` as `process::vfork` does, in a child whose mounts are locked as by [`lock`]. The caller keeps
+/// its namespaces, and no helper process is needed. Both processes become non-dumpable, so programs started
+/// later cannot inspect them.
 ///
-/// Errors as those of [`lock`]; the work has not begun then.
+/// Fails like [`lock`], in which case `work` has not started.
 pub fn vfork_locked<T>(uid: &IdMap, gid: &IdMap, work: impl FnOnce() -> T) -> io::Result<(Child, Option<T>)> {
     if owns_network()? {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
-    // The maps of a hidden process belong to the root of the host. Being hidden is a property of the memory, which the two share.
+    // Write the maps first, because the `/proc` files of a non-dumpable process belong to the host's root.
+    // The dumpable flag is stored with the address space, which parent and child share.
     let prepare = |pid| {
         namespace::write_maps(pid, &uid.identity(), &gid.identity(), &MapMethod::Direct)?;
         descriptors::hide()
@@ -60,7 +65,8 @@ pub fn vfork_locked<T>(uid: &IdMap, gid: &IdMap, work: impl FnOnce() -> T) -> io
     process::vfork_into(Namespaces::USER | Namespaces::MOUNT, prepare, work)
 }
 
-/// The same in a user namespace that is there already.
+/// Locks all current mounts by entering the existing user namespace `user` and creating a new mount
+/// namespace.
 pub fn lock_in(user: BorrowedFd<'_>) -> io::Result<()> {
     namespace::setns(user, Namespaces::USER)?;
     namespace::unshare(Namespaces::MOUNT)
@@ -71,7 +77,7 @@ fn owns_network() -> io::Result<bool> {
     let own = File::open("/proc/self/ns/user")?.metadata()?;
     match namespace::owner(network.as_fd()) {
         Ok(owner) => Ok(File::from(owner).metadata()?.ino() == own.ino()),
-        // It belongs to one outside of ours.
+        // The owner is outside the current user namespace.
         Err(e) if e.raw_os_error() == Some(libc::EPERM) => Ok(false),
         Err(e) => Err(e),
     }

@@ -1,9 +1,12 @@
-//! Mounts by descriptor: what is mounted and where is decided by open files, never by a path resolved twice.
+//! Mount operations that use file descriptors for the source and the target, so that no path is resolved
+//! twice.
 //!
-//! Targets are paths beneath a [`Root`], so that a link in an image cannot redirect a mount. The descriptors
-//! must be opened in the mount namespace of the caller (after `unshare` or `clone`), and propagation should
-//! be private ([`make_private`]) before anything is mounted. Where the mount calls of Linux 5.2–5.12 are
-//! missing, `mount(2)` does the same through `/proc/self/fd`.
+//! Targets are paths inside a [`Root`], so that a symlink in an image cannot redirect a mount. Descriptors
+//! must be opened in the caller's mount namespace (after `unshare` or `clone`), and [`make_private`] should
+//! be called before anything is mounted.
+//!
+//! If the mount system calls of Linux 5.2 to 5.12 are unavailable, `mount(2)` is used with `/proc/self/fd`
+//! paths instead.
 
 mod attributes;
 mod call;
@@ -27,12 +30,12 @@ pub use attributes::{can_restrict, mount_id, same_mount, set_flags, unescape};
 pub use detached::{attach, attach_to_path, clone_tree, copy, detach, detached_disk, detached_filesystem};
 pub use lock::{lock, lock_in, vfork_locked};
 
-/// Flags of one mount; all are restrictions, so that adding them is always allowed.
+/// A set of mount flags. All of them are restrictions, so adding them to a mount is always permitted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Flags(u64);
 
 impl Flags {
-    /// No writing.
+    /// Makes the mount read-only.
     pub const READ_ONLY: Flags = Flags(libc::MS_RDONLY);
     /// Setuid bits and file capabilities have no effect.
     pub const NOSUID: Flags = Flags(libc::MS_NOSUID);
@@ -41,22 +44,22 @@ impl Flags {
     /// Programs cannot be executed.
     pub const NOEXEC: Flags = Flags(libc::MS_NOEXEC);
 
-    /// No restriction.
+    /// Returns the empty set.
     pub const fn empty() -> Flags {
         Flags(0)
     }
 
-    /// Both together.
+    /// Returns the union of the two sets.
     pub const fn and(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
 
-    /// True when there is none.
+    /// Returns whether no flag is set.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// The `MS_*` bits of `mount(2)`, which for these four are also the `MOUNT_ATTR_*` bits.
+    /// Returns the `MS_*` bits for `mount(2)`. For these four flags they equal the `MOUNT_ATTR_*` bits.
     pub const fn bits(self) -> u64 {
         self.0
     }
@@ -69,7 +72,7 @@ impl BitOr for Flags {
     }
 }
 
-/// As `mount -o` has them: `ro,nosuid,nodev`, `rw` without any.
+/// Formats the flags as `mount -o` options, such as `ro,nosuid,nodev`. The empty set is `rw`.
 impl fmt::Display for Flags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0 & libc::MS_RDONLY != 0 { "ro" } else { "rw" })?;
@@ -86,10 +89,12 @@ impl fmt::Display for Flags {
     }
 }
 
-/// Binds what `source` is open on (`O_PATH` is enough; a file or directory) onto `path` inside `at`.
+/// Bind-mounts the file or directory `source` onto `path` inside `root`. An `O_PATH` descriptor is
+/// sufficient.
 ///
-/// With `recursive` everything mounted below comes along, and `flags` apply to all of it. In a user namespace
-/// a tree with mounts inherited from outside can only be bound recursively (`EINVAL`).
+/// If `recursive` is true, submounts are included and `flags` applies to all of them. In a user namespace, a
+/// tree that contains mounts inherited from outside can only be bound recursively, and otherwise fails with
+/// `EINVAL`.
 pub fn bind(
     source: BorrowedFd<'_>,
     at: &Root,
@@ -122,11 +127,11 @@ pub fn bind(
     }
 }
 
-/// A device of the host as a mount that is attached nowhere, without anything mounted on it.
+/// Returns a detached, read-only bind mount of the host device at `path`, without submounts. Returns `None`
+/// if the required system calls are unavailable, in which case [`bind_device`] can be used.
 ///
-/// It is read-only: a device can be written to all the same (open(2) does not ask for the right to write to the
-/// file system), but its mode and owner, which are the host's, cannot be changed from inside. `None` where the
-/// calls for that are missing: then [`bind_device`] does it.
+/// The device itself remains writable, because open(2) ignores the mount's read-only flag for devices. The
+/// flag prevents the container from changing the host device's mode and owner.
 pub fn device(path: &Path) -> io::Result<Option<OwnedFd>> {
     let tree = call::open_tree_at(path.as_os_str())
         .and_then(|tree| call::mount_setattr(tree.as_fd(), false, Flags::READ_ONLY).map(|()| tree));
@@ -136,12 +141,13 @@ pub fn device(path: &Path) -> io::Result<Option<OwnedFd>> {
     }
 }
 
-/// Attaches a detached mount over `name`, an entry of `dir` that is no link.
+/// Attaches the detached mount `tree` over the entry `name` of `dir`, which must not be a symlink.
 pub fn attach_beside(tree: BorrowedFd<'_>, dir: &Root, name: &Path) -> io::Result<()> {
     call::move_mount_beside(tree, dir.as_fd(), name.as_os_str())
 }
 
-/// Binds the device `source` is open on onto the file `target`, which is `name` in `dir`, as [`device`] has it.
+/// Bind-mounts the device `source` read-only onto the file `target`, like `detached_device`. `target` must be
+/// the entry `name` of `dir`.
 pub fn bind_device(
     source: BorrowedFd<'_>,
     dir: &Root,
@@ -166,7 +172,7 @@ pub fn bind_device(
     }
 }
 
-/// Makes the entry `name` of a directory a mount of its own with more restrictions, for all below it.
+/// Recursively bind-mounts the entry `name` of `dir` onto itself with the additional restrictions `flags`.
 pub fn restrict_part(dir: &Root, name: &str, flags: Flags) -> io::Result<()> {
     let restricted = call::open_part(dir.as_fd(), name.as_ref())
         .and_then(|tree| call::mount_setattr(tree.as_fd(), true, flags).map(|()| tree));
@@ -179,7 +185,8 @@ pub fn restrict_part(dir: &Root, name: &str, flags: Flags) -> io::Result<()> {
     }
 }
 
-/// Mounts a new file system of type `kind` onto `path` inside `at`; `options` as `mount -o` has them.
+/// Mounts a new file system of type `fs_type` on `path` inside `root`. `options` uses the syntax of `mount
+/// -o`.
 pub fn filesystem(
     kind: &str,
     at: &Root,
@@ -189,7 +196,7 @@ pub fn filesystem(
 ) -> io::Result<()> {
     let opened;
     let target = match path.as_ref() == Path::new(".") {
-        // That is what is open already.
+        // The target directory is already open.
         true => at.as_fd(),
         false => {
             opened = at.open_with(path, OFlag::O_PATH, 0)?;
@@ -205,7 +212,7 @@ pub fn filesystem(
         Some(options),
     );
     match done {
-        // There is no /proc here: the calls that need no path.
+        // `/proc` is not mounted, so use the descriptor-based mount calls.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let tree =
                 call::new_filesystem(kind, source, flags, options).map_err(|new| match is_missing(&new) {
@@ -218,7 +225,7 @@ pub fn filesystem(
     }
 }
 
-/// Mounts an empty tmpfs, `nosuid,nodev`. `size` in bytes, the kernel's default is half of the memory.
+/// Mounts an empty tmpfs with `nosuid,nodev`. `size` is in bytes and defaults to half of the RAM.
 pub fn tmpfs(
     at: &Root,
     path: impl AsRef<Path>,
@@ -241,14 +248,15 @@ pub fn tmpfs(
     filesystem("tmpfs", at, path, flags, OsStr::new(&options))
 }
 
-/// Mounts the procfs of our PID namespace, `nosuid,nodev,noexec`. In a user namespace the kernel wants a
-/// procfs that nothing is mounted over to be visible already (`EPERM`).
+/// Mounts the procfs of the current PID namespace with `nosuid,nodev,noexec`. In a user namespace, this fails
+/// with `EPERM` unless a procfs without overmounts is already visible.
 pub fn proc(at: &Root, path: impl AsRef<Path>) -> io::Result<()> {
     let flags = Flags::NOSUID | Flags::NODEV | Flags::NOEXEC;
     filesystem("proc", at, path, flags, OsStr::new(""))
 }
 
-/// Mounts a new instance of devpts. `tty_gid` owns new terminals, if that group exists inside.
+/// Mounts a new devpts instance. New terminals belong to the group `tty_gid`, which should be given only if
+/// that group exists in the container.
 pub fn devpts(at: &Root, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Result<()> {
     let mut options = "newinstance,ptmxmode=0666,mode=0620".to_string();
     if let Some(gid) = tty_gid {
@@ -258,9 +266,10 @@ pub fn devpts(at: &Root, path: impl AsRef<Path>, tty_gid: Option<u32>) -> io::Re
     filesystem("devpts", at, path, flags, OsStr::new(&options))
 }
 
-/// Mounts an overlay: `lower` (topmost first) seen through `upper`, which receives the changes; `work` is an
-/// empty directory beside `upper`. In a user namespace whiteouts and the like are kept in `user.*` attributes
-/// (Linux 5.11).
+/// Mounts an overlayfs. `lower` lists the read-only layers, topmost first, and `upper` receives the changes.
+/// `work` is an empty directory on the same file system as `upper`.
+///
+/// If `user_namespace` is true, overlay metadata is stored in `user.*` extended attributes (Linux 5.11).
 pub fn overlay(
     at: &Root,
     path: impl AsRef<Path>,
@@ -273,8 +282,9 @@ pub fn overlay(
     overlay_with(at, path, lower, upper, work, more)
 }
 
-/// [`overlay`] in a user namespace, of an upper directory that counts only if its writer says so later:
-/// nothing is written to the disk for the sake of `fsync` or of unmounting (`volatile`, Linux 5.10).
+/// Mounts an overlayfs in a user namespace with the `volatile` option (Linux 5.10), so that `fsync` and
+/// unmounting do not flush to disk. This suits an upper directory that only becomes valid when its writer
+/// commits it later.
 pub fn overlay_volatile(
     at: &Root,
     path: impl AsRef<Path>,
@@ -293,7 +303,8 @@ fn overlay_with(
     work: BorrowedFd<'_>,
     more: &str,
 ) -> io::Result<()> {
-    // Descriptors, since paths may hold the separators `,` and `:` and exceed the page that options may fill.
+    // Pass `/proc/self/fd` paths, because the real paths may contain the separators `,` and `:` or exceed the
+    // one-page limit on options.
     let mut options = OsString::from("lowerdir=");
     for (n, fd) in lower.iter().enumerate() {
         if n > 0 {
@@ -309,37 +320,40 @@ fn overlay_with(
     filesystem("overlay", at, path, Flags::empty(), &options)
 }
 
-/// Stops the exchange of mounts with other namespaces, for all mounts we see.
+/// Sets the propagation of all visible mounts to private, so that mount events are not shared with other
+/// namespaces.
 pub fn make_private() -> io::Result<()> {
     let root = OsStr::new("/");
     call::mount(None, root, None, libc::MS_REC | libc::MS_PRIVATE, None)
 }
 
-/// Detaches what is mounted at `path` inside `at`; it goes away when the last user has left.
+/// Lazily unmounts `path` inside `root`. The mount is released once it is no longer in use.
 pub fn umount(at: &Root, path: impl AsRef<Path>) -> io::Result<()> {
     let target = at.open_with(path, OFlag::O_PATH, 0)?;
     call::umount(&at::handle(target.as_fd()))
 }
 
-/// Makes the file system mounted at `path` inside `at` read-only wherever it is mounted, so that its disk is
-/// complete. Errors: EBUSY (a file is open for writing).
+/// Remounts the file system at `path` inside `root` read-only for all its mounts, so that its on-disk state
+/// is complete. Fails with `EBUSY` if a file is open for writing.
 pub fn seal(at: &Root, path: impl AsRef<Path>) -> io::Result<()> {
     let target = at.open_with(path, OFlag::O_PATH, 0)?;
     let flags = libc::MS_REMOUNT | libc::MS_RDONLY;
     call::mount(None, &at::handle(target.as_fd()), None, flags, None)
 }
 
-/// Makes the mounted directory `new` the root of the process and drops the old one with all its mounts; the
-/// current directory becomes `/`. `new` must be the top of a mount (a bind will do) of our namespace.
+/// Makes `new_root` the root directory, unmounts the old root with all its submounts, and changes the working
+/// directory to `/`. `new_root` must be a mount point in the current namespace, such as a bind mount.
 pub fn pivot_root(new: BorrowedFd<'_>) -> io::Result<()> {
     nix::unistd::fchdir(new)?;
-    // The old root ends up mounted over the new one, where `.` then finds it: no directory for it is needed.
+    // The old root ends up mounted on top of the new one and is unmounted through `.`, so it needs no
+    // separate directory.
     call::pivot_root()?;
     call::umount(OsStr::new("."))?;
     Ok(nix::unistd::chdir("/")?)
 }
 
-/// After a mount by `mount(2)`: finds the top of what was mounted and restricts it.
+/// Adds `flags` to a mount that `mount(2)` just created. It reopens `path` to get a descriptor for the new
+/// mount.
 fn restrict(at: &Root, path: &Path, recursive: bool, flags: Flags) -> io::Result<()> {
     if flags.is_empty() {
         return Ok(());
@@ -348,8 +362,9 @@ fn restrict(at: &Root, path: &Path, recursive: bool, flags: Flags) -> io::Result
     set_flags(top.as_fd(), recursive, flags)
 }
 
-/// The kernel or an outer sandbox does not know the call. Old sandboxes say `EPERM`; then the other way is
-/// tried and its error is the answer.
+/// Returns whether `error` means that the kernel or an outer container runtime does not support the system
+/// call. Older runtimes return `EPERM` in that case, so `EPERM` also triggers the fallback, whose own error
+/// is then reported.
 fn is_missing(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM))
 }

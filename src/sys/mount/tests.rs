@@ -1,4 +1,4 @@
-//! Real mounts in namespaces of their own; as an ordinary user nothing can be mounted and nothing is checked.
+//! Tests that create real mounts in private mount namespaces. They are skipped for unprivileged users.
 
 use std::fs;
 use std::os::unix::fs::{symlink, MetadataExt};
@@ -10,7 +10,8 @@ use crate::skip::skip;
 use crate::sys::fs::tests::{isolated, Temp};
 use crate::sys::seccomp;
 
-/// A directory with a private mount namespace around it; `None` without the right to have one.
+/// Enters a private mount namespace and creates a test directory tree. Returns `None` and skips the test
+/// without permission to do so.
 fn stage() -> Option<(Temp, Root)> {
     if unshare(CloneFlags::CLONE_NEWNS).is_err() {
         skip("needs root");
@@ -124,20 +125,21 @@ fn links_cannot_redirect_a_mount() {
     });
 }
 
-/// What is mounted in the namespace of another user has flags we must not drop.
+/// Checks that restricting a mount inherited from another user namespace keeps its locked flags.
 fn locked_flags() {
     let Some((t, root)) = stage() else { return };
     tmpfs(&root, "source", None, 0o755, None, None).unwrap();
-    // A user namespace wants a process with one thread; nothing else runs in this one that a lock could
-    // belong to. SAFETY: the child leaves by _exit.
+    // Fork because creating a user namespace requires a single-threaded process.
+    //
+    // SAFETY: no other code in this process can be holding a lock, and the child exits through `_exit`.
     let pid = unsafe { libc::fork() };
     if pid == 0 {
         let result = std::panic::catch_unwind(|| restrict_in_user_namespace(&t));
-        // SAFETY: ends the child without running anything of the parent's.
+        // SAFETY: `_exit` terminates the child without running the parent's cleanup code.
         unsafe { libc::_exit(i32::from(result.is_err())) };
     }
     let mut status = 0;
-    // SAFETY: our own child, a valid integer.
+    // SAFETY: `pid` is a child of this process, and `status` is valid for writes.
     assert_eq!(unsafe { libc::waitpid(pid, &mut status, 0) }, pid);
     assert_eq!(status, 0);
 }
@@ -203,8 +205,8 @@ fn pivoting_leaves_nothing_of_the_old_root() {
         let source = root.open_dir("source").unwrap();
         bind(source.as_fd(), &root, "target", true, Flags::empty()).unwrap();
         let new = Root::open(t.0.join("target")).unwrap();
-        // What the test leaves behind cannot be reached from inside: the program that started us shares our
-        // files.
+        // Keep a descriptor for the old root. The test directory is shared with the parent process and could
+        // not be cleaned up from inside the new root.
         let outside = nix::fcntl::open("/", OFlag::O_PATH, nix::sys::stat::Mode::empty()).unwrap();
         pivot_root(new.as_fd()).unwrap();
         assert_eq!(fs::read("/f").unwrap(), b"x");
@@ -252,8 +254,8 @@ fn removal_spares_what_is_mounted_below() {
     });
 }
 
-/// What is written through the copy lands in the directory, never in what is mounted there, and no mount is
-/// visible.
+/// Checks that writes through `clone_tree` reach the underlying directory rather than its submounts, and that
+/// no new mount becomes visible.
 fn copies_without_mounts() {
     let Some((t, root)) = stage() else { return };
     tmpfs(&root, "source/below", None, 0o755, None, None).unwrap();

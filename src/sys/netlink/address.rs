@@ -1,4 +1,4 @@
-//! Addresses of network devices: RTM_NEWADDR, RTM_DELADDR, RTM_GETADDR.
+//! Assigns IP addresses to network devices with `RTM_NEWADDR`.
 
 use std::fmt;
 use std::io;
@@ -10,17 +10,16 @@ use super::Netlink;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 
-/// An address with the length of its network's prefix.
+/// An IP address with a network prefix length, as in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Address {
-    /// The address itself.
     pub ip: IpAddr,
-    /// Bits of the network.
+    /// Length of the network prefix, in bits.
     pub prefix: u8,
 }
 
 impl Address {
-    /// An IPv4 address.
+    /// Creates an IPv4 address with the given prefix length.
     pub fn v4(ip: Ipv4Addr, prefix: u8) -> Address {
         Address {
             ip: IpAddr::V4(ip),
@@ -36,8 +35,10 @@ impl fmt::Display for Address {
 }
 
 impl Netlink {
-    /// Gives a device an address; the route to its network comes with it once the device is on.
-    /// Errors: NotFound (no such device), AlreadyExists.
+    /// Assigns an address to a device. The kernel adds the route to the address's network once the device is
+    /// up.
+    ///
+    /// Fails with `NotFound` if the device does not exist, or with `AlreadyExists`.
     pub fn add_address(&mut self, device: &str, address: Address) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
         let m = self.about(libc::RTM_NEWADDR, flags, device, address)?;
@@ -46,8 +47,7 @@ impl Netlink {
 
     fn about(&mut self, kind: u16, flags: i32, device: &str, address: Address) -> io::Result<Message> {
         let index = self.index(device)?;
-        // An IPv6 address would be unusable for a second while the kernel asks whether another machine has
-        // it.
+        // Disable duplicate address detection, which would make an IPv6 address unusable for a second.
         let flags_of_address = match address.ip {
             IpAddr::V4(_) => 0,
             IpAddr::V6(_) => libc::IFA_F_NODAD as u8,
@@ -70,7 +70,7 @@ impl Netlink {
     }
 }
 
-/// AF_INET or AF_INET6.
+/// Returns the address family of `ip`: `AF_INET` or `AF_INET6`.
 pub(super) fn family(ip: IpAddr) -> u8 {
     match ip {
         IpAddr::V4(_) => libc::AF_INET as u8,
@@ -78,7 +78,7 @@ pub(super) fn family(ip: IpAddr) -> u8 {
     }
 }
 
-/// The address in network byte order.
+/// Returns the bytes of `ip` in network byte order.
 pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
     match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),

@@ -1,4 +1,5 @@
-//! Network devices: RTM_NEWLINK, RTM_SETLINK, RTM_DELLINK, RTM_GETLINK.
+//! Creates, configures, deletes and queries network devices (`RTM_NEWLINK`, `RTM_SETLINK`, `RTM_DELLINK`,
+//! `RTM_GETLINK`).
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -19,62 +20,61 @@ const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
 const VETH_INFO_PEER: u16 = 1;
 const IFLA_INET_CONF: u16 = 1;
-/// Bytes of `struct ifinfomsg`.
+/// Size of `struct ifinfomsg`.
 const IFINFOMSG: usize = 16;
-/// IF_OPER_UP.
 const OPERATIONAL: u8 = 6;
-/// Between two looks at a device that is about to come up.
+/// Polling interval while waiting for a device to become operational.
 const PAUSE: Duration = Duration::from_millis(2);
-/// Longest name of a device, without the NUL.
+/// Maximum length of a device name, excluding the NUL terminator.
 const LONGEST_NAME: usize = 15;
 
-/// A network device as the kernel lists it.
+/// A network device as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
-    /// Its number in this network namespace.
+    /// Interface index within the network namespace.
     pub index: u32,
-    /// Its name.
+    /// Interface name, such as `eth0`.
     pub name: String,
-    /// Switched on.
+    /// True if the device is administratively up (`IFF_UP`).
     pub up: bool,
-    /// Packets pass: switched on, and so is the other end (IF_OPER_UP; loopback never says so).
+    /// True if the device can carry packets, which means that both it and its peer are up (`IF_OPER_UP`).
+    /// Always false for the loopback device.
     pub running: bool,
-    /// Index of the bridge (or other device) it is part of.
+    /// Interface index of the bridge or other master device that this device is attached to.
     pub master: Option<u32>,
-    /// `veth`, `bridge`…; empty for hardware and loopback.
+    /// Device type, such as `veth` or `bridge`. Empty for physical and loopback devices.
     pub kind: String,
-    /// The remark that `ip link` shows.
+    /// Free-form description of the device, as shown by `ip link`.
     pub alias: String,
-    /// Hardware address.
+    /// Hardware (MAC) address.
     pub address: Vec<u8>,
 }
 
-/// A device to be made.
+/// The type of network device to create.
 #[derive(Debug, Clone, Copy)]
 pub enum LinkKind<'a> {
     /// A bridge without ports.
     Bridge,
-    /// One end of a cable; the other end, `peer`, appears in the network namespace `netns` (`None` = this
-    /// one).
+    /// A veth pair.
     Veth {
-        /// Name of the other end.
+        /// Name of the peer device.
         peer: &'a str,
-        /// Where the other end is.
+        /// Network namespace in which the peer device is created. `None` means the socket's own namespace.
         netns: Option<BorrowedFd<'a>>,
     },
 }
 
-/// An IPv4 option of one device: `net.ipv4.conf.DEVICE.…`, set without procfs.
+/// A per-device IPv4 setting (`net.ipv4.conf.DEVICE.*`) that is set over netlink instead of procfs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ipv4Option {
-    /// Route what arrives here on to elsewhere.
+    /// Forwards packets that arrive on this device.
     Forwarding,
-    /// Do not treat 127.0.0.0/8 as impossible on this device.
+    /// Allows routing of 127.0.0.0/8 addresses on this device.
     RouteLocalnet,
 }
 
 impl Ipv4Option {
-    /// IPV4_DEVCONF_*, from linux/ip.h.
+    /// Returns the `IPV4_DEVCONF_*` constant from `linux/ip.h`.
     fn number(self) -> u16 {
         match self {
             Ipv4Option::Forwarding => 1,
@@ -84,8 +84,10 @@ impl Ipv4Option {
 }
 
 impl Netlink {
-    /// Makes a device, switched off. Errors: AlreadyExists, Unsupported (no such kind in this kernel),
-    /// InvalidInput (a name the kernel does not take), PermissionDenied.
+    /// Creates a device, which is initially down.
+    ///
+    /// Fails with `AlreadyExists`, `Unsupported` (the kernel lacks this device type), `InvalidInput` (invalid
+    /// name) or `PermissionDenied`.
     pub fn add_link(&mut self, name: &str, kind: LinkKind<'_>) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
         let mut m = Message::new(libc::RTM_NEWLINK, flags as u16, &[0; IFINFOMSG]);
@@ -112,13 +114,14 @@ impl Netlink {
         self.request(&format!("add {label} device {name}"), m)
     }
 
-    /// Removes a device (of a veth pair: both ends). Errors: NotFound.
+    /// Deletes a device. Deleting one end of a veth pair deletes both. Fails with `NotFound` if the device
+    /// does not exist.
     pub fn delete_link(&mut self, name: &str) -> io::Result<()> {
         let m = named(libc::RTM_DELLINK, name, 0)?;
         self.request(&format!("delete device {name}"), m)
     }
 
-    /// Switches a device on or off.
+    /// Brings a device up or down.
     pub fn set_up(&mut self, name: &str, up: bool) -> io::Result<()> {
         let m = named(libc::RTM_NEWLINK, name, if up { libc::IFF_UP as u32 } else { 0 })?;
         self.request(
@@ -127,7 +130,7 @@ impl Netlink {
         )
     }
 
-    /// Makes a device a port of a bridge; `None` takes it out.
+    /// Attaches a device to the bridge `master`, or detaches it if `master` is `None`.
     pub fn set_master(&mut self, name: &str, master: Option<&str>) -> io::Result<()> {
         let index = master.map(|m| self.index(m)).transpose()?.unwrap_or(0);
         let mut m = named(libc::RTM_SETLINK, name, 0)?;
@@ -139,14 +142,14 @@ impl Netlink {
         self.request(&what, m)
     }
 
-    /// Sets the hardware address, six bytes for what looks like Ethernet.
+    /// Sets the hardware address of a device. Ethernet-like devices take six bytes.
     pub fn set_hardware_address(&mut self, name: &str, address: &[u8]) -> io::Result<()> {
         let mut m = named(libc::RTM_SETLINK, name, 0)?;
         m.put(IFLA_ADDRESS, address);
         self.request(&format!("set the hardware address of device {name}"), m)
     }
 
-    /// Sets the remark that `ip link` shows; at most 255 bytes are kept.
+    /// Sets the device description that `ip link` shows, truncated to 255 bytes.
     pub fn set_alias(&mut self, name: &str, alias: &str) -> io::Result<()> {
         let mut end = alias.len().min(255);
         while !alias.is_char_boundary(end) {
@@ -170,7 +173,7 @@ impl Netlink {
         self.request(&format!("set {option:?} of device {name}"), m)
     }
 
-    /// One device. Errors: NotFound.
+    /// Looks up a device by name. Fails with `NotFound` if it does not exist.
     pub fn link(&mut self, name: &str) -> io::Result<Link> {
         let what = format!("find device {name}");
         let m = named(libc::RTM_GETLINK, name, 0)?;
@@ -179,8 +182,8 @@ impl Netlink {
         found.into_iter().next().ok_or_else(missing)
     }
 
-    /// Waits until packets pass a device that has been switched on, which the kernel does a little later; the
-    /// result is false when that did not happen in this time.
+    /// Waits until a device can carry packets, which happens shortly after it is brought up. Returns `false`
+    /// on timeout.
     pub fn wait_running(&mut self, name: &str, longest: Duration) -> io::Result<bool> {
         let end = Instant::now() + longest;
         while !self.link(name)?.running {
@@ -197,7 +200,8 @@ impl Netlink {
     }
 }
 
-/// A message about the device of this name; `up` are the flags it is to have of IFF_UP.
+/// Builds a request for the device `name`. `up` is the desired value of the `IFF_UP` flag and only applies to
+/// `RTM_NEWLINK`.
 fn named(kind: u16, name: &str, up: u32) -> io::Result<Message> {
     check_name(name)?;
     let mut fixed = [0; IFINFOMSG];
@@ -212,7 +216,7 @@ fn named(kind: u16, name: &str, up: u32) -> io::Result<Message> {
     Ok(m)
 }
 
-/// What the kernel would misread; the rest it refuses itself.
+/// Rejects device names that the kernel would misinterpret. The kernel rejects other invalid names itself.
 fn check_name(name: &str) -> io::Result<()> {
     if name.is_empty() || name.len() > LONGEST_NAME || name.contains(['\0', '%', '/']) {
         let error = io::Error::from_raw_os_error(libc::EINVAL);
@@ -227,7 +231,7 @@ fn check_name(name: &str) -> io::Result<()> {
 
 fn read_link(body: &[u8]) -> Option<Link> {
     let rest = body.get(IFINFOMSG..)?;
-    // The type is read only to be sure that the fixed part is complete.
+    // The device type is read only to check that the `ifinfomsg` header is complete.
     read_u16(body, 2)?;
     let word = |kind| attribute(rest, kind).map(text).unwrap_or_default();
     let info = attribute(rest, IFLA_LINKINFO).unwrap_or_default();

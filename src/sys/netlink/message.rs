@@ -1,27 +1,26 @@
-//! Netlink messages as bytes (RFC 3549, netlink(7)): a builder, and readers that trust no length. Pure, no
-//! sockets.
+//! Encoding and decoding of netlink messages (RFC 3549, netlink(7)). The parsers validate every length field.
+//! This module performs no I/O.
 
-/// Bytes of `struct nlmsghdr`.
+/// Size of `struct nlmsghdr`.
 pub(super) const HEADER: usize = 16;
-/// Bytes of `struct nlattr`.
+/// Size of `struct nlattr`.
 const ATTRIBUTE: usize = 4;
-/// NLA_F_NESTED.
 const NESTED: u16 = 1 << 15;
-/// Bits of an attribute's type that are flags.
+/// Mask of the flag bits in an attribute's type field.
 const FLAGS: u16 = 3 << 14;
 
-/// A message under construction: header, fixed part, attributes.
+/// Builds a netlink message from the netlink header, a family-specific header and attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message(Vec<u8>);
 
-/// An open nested attribute; [`Message::close`] writes its length.
+/// A nested attribute that is still being written. `close_nested` fills in its length.
 #[derive(Debug)]
 #[must_use]
 pub struct Nest(usize);
 
 impl Message {
-    /// A message of this type with these `NLM_F_*` flags and the family's fixed part (`ifinfomsg`,
-    /// `nfgenmsg`…).
+    /// Starts a message with the given type, `NLM_F_*` flags and family-specific header (such as `ifinfomsg`
+    /// or `nfgenmsg`).
     pub fn new(kind: u16, flags: u16, fixed: &[u8]) -> Message {
         let mut bytes = vec![0; HEADER];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
@@ -31,7 +30,7 @@ impl Message {
         message
     }
 
-    /// An attribute with these bytes.
+    /// Appends an attribute with a raw byte value.
     pub fn put(&mut self, kind: u16, value: &[u8]) -> &mut Message {
         let start = self.0.len();
         self.0.extend([0; 2]);
@@ -41,24 +40,24 @@ impl Message {
         self
     }
 
-    /// A 32-bit number in the byte order of the machine, as rtnetlink wants it.
+    /// Appends a `u32` attribute in native byte order, as rtnetlink expects.
     pub fn put_u32(&mut self, kind: u16, value: u32) -> &mut Message {
         self.put(kind, &value.to_ne_bytes())
     }
 
-    /// A 32-bit number in network byte order, as nfnetlink wants it.
+    /// Appends a `u32` attribute in network byte order, as nfnetlink expects.
     pub fn put_be32(&mut self, kind: u16, value: u32) -> &mut Message {
         self.put(kind, &value.to_be_bytes())
     }
 
-    /// A string with its final NUL. A NUL inside would end it early.
+    /// Appends a NUL-terminated string attribute. An interior NUL would truncate the string.
     pub fn put_str(&mut self, kind: u16, value: &str) -> &mut Message {
         let mut bytes = value.as_bytes().to_vec();
         bytes.push(0);
         self.put(kind, &bytes)
     }
 
-    /// Opens a nested attribute: what follows is inside, until it is closed.
+    /// Starts a nested attribute, which contains everything that is appended until `close_nested` is called.
     pub fn open(&mut self, kind: u16) -> Nest {
         let start = self.0.len();
         self.0.extend([0; 2]);
@@ -66,27 +65,28 @@ impl Message {
         Nest(start)
     }
 
-    /// Closes a nested attribute. Those inside must be closed before.
+    /// Finishes a nested attribute. Inner nested attributes must be closed first.
     pub fn close(&mut self, nest: Nest) -> &mut Message {
         let length = self.0.len() - nest.0;
         self.set_length(nest.0, length);
         self
     }
 
-    /// Bytes without a header of their own, padded: the fixed part of a message inside of an attribute.
+    /// Appends padded bytes without an attribute header, such as a family-specific header inside an
+    /// attribute.
     pub fn raw(&mut self, bytes: &[u8]) -> &mut Message {
         self.0.extend(bytes);
         self.0.resize(aligned(self.0.len()), 0);
         self
     }
 
-    /// Sets further `NLM_F_*` flags.
+    /// Sets additional `NLM_F_*` flags in the message header.
     pub fn add_flags(&mut self, flags: u16) {
         let flags = flags | read_u16(&self.0, 6).unwrap_or_default();
         self.0[6..8].copy_from_slice(&flags.to_ne_bytes());
     }
 
-    /// The finished bytes with this sequence number.
+    /// Fills in the length and sequence number and returns the encoded message.
     pub fn finish(mut self, sequence: u32) -> Vec<u8> {
         let length = self.0.len() as u32;
         self.0[0..4].copy_from_slice(&length.to_ne_bytes());
@@ -95,7 +95,7 @@ impl Message {
     }
 
     fn set_length(&mut self, start: usize, length: usize) {
-        // Attributes are far below 64 KiB: everything in them is checked before.
+        // Callers validate attribute contents, so the length is always far below 64 KiB.
         let length = u16::try_from(length).unwrap_or(u16::MAX);
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
     }
@@ -105,20 +105,20 @@ fn aligned(n: usize) -> usize {
     (n + 3) & !3
 }
 
-/// One received message.
+/// A netlink message received from the kernel.
 #[derive(Debug, Clone, Copy)]
 pub struct Received<'a> {
-    /// Type.
+    /// Message type (`nlmsg_type`).
     pub kind: u16,
-    /// `NLM_F_*`.
+    /// Bit set of `NLM_F_*` flags.
     pub flags: u16,
-    /// Number of the request it answers.
+    /// Sequence number of the request that this message responds to.
     pub sequence: u32,
-    /// What follows the header.
+    /// Payload after the netlink header.
     pub body: &'a [u8],
 }
 
-/// The messages of one datagram; ends at the first one whose length is wrong.
+/// Iterates over the messages in a datagram. Stops at the first message with an invalid length.
 pub fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Received<'_>> {
     std::iter::from_fn(move || {
         let length = read_u32(bytes, 0)? as usize;
@@ -133,7 +133,8 @@ pub fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Received<'_>> {
     })
 }
 
-/// Attributes as (type without flags, value); ends at the first one whose length is wrong.
+/// Iterates over attributes as `(type, value)` pairs, with the flag bits removed from the type. Stops at the
+/// first attribute with an invalid length.
 pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = read_u16(bytes, 0)? as usize;
@@ -144,24 +145,24 @@ pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// The value of the first attribute of this type.
+/// Returns the value of the first attribute of type `kind`.
 pub fn attribute(bytes: &[u8], kind: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(k, _)| *k == kind).map(|(_, v)| v)
 }
 
-/// Text up to the first NUL.
+/// Decodes `value` up to the first NUL as a string.
 pub fn text(value: &[u8]) -> String {
     let end = value.iter().position(|b| *b == 0).unwrap_or(value.len());
     String::from_utf8_lossy(value.get(..end).unwrap_or_default()).into_owned()
 }
 
-/// A number of 16 bits at an offset, in the byte order of the machine.
+/// Reads a native-endian `u16` at `offset`.
 pub fn read_u16(bytes: &[u8], at: usize) -> Option<u16> {
     let b = bytes.get(at..at.checked_add(2)?)?;
     Some(u16::from_ne_bytes(b.try_into().ok()?))
 }
 
-/// A number of 32 bits at an offset, in the byte order of the machine.
+/// Reads a native-endian `u32` at `offset`.
 pub fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
     let b = bytes.get(at..at.checked_add(4)?)?;
     Some(u32::from_ne_bytes(b.try_into().ok()?))

@@ -1,12 +1,13 @@
-//! The network of the kernel over netlink(7), without any program: links, addresses, routes, neighbours
-//! ([`rtnetlink(7)`](https://man7.org/linux/man-pages/man7/rtnetlink.7.html)) and packet filters
-//! ([`nftables`]).
+//! Kernel network configuration over netlink(7), without external programs: links, addresses and routes (see
+//! rtnetlink(7)) and packet filters ([`nftables`]).
 //!
-//! A socket acts on the network namespace in which it was opened, whatever the process does later. What is
-//! done needs CAP_NET_ADMIN in the user namespace of that network: the root of a user namespace has it for
-//! its own networks. Every error says what was attempted, and what the kernel adds in words; its kind is
-//! `NotFound` for links that do not exist, `AlreadyExists`, `PermissionDenied`, and `Unsupported` where the
-//! kernel lacks the facility.
+//! A socket stays attached to the network namespace in which it was opened, even if the process later changes
+//! namespaces. Changes require `CAP_NET_ADMIN` in the user namespace that owns the network namespace. Root in
+//! a user namespace has that capability for the network namespaces that it creates.
+//!
+//! Every error names the attempted operation and includes the kernel's extended error message. The error kind
+//! is `NotFound` for a missing link, `AlreadyExists`, `PermissionDenied`, or `Unsupported` if the kernel
+//! lacks the feature.
 
 mod address;
 mod link;
@@ -29,25 +30,26 @@ pub use address::Address;
 pub use link::{Ipv4Option, LinkKind};
 pub use route::Route;
 
-/// Longest wait for an answer, seconds: the kernel answers at once or never.
+/// Receive timeout. The kernel responds either immediately or never.
 const PATIENCE: i64 = 10;
-/// How often a list is asked for that changes while it is read.
+/// Maximum number of attempts to read a dump that keeps being interrupted by concurrent changes.
 const TRIES: u32 = 20;
-/// Room for one datagram of answers; the kernel fills at most 32 KiB.
+/// Buffer size for one response datagram. The kernel sends at most 32 KiB per datagram.
 const DATAGRAM: usize = 64 << 10;
-/// Flag of a message of a list that has changed since its first one.
+/// Message flag that marks a dump as inconsistent because the data changed during the dump.
 const NLM_F_DUMP_INTR: i32 = 0x10;
-/// Attribute with the kernel's words in an extended acknowledgement.
+/// Attribute that holds the kernel's error message in an extended acknowledgement.
 const NLMSGERR_ATTR_MSG: u16 = 1;
 
-/// A netlink socket of one network namespace.
+/// A netlink socket attached to one network namespace.
 #[derive(Debug)]
 pub struct Netlink {
     fd: OwnedFd,
     sequence: u32,
 }
 
-/// What was attempted and why it failed; inside of the `io::Error`s of this module.
+/// A failed netlink operation and its cause. This is the payload of the `io::Error`s that this module
+/// returns.
 #[derive(Debug)]
 struct Refused {
     what: String,
@@ -67,13 +69,13 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// The errno inside of an error of this module.
+/// Returns the errno of an error that was returned by this module.
 pub fn errno(error: &io::Error) -> Option<i32> {
     let inner = error.get_ref().and_then(|e| e.downcast_ref::<Refused>());
     inner.map_or(error, |refused| &refused.error).raw_os_error()
 }
 
-/// The error of an attempt.
+/// Wraps `error` with the name of the failed operation and maps its errno to an `io::ErrorKind`.
 fn refused(what: &str, error: io::Error, words: String) -> io::Error {
     let kind = match error.raw_os_error() {
         Some(libc::ENODEV | libc::ENXIO) => io::ErrorKind::NotFound,
@@ -85,12 +87,14 @@ fn refused(what: &str, error: io::Error, words: String) -> io::Error {
 }
 
 impl Netlink {
-    /// For links, addresses, routes and neighbours of the current network namespace.
+    /// Opens an rtnetlink socket for configuring links, addresses and routes in the current network
+    /// namespace.
     pub fn route() -> io::Result<Netlink> {
         Netlink::open(libc::NETLINK_ROUTE).map_err(|e| refused("netlink", e, String::new()))
     }
 
-    /// For packet filters of the current network namespace. `Unsupported` on kernels without nfnetlink.
+    /// Opens an nfnetlink socket for configuring packet filters in the current network namespace. Fails with
+    /// `Unsupported` if the kernel lacks nfnetlink.
     pub fn netfilter() -> io::Result<Netlink> {
         Netlink::open(libc::NETLINK_NETFILTER).map_err(|e| refused("nftables", e, String::new()))
     }
@@ -99,20 +103,22 @@ impl Netlink {
         // SAFETY: integer arguments only.
         let fd = unsafe { libc::socket(libc::AF_NETLINK, libc::SOCK_RAW | libc::SOCK_CLOEXEC, protocol) };
         check(fd)?;
-        // SAFETY: the kernel has just given us this descriptor.
+        // SAFETY: `socket` has just returned this descriptor, so nothing else owns it.
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
         let patience = libc::timeval {
             tv_sec: PATIENCE,
             tv_usec: 0,
         };
         set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &patience)?;
-        // Words in errors, without the request echoed; older kernels only lack the words.
+        // Request extended error messages, and error responses that do not echo the request. Failures are
+        // ignored because older kernels work without these options, only with less detailed errors.
         let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_EXT_ACK, &1i32);
         let _ = set_option(&fd, libc::SOL_NETLINK, libc::NETLINK_CAP_ACK, &1i32);
         Ok(Netlink { fd, sequence: 0 })
     }
 
-    /// Sends one request and waits for its acknowledgement. `what` is for the error.
+    /// Sends one request and waits for its acknowledgement. `operation` describes the request in error
+    /// messages.
     fn request(&mut self, what: &str, message: Message) -> io::Result<()> {
         self.sequence += 1;
         let bytes = message.finish(self.sequence);
@@ -121,8 +127,8 @@ impl Netlink {
             .map_err(|(e, words)| refused(what, e, words))
     }
 
-    /// Sends several messages as one datagram (a transaction of nfnetlink); the last but one asks for the
-    /// acknowledgement, which comes when all have succeeded.
+    /// Sends several messages in one datagram as an nfnetlink transaction. The second-to-last message must
+    /// request an acknowledgement, which the kernel sends once all messages have succeeded.
     fn transact(&mut self, what: &str, batch: Vec<Message>) -> io::Result<()> {
         let first = self.sequence + 1;
         let mut bytes = Vec::new();
@@ -136,8 +142,8 @@ impl Netlink {
             .map_err(|(e, words)| refused(what, e, words))
     }
 
-    /// Sends a request whose answer is a list (or one message) and reads all of it. A list that changed
-    /// meanwhile may lack something: it is asked for again.
+    /// Sends a request and parses the whole response, which is either a dump or a single message. Retries if
+    /// a concurrent change interrupted the dump, because entries may then be missing.
     fn query<T>(
         &mut self,
         what: &str,
@@ -161,7 +167,8 @@ impl Netlink {
     }
 
     fn send(&self, bytes: &[u8]) -> Result<(), (io::Error, String)> {
-        // SAFETY: the buffer is alive and has the length given; netlink needs no address to reach the kernel.
+        // SAFETY: the buffer is valid for the given length. Netlink needs no destination address to reach the
+        // kernel.
         let n = unsafe { libc::send(self.fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), 0) };
         match n {
             -1 => Err(plain(io::Error::last_os_error())),
@@ -169,12 +176,12 @@ impl Netlink {
         }
     }
 
-    /// Reads until the message `last` is acknowledged, or one of `first..=last` has failed.
+    /// Reads responses until sequence number `last` is acknowledged or a request in `first..=last` fails.
     fn acknowledged(&self, first: u32, last: u32) -> Result<(), (io::Error, String)> {
         let mut buffer = vec![0; DATAGRAM];
         loop {
             for m in messages(self.receive(&mut buffer)?) {
-                // Leftovers of earlier requests are not ours.
+                // Skip leftover responses to earlier requests.
                 if !(first..=last).contains(&m.sequence) || i32::from(m.kind) != libc::NLMSG_ERROR {
                     continue;
                 }
@@ -186,7 +193,8 @@ impl Netlink {
         }
     }
 
-    /// Reads the answers of the current request up to their end. `None`: they are not of one moment.
+    /// Reads all responses to the current request. Returns `None` if a concurrent change interrupted the
+    /// dump.
     fn answers<T>(&self, read: impl Fn(&[u8]) -> Option<T>) -> Result<Option<Vec<T>>, (io::Error, String)> {
         let mut buffer = vec![0; DATAGRAM];
         let mut list = List::new(self.sequence);
@@ -196,7 +204,7 @@ impl Netlink {
 
     fn receive<'a>(&self, buffer: &'a mut [u8]) -> Result<&'a [u8], (io::Error, String)> {
         loop {
-            // SAFETY: the buffer is alive and has the length given.
+            // SAFETY: the buffer is valid for the given length.
             let n = unsafe { libc::recv(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), 0) };
             if n >= 0 {
                 return Ok(buffer.get(..n as usize).unwrap_or_default());
@@ -216,11 +224,11 @@ impl Netlink {
     }
 }
 
-/// The answers to one request.
+/// Collects the response messages for one netlink request.
 struct List<T> {
     sequence: u32,
     found: Vec<T>,
-    /// The kernel says so in any message of it (NLM_F_DUMP_INTR).
+    /// True if any message of the dump had the `NLM_F_DUMP_INTR` flag.
     changed: bool,
 }
 
@@ -233,7 +241,7 @@ impl<T> List<T> {
         }
     }
 
-    /// Takes what is in a datagram; `true`: that was the end.
+    /// Adds the messages in `datagram` to the dump. Returns `true` if the dump is complete.
     fn take(
         &mut self,
         datagram: &[u8],
@@ -242,7 +250,7 @@ impl<T> List<T> {
         for m in messages(datagram).filter(|m| m.sequence == self.sequence) {
             self.changed |= i32::from(m.flags) & NLM_F_DUMP_INTR != 0;
             match i32::from(m.kind) {
-                // Both begin with an errno; the end of a list may have none.
+                // Both message types start with an errno, although `NLMSG_DONE` may omit it.
                 libc::NLMSG_DONE | libc::NLMSG_ERROR => return outcome(&m).map(|()| true),
                 _ => self.found.extend(read(m.body)),
             }
@@ -257,10 +265,10 @@ impl AsFd for Netlink {
     }
 }
 
-/// A socket that another process has made, in its network namespace.
+/// Wraps a socket that another process opened in its own network namespace.
 impl From<OwnedFd> for Netlink {
     fn from(fd: OwnedFd) -> Netlink {
-        // Answers to its maker, if there are any, have smaller numbers.
+        // Start above the sequence numbers of any pending responses to the process that opened the socket.
         let sequence = 1 << 16;
         Netlink { fd, sequence }
     }
@@ -270,7 +278,7 @@ fn plain(e: io::Error) -> (io::Error, String) {
     (e, String::new())
 }
 
-/// What an NLMSG_ERROR says, or the end of a list: 0 is an acknowledgement.
+/// Converts an `NLMSG_ERROR` or `NLMSG_DONE` message into a result. An errno of 0 is an acknowledgement.
 fn outcome(m: &Received<'_>) -> Result<(), (io::Error, String)> {
     let errno = read_u32(m.body, 0).unwrap_or_default() as i32;
     if errno == 0 {
@@ -292,7 +300,7 @@ fn outcome(m: &Received<'_>) -> Result<(), (io::Error, String)> {
 }
 
 fn set_option<T>(fd: &OwnedFd, level: i32, name: i32, value: &T) -> io::Result<()> {
-    // SAFETY: the value is plain data, alive, and has the size given.
+    // SAFETY: `value` is plain data and is valid for the given size.
     check(unsafe {
         libc::setsockopt(
             fd.as_raw_fd(),

@@ -1,8 +1,9 @@
-//! Packet filters by nf_tables (nfnetlink, linux/netfilter/nf_tables.h), without the program `nft`.
+//! Configures nf_tables packet filters over nfnetlink (`linux/netfilter/nf_tables.h`), without the `nft`
+//! program.
 //!
-//! Tables are values that print as nft(8) reads them. [`Netlink::replace_table`] puts one in the place of the
-//! table of the same name in a single transaction: packets see the old or the new one. Only what tables of
-//! this toolkit need can be said here.
+//! Tables are plain values whose `Display` output uses nft(8) syntax. `replace_table` replaces the table of
+//! the same name in a single transaction, so each packet sees either the old or the new rules. Only the
+//! features that this project needs are supported.
 
 use std::fmt;
 use std::io;
@@ -11,7 +12,7 @@ use std::net::Ipv4Addr;
 use super::message::Message;
 use super::Netlink;
 
-/// nfnetlink messages: NFNL_SUBSYS_NFTABLES.
+/// `NFNL_SUBSYS_NFTABLES`, shifted into the high byte of the nfnetlink message type.
 const SUBSYSTEM: u16 = 10 << 8;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
@@ -19,7 +20,7 @@ const NEW_TABLE: u16 = SUBSYSTEM;
 const DELETE_TABLE: u16 = SUBSYSTEM | 2;
 const NEW_CHAIN: u16 = SUBSYSTEM | 3;
 const NEW_RULE: u16 = SUBSYSTEM | 6;
-/// NFTA_TABLE_*, NFTA_CHAIN_*, NFTA_RULE_*.
+/// Attribute types from `NFTA_TABLE_*`, `NFTA_CHAIN_*` and `NFTA_RULE_*`.
 const TABLE_NAME: u16 = 1;
 const TABLE_FLAGS: u16 = 2;
 const CHAIN_TABLE: u16 = 1;
@@ -29,104 +30,101 @@ const CHAIN_TYPE: u16 = 7;
 const RULE_TABLE: u16 = 1;
 const RULE_CHAIN: u16 = 2;
 const RULE_EXPRESSIONS: u16 = 4;
-/// NFT_TABLE_F_OWNER: the table ends with the socket that made it (Linux 5.12).
+/// Table flag that makes the kernel delete the table when the socket that created it is closed. Requires
+/// Linux 5.12.
 const OWNED: u32 = 2;
-/// NFTA_EXPR_*, NFTA_LIST_ELEM, NFTA_DATA_*, NFTA_VERDICT_CODE.
+/// Attribute types from `NFTA_EXPR_*`, `NFTA_LIST_ELEM`, `NFTA_DATA_*` and `NFTA_VERDICT_CODE`.
 const LIST_ELEMENT: u16 = 1;
 const EXPRESSION_NAME: u16 = 1;
 const EXPRESSION_DATA: u16 = 2;
 const DATA_VALUE: u16 = 1;
 const DATA_VERDICT: u16 = 2;
 const VERDICT_CODE: u16 = 1;
-/// Registers.
+/// Register numbers of the nf_tables virtual machine.
 const VERDICT: u32 = 0;
 const FIRST: u32 = 1;
 const SECOND: u32 = 2;
-/// NFT_META_*.
+/// Packet metadata keys from `NFT_META_*`.
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_L4PROTO: u32 = 16;
-/// Bytes of a device's name in a register.
+/// Size of a device name in a register.
 const NAME: usize = 16;
 
-/// Which packets a table sees.
+/// The address family of an nftables table, which selects the packets that the table processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
-    /// IPv4.
+    /// IPv4 packets.
     Ip,
-    /// Everything that a bridge passes from port to port.
+    /// All frames that a bridge forwards between its ports.
     Bridge,
 }
 
-/// Where in the kernel's path a chain is asked, with its usual priority.
+/// The netfilter hook that a chain is attached to. Each hook uses its conventional priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hook {
-    /// What is for this host (`type filter`).
+    /// Packets addressed to this host (`type filter`).
     Input,
-    /// Before routing; changes destinations (`type nat`).
+    /// Destination NAT before routing (`type nat`).
     Prerouting,
-    /// After routing; changes sources (`type nat`).
+    /// Source NAT after routing (`type nat`).
     Postrouting,
-    /// What goes through, from one device to another (`type filter`).
+    /// Packets forwarded from one device to another (`type filter`).
     Forward,
 }
 
-/// What a packet must be like. All conditions of a rule must hold.
+/// A condition on a packet. A rule applies only if all its conditions match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Match {
-    /// It came in here.
+    /// The packet arrived on the named device (`iifname`).
     From(String),
-    /// It goes out there.
+    /// The packet leaves through the named device (`oifname`).
     To(String),
-    /// IPv4 source in this network.
+    /// The IPv4 source address is in the given network (address and prefix length).
     Source(Ipv4Addr, u8),
-    /// IPv4 destination in this network.
+    /// The IPv4 destination address is in the given network (address and prefix length).
     Destination(Ipv4Addr, u8),
-    /// TCP to this port.
+    /// The packet is TCP and has the given destination port.
     TcpPort(u16),
-    /// UDP to this port.
+    /// The packet is UDP and has the given destination port.
     UdpPort(u16),
 }
 
-/// What happens to it.
+/// The action that a rule takes on a matching packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It goes on.
+    /// Lets the packet through.
     Accept,
-    /// It vanishes, and the sender is not told.
+    /// Discards the packet without notifying the sender.
     Drop,
-    /// Its source becomes the address of the device it leaves by.
+    /// Rewrites the source address to the address of the outgoing device.
     Masquerade,
-    /// Its destination becomes this one.
+    /// Rewrites the destination to the given address and port (DNAT).
     Redirect(Ipv4Addr, u16),
 }
 
-/// One rule.
+/// A packet filter rule, made of match conditions and a verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// Conditions, in order.
+    /// Conditions, in evaluation order.
     pub matches: Vec<Match>,
-    /// What then.
+    /// Action to take if all conditions match.
     pub verdict: Verdict,
 }
 
-/// One chain; the name is that of its hook.
+/// A chain of packet filter rules. The chain is named after its hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// Where it is asked.
     pub hook: Hook,
-    /// Its rules in order; a packet that fits none goes on.
+    /// Rules in evaluation order. A packet that matches no rule is accepted.
     pub rules: Vec<Rule>,
 }
 
-/// A table.
+/// A named set of packet filter chains for one address family.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
-    /// What it sees.
     pub family: Family,
-    /// Its name.
     pub name: String,
-    /// Its chains.
     pub chains: Vec<Chain>,
 }
 
@@ -140,7 +138,7 @@ impl Family {
 }
 
 impl Hook {
-    /// (name, type, NF_INET_* number, priority).
+    /// Returns the chain name, chain type, `NF_INET_*` hook number and priority for this hook.
     fn place(self) -> (&'static str, &'static str, u32, i32) {
         match self {
             Hook::Input => ("input", "filter", 1, 0),
@@ -152,15 +150,16 @@ impl Hook {
 }
 
 impl Netlink {
-    /// Puts the table in the place of the one of the same name, if there is one. `owned`: it ends with this
-    /// socket, however that ends.
+    /// Creates `table`, atomically replacing any table of the same name. If `owned` is true, the kernel
+    /// deletes the table when this socket is closed, even if the process is killed.
     ///
-    /// Errors: Unsupported or NotFound where the kernel lacks nf_tables, the family, or a kind of rule;
-    /// InvalidInput for `owned` before Linux 5.12.
+    /// Fails with `Unsupported` or `NotFound` if the kernel lacks nf_tables, the family or a rule type. Fails
+    /// with `InvalidInput` if `owned` is set on a kernel older than Linux 5.12.
     pub fn replace_table(&mut self, table: &Table, owned: bool) -> io::Result<()> {
         let family = table.family.number();
         let mut batch = vec![batch_mark(BATCH_BEGIN)];
-        // Deleting needs it to exist; creating what exists is no error.
+        // Create the table before deleting it. Deleting a missing table fails, but creating an existing one
+        // does not.
         for kind in [NEW_TABLE, DELETE_TABLE, NEW_TABLE] {
             let mut m = of_family(
                 kind,
@@ -185,7 +184,7 @@ impl Netlink {
         self.commit(&format!("set up nftables table {}", table.name), batch)
     }
 
-    /// Removes a table. Errors: NotFound.
+    /// Deletes a table. Fails with `NotFound` if it does not exist.
     pub fn delete_table(&mut self, family: Family, name: &str) -> io::Result<()> {
         let mut m = of_family(DELETE_TABLE, family.number(), 0);
         m.put_str(TABLE_NAME, name);
@@ -195,7 +194,7 @@ impl Netlink {
         )
     }
 
-    /// Ends and sends a transaction; its last message asks for the acknowledgement.
+    /// Terminates `batch` and sends it as one transaction. Only the last command requests an acknowledgement.
     fn commit(&mut self, what: &str, mut batch: Vec<Message>) -> io::Result<()> {
         if let Some(last) = batch.last_mut() {
             last.add_flags(libc::NLM_F_ACK as u16);
@@ -205,12 +204,13 @@ impl Netlink {
     }
 }
 
-/// `struct nfgenmsg`: family, version, resource.
+/// Starts a message with a `struct nfgenmsg` header (family, version, resource ID).
 fn of_family(kind: u16, family: u8, flags: i32) -> Message {
     Message::new(kind, (libc::NLM_F_REQUEST | flags) as u16, &[family, 0, 0, 0])
 }
 
-/// Begin and end of a transaction name the subsystem as resource.
+/// Builds the begin or end marker of a transaction. These markers carry the subsystem in the resource ID
+/// field.
 fn batch_mark(kind: u16) -> Message {
     Message::new(
         kind,
@@ -247,7 +247,7 @@ fn add_match(m: &mut Message, condition: &Match) {
     match condition {
         Match::From(device) => compare_device(m, META_IIFNAME, device),
         Match::To(device) => compare_device(m, META_OIFNAME, device),
-        // Offsets in the header of IPv4.
+        // 12 and 16 are the offsets of the source and destination addresses in the IPv4 header.
         Match::Source(ip, prefix) => compare_network(m, 12, *ip, *prefix),
         Match::Destination(ip, prefix) => compare_network(m, 16, *ip, *prefix),
         Match::TcpPort(port) => compare_port(m, libc::IPPROTO_TCP as u8, *port),
@@ -255,7 +255,7 @@ fn add_match(m: &mut Message, condition: &Match) {
     }
 }
 
-/// One expression: its name and its attributes.
+/// Appends the expression `name` to a rule. `fill` writes the expression's attributes.
 fn expression(m: &mut Message, name: &str, fill: impl FnOnce(&mut Message)) {
     let element = m.open(LIST_ELEMENT);
     m.put_str(EXPRESSION_NAME, name);
@@ -265,14 +265,15 @@ fn expression(m: &mut Message, name: &str, fill: impl FnOnce(&mut Message)) {
     m.close(element);
 }
 
-/// `meta KEY` into the first register.
+/// Appends an expression that loads the packet metadata `key` into register 1.
 fn load_meta(m: &mut Message, key: u32) {
     expression(m, "meta", |m| {
         m.put_be32(1, FIRST).put_be32(2, key);
     });
 }
 
-/// Bytes of the packet into the first register; base 1 = network header, 2 = transport header.
+/// Appends an expression that loads packet bytes into register 1. `base` is 1 for the network header and 2
+/// for the transport header.
 fn load_payload(m: &mut Message, base: u32, offset: u32, length: u32) {
     expression(m, "payload", |m| {
         m.put_be32(1, FIRST)
@@ -282,14 +283,15 @@ fn load_payload(m: &mut Message, base: u32, offset: u32, length: u32) {
     });
 }
 
-/// A nested attribute with a value for a register.
+/// Appends a nested attribute that holds a register value.
 fn put_data(m: &mut Message, kind: u16, value: &[u8]) {
     let data = m.open(kind);
     m.put(DATA_VALUE, value);
     m.close(data);
 }
 
-/// Goes on only if the first register is (or is not) this.
+/// Appends a comparison of register 1 with `value`. The rule continues only if the two are equal (or differ,
+/// if `equal` is false).
 fn compare(m: &mut Message, value: &[u8], equal: bool) {
     expression(m, "cmp", |m| {
         m.put_be32(1, FIRST).put_be32(2, u32::from(!equal));
@@ -324,7 +326,7 @@ fn compare_port(m: &mut Message, protocol: u8, port: u16) {
     compare(m, &port.to_be_bytes(), true);
 }
 
-/// A value into a register.
+/// Appends an expression that loads a constant into `register`.
 fn immediate(m: &mut Message, register: u32, value: &[u8]) {
     expression(m, "immediate", |m| {
         m.put_be32(1, register);
@@ -340,7 +342,7 @@ fn add_verdict(m: &mut Message, verdict: Verdict) {
         Verdict::Redirect(ip, port) => {
             immediate(m, FIRST, &ip.octets());
             immediate(m, SECOND, &port.to_be_bytes());
-            // Type 1 is a change of the destination.
+            // NAT type 1 is destination NAT.
             expression(m, "nat", |m| {
                 m.put_be32(1, 1).put_be32(2, libc::NFPROTO_IPV4 as u32);
                 m.put_be32(3, FIRST).put_be32(5, SECOND);
@@ -360,7 +362,7 @@ fn end_with(m: &mut Message, code: u32) {
     });
 }
 
-/// As a file for `nft -f`.
+/// Formats the table as input for `nft -f`.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = match self.family {

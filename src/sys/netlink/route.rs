@@ -1,4 +1,4 @@
-//! Routes and neighbours: RTM_NEWROUTE, RTM_DELROUTE, RTM_GETROUTE, RTM_NEWNEIGH, RTM_DELNEIGH, RTM_GETNEIGH.
+//! Adds routes to the main routing table with `RTM_NEWROUTE`.
 
 use std::fmt;
 use std::io;
@@ -12,19 +12,19 @@ const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 
-/// A route of the main table.
+/// A route in the main routing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// Where to; `None` = everywhere (the default route).
+    /// Destination network. `None` means the default route.
     pub to: Option<Address>,
-    /// The router; `None` = directly.
+    /// Gateway address. `None` means that the destination is directly reachable.
     pub via: Option<IpAddr>,
-    /// The device; `None` = found by the router's address.
+    /// Outgoing device. If `None`, the kernel derives it from the gateway address.
     pub device: Option<String>,
 }
 
 impl Route {
-    /// The default route over a router.
+    /// Creates a default route through `gateway`.
     pub fn default_via(router: IpAddr) -> Route {
         Route {
             to: None,
@@ -51,7 +51,8 @@ impl fmt::Display for Route {
 }
 
 impl Netlink {
-    /// Adds a route. Errors: AlreadyExists, NetworkUnreachable (nothing leads to the router).
+    /// Adds a route. Fails with `AlreadyExists`, or with `NetworkUnreachable` if there is no route to the
+    /// gateway.
     pub fn add_route(&mut self, route: &Route) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
         let m = self.route_message(libc::RTM_NEWROUTE, flags, route)?;

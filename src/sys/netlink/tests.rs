@@ -1,4 +1,4 @@
-//! Real networks, in user and network namespaces of their own.
+//! Tests that configure real network devices inside private user and network namespaces.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,7 @@ use crate::sys::process::{exit_now, fork, wait, Fork, Namespaces, Status, WaitOp
 const A: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 1);
 const B: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 2);
 
-/// Runs the test in a process in fresh user and network namespaces.
+/// Runs `test` in a child process with new user and network namespaces.
 fn alone(test: impl FnOnce() -> io::Result<()>) {
     let Fork::Parent(child) = fork(Namespaces::USER | Namespaces::NET).unwrap() else {
         let end = test();
@@ -38,7 +38,8 @@ fn net() -> io::Result<File> {
     File::open("/proc/thread-self/ns/net")
 }
 
-/// A bridge with one cable to another namespace; returns (first, second). The process ends up in the second.
+/// Creates a bridge in the current network namespace and connects it to a new namespace with a veth pair.
+/// Returns the netlink sockets and namespace files of both. The process is left in the new namespace.
 fn cable() -> io::Result<(Netlink, Netlink, File, File)> {
     let first_ns = net()?;
     let mut first = Netlink::route()?;
@@ -102,7 +103,7 @@ fn a_bridge_and_a_cable_carry_packets() {
         must(bridge.up && bridge.kind == "bridge", "the bridge is listed")?;
         must(first.link("port1")?.master == Some(bridge.index), "its port too")?;
         second.add_route(&Route::default_via(A.into()))?;
-        // The gateway as a number in the byte order of the machine, in hexadecimal digits.
+        // `/proc/net/route` shows the gateway as a hexadecimal number in native byte order.
         let default = format!("eth0\t00000000\t{:08X}", u32::from_ne_bytes(A.octets()));
         setns(second_ns.as_fd(), Namespaces::NET)?;
         let routes = std::fs::read_to_string("/proc/thread-self/net/route")?;

@@ -1,8 +1,9 @@
-//! Names that users see: links lead where they lead for every program of the host, and out of the directory
-//! they are refused.
+//! Opens user-supplied paths with the host's normal symlink semantics, and rejects paths that resolve outside
+//! the root.
 //!
-//! [`Root::open_with`] is for trees with a `/` of their own, as images are. In a project an absolute link to a
-//! file of the same project is good, and `..` at its top must not stand for the top.
+//! `ConfinedRoot::open_with` is meant for trees that have their own `/`, such as images. A project directory
+//! needs different rules: an absolute symlink to a file in the same project must work, and `..` in the top
+//! directory must not resolve to that directory itself.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,10 +18,10 @@ use super::{regular, Root};
 use crate::sys::at;
 
 impl Root {
-    /// Opens what is there as `O_PATH`, links followed as the host does. What was opened is looked at, not
-    /// the way to it, so that a link which changes meanwhile cannot lead out.
+    /// Opens `path` with `O_PATH`, following symlinks as the host would. The containment check is made on the
+    /// opened file rather than on the path, so a concurrently changed symlink cannot cause an escape.
     ///
-    /// Errors: `EXDEV` when it is not in this directory.
+    /// Fails with `EXDEV` if the file is outside the root.
     pub fn open_inside(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.find_inside(path.as_ref()).map(|(fd, _)| fd)
     }
@@ -35,19 +36,20 @@ impl Root {
         }
     }
 
-    /// The path of the host without links of what is there; errors as those of [`Root::open_inside`].
+    /// Returns the canonical host path of `path`. Fails with `EXDEV` if the file is outside the root.
     pub fn path_inside(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
         self.find_inside(path.as_ref()).map(|(_, place)| place)
     }
 
-    /// A regular file for reading; errors as those of [`Root::open_inside`].
+    /// Opens a regular file for reading, following symlinks as the host would. Fails with `EXDEV` if the file
+    /// is outside the root.
     pub fn read_inside(&self, path: impl AsRef<Path>) -> io::Result<File> {
         let file = regular(self.open_inside(path)?)?;
         File::open(at::handle(file.as_fd()))
     }
 }
 
-/// True for the error of a path that leads out.
+/// Returns `true` if `error` means that a path resolved outside the root.
 pub fn leads_out(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EXDEV)
 }
@@ -69,7 +71,7 @@ mod tests {
         let t = Scratch::new(&std::env::temp_dir(), "inside").unwrap();
         let top = t.path().join("project");
         fs::create_dir_all(top.join("sub")).unwrap();
-        // A neighbour whose name begins alike.
+        // A sibling directory whose name has the root's name as a prefix.
         fs::create_dir(t.path().join("project2")).unwrap();
         for file in ["project/a", "project2/b", "b"] {
             fs::write(t.path().join(file), "x").unwrap();

@@ -1,9 +1,10 @@
-//! Paths that cannot leave a directory: images, archives, volumes and guests are only reached through a
-//! [`Root`].
+//! Path resolution that cannot escape a directory. Files in images, archives, volumes and containers are
+//! accessed only through a `ConfinedRoot`.
 //!
-//! Resolution is by descriptor: `openat2(2)` with `RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS`, or, where the
-//! kernel or an outer sandbox lacks it, our own walk of components. Nothing is decided from the text of a
-//! path, so that a link that is swapped in meanwhile cannot lead out.
+//! Paths are resolved relative to a directory descriptor, using `openat2(2)` with `RESOLVE_IN_ROOT |
+//! RESOLVE_NO_MAGICLINKS`. If the kernel or an outer sandbox does not support that call, the path is walked
+//! one component at a time instead. No check relies on the path string, so a concurrently swapped symlink
+//! cannot cause an escape.
 
 mod inside;
 mod walk;
@@ -25,26 +26,28 @@ pub use super::at::DirEntry;
 use super::fs::{Kind, Stat, Time};
 pub use inside::leads_out;
 
-/// Bytes of a path with the closing NUL that the kernel accepts in one call.
+/// Maximum path length in bytes that the kernel accepts, including the NUL terminator.
 const PATH_MAX: usize = 4096;
-/// How often a resolution disturbed by renames elsewhere (`EAGAIN`) is repeated before we walk ourselves.
+/// Number of `openat2` attempts before falling back to the userspace walk. Concurrent renames make the call
+/// fail with `EAGAIN`.
 const RETRIES: u32 = 32;
 
-/// A directory that is `/` for every path given: `/x` and `x` are alike, `..` stays inside, absolute links
-/// start here.
+/// A directory that acts as `/` for every path passed to its methods. `/x` and `x` are equivalent, `..`
+/// cannot escape, and absolute symlinks resolve from this directory.
 ///
-/// Modes given at creation are subject to the process's umask; [`Root::chmod`] sets them exactly. Unless said
-/// otherwise links in the last component are not followed, links above it are (inside the root).
+/// Creation modes are subject to the process's umask. Use `chmod` to set an exact mode. Unless a method says
+/// otherwise, a symlink in the last path component is not followed. Symlinks in earlier components are
+/// followed within the root.
 #[derive(Debug)]
 pub struct Root {
     fd: OwnedFd,
     path: PathBuf,
 }
 
-/// Where an entry is: its directory and its name there (`.` when the path ends in no name).
+/// A resolved path, split into an open parent directory and a file name, for use with the `*at` system calls.
 pub struct Place<'a> {
     dir: Dir<'a>,
-    /// Last component of the path.
+    /// Last component of the path, or `.` if the path does not end in a file name.
     pub name: &'a OsStr,
 }
 
@@ -54,7 +57,7 @@ enum Dir<'a> {
 }
 
 impl Place<'_> {
-    /// The directory holding the entry.
+    /// Returns the directory that contains the entry.
     pub fn dir(&self) -> BorrowedFd<'_> {
         match &self.dir {
             Dir::Root(fd) => *fd,
@@ -64,7 +67,7 @@ impl Place<'_> {
 }
 
 impl Root {
-    /// Opens a directory of the host; links in `path` are followed.
+    /// Opens the host directory `path` as a root, following symlinks.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Root> {
         let path = path.as_ref();
         let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
@@ -74,17 +77,17 @@ impl Root {
         })
     }
 
-    /// Takes a directory already open (`O_PATH` is enough); `path` is for messages only.
+    /// Wraps an open directory descriptor (`O_PATH` is sufficient). `path` is used only in messages.
     pub fn from_fd(fd: OwnedFd, path: PathBuf) -> Root {
         Root { fd, path }
     }
 
-    /// The name under which the root was opened, for messages.
+    /// Returns the path that the root was opened with, for use in messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A second handle to the same directory.
+    /// Returns a second handle to the same directory.
     pub fn try_clone(&self) -> io::Result<Root> {
         Ok(Root {
             fd: self.fd.try_clone()?,
@@ -92,7 +95,7 @@ impl Root {
         })
     }
 
-    /// A directory inside as a root of its own.
+    /// Opens a subdirectory as a new root.
     pub fn sub(&self, path: impl AsRef<Path>) -> io::Result<Root> {
         let path = path.as_ref();
         Ok(Root {
@@ -101,7 +104,8 @@ impl Root {
         })
     }
 
-    /// Opens with `openat(2)` flags; links are followed (inside) unless `O_NOFOLLOW`. `O_CLOEXEC` is added.
+    /// Opens `path` with the given `openat(2)` flags plus `O_CLOEXEC`. Symlinks are followed within the root
+    /// unless `O_NOFOLLOW` is set.
     pub fn open_with(&self, path: impl AsRef<Path>, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
         let path = trim(path.as_ref());
         let flags = flags | OFlag::O_CLOEXEC;
@@ -111,18 +115,19 @@ impl Root {
         }
     }
 
-    /// Opens a directory as `O_PATH`; links are followed.
+    /// Opens a directory with `O_PATH`, following symlinks.
     pub fn open_dir(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.open_with(path, OFlag::O_PATH | OFlag::O_DIRECTORY, 0)
     }
 
-    /// Opens a regular file for reading; links are followed. Anything else is refused, and never waited for.
+    /// Opens a regular file for reading, following symlinks. Other file types, such as FIFOs, are rejected
+    /// without blocking.
     pub fn open_read(&self, path: impl AsRef<Path>) -> io::Result<File> {
         let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
         regular(self.open_with(path, flags, 0)?)
     }
 
-    /// Opens a regular file for writing and empties it, or creates it; links are followed, even dangling
+    /// Creates or truncates a regular file and opens it for writing. Follows symlinks, including dangling
     /// ones.
     pub fn create(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<File> {
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
@@ -137,48 +142,49 @@ impl Root {
         Ok(file)
     }
 
-    /// Creates a file that must not exist yet, not even as a dangling link.
+    /// Creates a new file. Fails if `path` exists, even as a dangling symlink.
     pub fn create_new(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<File> {
         let place = self.place(path.as_ref())?;
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL;
         Ok(File::from(at::open(place.dir(), place.name, flags, mode)?))
     }
 
-    /// Data about what the path leads to; links are followed.
+    /// Returns the metadata of `path`, following symlinks.
     pub fn stat(&self, path: impl AsRef<Path>) -> io::Result<Stat> {
         at::fstat(self.open_with(path, OFlag::O_PATH, 0)?.as_fd())
     }
 
-    /// Data about the entry itself.
+    /// Returns the metadata of `path` without following a final symlink.
     pub fn lstat(&self, path: impl AsRef<Path>) -> io::Result<Stat> {
         let place = self.place(path.as_ref())?;
         at::stat(place.dir(), place.name)
     }
 
-    /// True when something is there, be it a dangling link. Errors count as absence.
+    /// Returns `true` if `path` exists, even as a dangling symlink. Returns `false` on any error.
     pub fn exists(&self, path: impl AsRef<Path>) -> bool {
         self.lstat(path).is_ok()
     }
 
-    /// Text of a symbolic link.
+    /// Returns the target of a symlink.
     pub fn read_link(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
         let place = self.place(path.as_ref())?;
         Ok(PathBuf::from(at::read_link(place.dir(), place.name)?))
     }
 
-    /// Entries of a directory in the order of the file system; a link to a directory is followed.
+    /// Lists a directory in file system order, following symlinks.
     pub fn read_dir(&self, path: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
         let dir = self.open_with(path, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
         at::list(dir.as_fd())
     }
 
-    /// Makes a directory. Errors: `EEXIST` when anything is there.
+    /// Creates a directory. Fails with `EEXIST` if `path` exists.
     pub fn mkdir(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
         let place = self.place(path.as_ref())?;
         at::mkdir(place.dir(), place.name, mode)
     }
 
-    /// Makes a directory and its parents, all with `mode`; existing directories (and links to them) stay.
+    /// Creates a directory and its missing parents, all with `mode`. Existing directories and symlinks to
+    /// directories are left unchanged.
     pub fn mkdir_all(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
         let path = trim(path.as_ref());
         match self.mkdir(path, mode) {
@@ -196,28 +202,28 @@ impl Root {
         Ok(())
     }
 
-    /// Makes a symbolic link with the text `target`.
+    /// Creates a symlink at `path` that points to `target`.
     pub fn symlink(&self, target: impl AsRef<Path>, path: impl AsRef<Path>) -> io::Result<()> {
         let place = self.place(path.as_ref())?;
         at::symlink(target.as_ref().as_os_str(), place.dir(), place.name)
     }
 
-    /// Makes `path` a second name of `existing` (of the link itself if it is one).
+    /// Creates a hard link to `existing` at `path`. If `existing` is a symlink, the symlink itself is linked.
     pub fn hard_link(&self, existing: impl AsRef<Path>, path: impl AsRef<Path>) -> io::Result<()> {
         let from = self.place(existing.as_ref())?;
         let to = self.place(path.as_ref())?;
         at::hard_link(from.dir(), from.name, to.dir(), to.name)
     }
 
-    /// Renames, replacing what is there as `rename(2)` does.
+    /// Renames `from` to `to`, replacing any existing entry as `rename(2)` does.
     pub fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         let from = self.place(from.as_ref())?;
         let to = self.place(to.as_ref())?;
         at::rename(from.dir(), from.name, to.dir(), to.name)
     }
 
-    /// Renames to a name that must be free. A directory replaces an empty one where the file system has no
-    /// way to ask.
+    /// Renames `from` to `to`, which must not exist. Falls back to a plain rename if the file system does not
+    /// support `RENAME_NOREPLACE`. In that case a directory can replace an empty directory.
     pub fn rename_new(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         let from = self.place(from.as_ref())?;
         let to = self.place(to.as_ref())?;
@@ -240,8 +246,8 @@ impl Root {
         at::rmdir(place.dir(), place.name)
     }
 
-    /// Removes whatever is there with everything below it; never follows a link; nothing there is fine.
-    /// Of the root itself only the contents are removed.
+    /// Removes `path` recursively without following symlinks. Succeeds if `path` does not exist. If `path` is
+    /// the root itself, only its contents are removed.
     pub fn remove_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
         match self.place(path.as_ref()) {
             Ok(place) if place.name == "." => super::fs::remove_contents(place.dir()),
@@ -251,25 +257,26 @@ impl Root {
         }
     }
 
-    /// Changes the owner; the kernel drops setuid and setgid bits of files, so set the mode afterwards.
+    /// Changes the owner and group. The kernel clears a file's setuid and setgid bits on `chown`, so set the
+    /// mode afterwards.
     pub fn chown(&self, path: impl AsRef<Path>, uid: u32, gid: u32) -> io::Result<()> {
         let place = self.place(path.as_ref())?;
         at::chown(place.dir(), place.name, Some(uid), Some(gid))
     }
 
-    /// Sets the 12 mode bits exactly. A symbolic link has none: `EOPNOTSUPP`.
+    /// Sets all 12 mode bits, ignoring the umask. Fails with `EOPNOTSUPP` on a symlink.
     pub fn chmod(&self, path: impl AsRef<Path>, mode: u32) -> io::Result<()> {
         let place = self.place(path.as_ref())?;
         at::chmod(place.dir(), place.name, mode)
     }
 
-    /// Sets access and modification time.
+    /// Sets the access and modification times.
     pub fn set_times(&self, path: impl AsRef<Path>, atime: Time, mtime: Time) -> io::Result<()> {
         let place = self.place(path.as_ref())?;
         at::set_times(place.dir(), place.name, atime, mtime)
     }
 
-    /// Value of an extended attribute, `None` when it is not set.
+    /// Returns the value of an extended attribute, or `None` if it is not set.
     pub fn get_xattr(&self, path: impl AsRef<Path>, name: &OsStr) -> io::Result<Option<Vec<u8>>> {
         let place = self.place(path.as_ref())?;
         let file = at::open(place.dir(), place.name, OFlag::O_PATH, 0)?;
@@ -283,13 +290,13 @@ impl Root {
         super::fs::xattr::set(file.as_fd(), name, value)
     }
 
-    /// Makes a fifo, socket or device; `mode` with the type bits (`S_IFMT`).
+    /// Creates a FIFO, socket or device node. `mode` must include the file type bits (`S_IFMT`).
     pub fn mknod(&self, path: impl AsRef<Path>, mode: u32, dev: u64) -> io::Result<()> {
         let place = self.place(path.as_ref())?;
         at::mknod(place.dir(), place.name, mode, dev)
     }
 
-    /// Resolves everything above the last component.
+    /// Resolves all but the last component of `path` and returns the parent directory with the file name.
     pub fn place<'a>(&'a self, path: &'a Path) -> io::Result<Place<'a>> {
         let path = trim(path);
         let bytes = path.as_os_str().as_bytes();
@@ -310,7 +317,7 @@ impl Root {
         self.open_dir(path).map(drop)
     }
 
-    /// `None`: the kernel cannot tell, walk.
+    /// Opens `path` with `openat2(2)`. Returns `None` if the caller must fall back to the userspace walk.
     fn openat2(&self, path: &Path, flags: OFlag, mode: u32) -> Option<io::Result<OwnedFd>> {
         static MISSING: AtomicBool = AtomicBool::new(false);
         if MISSING.load(Ordering::Relaxed) || path.as_os_str().len() >= PATH_MAX {
@@ -329,7 +336,8 @@ impl Root {
                     MISSING.store(true, Ordering::Relaxed);
                     return None;
                 }
-                // Old outer sandboxes answer so to calls they do not know; a real refusal comes again.
+                // Older outer sandboxes return `EPERM` for unknown system calls. If the error is genuine, the
+                // fallback will report it too.
                 Err(Errno::EPERM) => return None,
                 done => return Some(done.map_err(io::Error::from)),
             }
@@ -344,7 +352,7 @@ impl AsFd for Root {
     }
 }
 
-/// Removes trailing slashes; what is empty is the root.
+/// Removes trailing slashes. Returns `.` (the root) if nothing remains.
 fn trim(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();
     let end = bytes.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);

@@ -1,4 +1,5 @@
-//! Hostile trees: both ways of resolving agree with each other and never lead out.
+//! Tests with malicious directory trees. The `openat2` and userspace resolvers must agree and never escape
+//! the root.
 
 use std::fs;
 use std::io::Write;
@@ -179,7 +180,7 @@ fn everything_works_in_old_sandboxes() {
     });
 }
 
-/// One entry of a random tree: path, and the text if it is a link.
+/// An entry of a random tree: its path, its target if it is a symlink, and whether it is a directory.
 type Seed = (String, Option<String>, bool);
 
 fn name() -> impl Strategy<Value = &'static str> {
@@ -203,7 +204,7 @@ fn plant(root: &Path, seeds: &[Seed]) {
     fs::create_dir(root).unwrap();
     let root = Root::open(root).unwrap();
     for (path, link, dir) in seeds {
-        // Most collide with each other or lack a parent: that is fine.
+        // Errors are expected, because most entries collide with another entry or have no parent.
         let _ = match (link, dir) {
             (Some(text), _) => root.symlink(text, path),
             (None, true) => root.mkdir_all(path, 0o755),
@@ -212,7 +213,7 @@ fn plant(root: &Path, seeds: &[Seed]) {
     }
 }
 
-/// What was opened, relative to the root; or the error.
+/// Returns the path of the opened file relative to `root`, or the errno.
 fn opened(result: io::Result<OwnedFd>, root: &Path) -> Result<PathBuf, Option<i32>> {
     let fd = result.map_err(|e| e.raw_os_error())?;
     let path = fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).unwrap();

@@ -1,8 +1,8 @@
-//! Resolution of a path inside a root without `openat2(2)`: component by component, links expanded by
-//! ourselves.
+//! Resolves a path inside a root directory without `openat2(2)`, by walking its components and expanding
+//! symlinks in userspace.
 //!
-//! Every step opens one name of an open directory with `O_PATH | O_NOFOLLOW`; `..` goes back along the
-//! descriptors we came by, so that neither a link nor a directory moved meanwhile leads out.
+//! Each step opens one name in an open directory with `O_PATH | O_NOFOLLOW`. `..` returns to the previously
+//! visited directory descriptor, so neither a symlink nor a concurrently moved directory can cause an escape.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -17,7 +17,7 @@ use crate::sys::at;
 use crate::sys::fs::descent::Descent;
 use crate::sys::fs::Kind;
 
-/// Links followed in one resolution, as in the kernel (`MAXSYMLINKS`).
+/// Maximum number of symlinks followed in one resolution. Matches the kernel's `MAXSYMLINKS`.
 const MAX_LINKS: u32 = 40;
 
 /// Opens `path` below `root` as `openat2(2)` with `RESOLVE_IN_ROOT` would.
@@ -47,7 +47,7 @@ pub fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlag, mode: u32) -> io::R
 struct Walk {
     /// Directories from the root to the current one.
     stack: Descent,
-    /// Components to come, the next one last.
+    /// Remaining path components in reverse order, so that the next one can be popped.
     rest: Vec<OsString>,
     links: u32,
     follow_last: bool,
@@ -55,12 +55,12 @@ struct Walk {
 }
 
 impl Walk {
-    /// Puts the components of a path or of a link's text before the remaining ones.
+    /// Inserts the components of a path or symlink target before the remaining components.
     fn push(&mut self, text: &[u8]) {
         if text.first() == Some(&b'/') {
             self.stack.leave_to_top();
         }
-        // An empty last component stands for a closing slash: it demands a directory.
+        // An empty last component represents a trailing slash, which requires a directory.
         if text.ends_with(b"/") {
             self.rest.push(OsString::new());
         }
@@ -69,8 +69,8 @@ impl Walk {
         self.rest.extend(parts.into_iter().rev());
     }
 
-    /// Walks until one name is left that is not a link to follow, and returns it; `None` when it ends in a
-    /// directory.
+    /// Resolves components until only a final name remains that is not a symlink to follow, and returns that
+    /// name. Returns `None` if the path resolves to the directory on top of `stack`.
     fn run(&mut self) -> io::Result<Option<OsString>> {
         while let Some(part) = self.rest.pop() {
             if part == "." || part.is_empty() {
@@ -88,7 +88,7 @@ impl Walk {
                 return Ok(Some(part));
             }
             let entry = match at::open(self.stack.here()?, &part, OFlag::O_PATH, 0) {
-                // Perhaps it is to be created.
+                // The caller may be about to create this file.
                 Err(e) if last && e.kind() == io::ErrorKind::NotFound => return Ok(Some(part)),
                 entry => entry?,
             };

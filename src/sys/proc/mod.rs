@@ -1,9 +1,8 @@
-//! `/proc` as the kernel writes it (proc(5)): the one reader of the toolkit.
+//! Reads and parses `/proc` (see proc(5)) for all four tools.
 //!
-//! [`Proc`] opens and reads, with one buffer for everything; [`Kept`] is a file that is read again and again
-//! through one descriptor, a system call each time. What the bytes mean is said by functions on bytes:
-//! [`Stat`], [`field`], [`number`]. There are functions for a single process, from [`start_time`] to
-//! [`sockets`]. Nothing is decided here.
+//! `ProcReader` opens and reads files through one shared buffer. `OpenProcFile` keeps a descriptor open, so
+//! that re-reading a file costs one system call. `Stat`, `field` and `number` parse the resulting bytes.
+//! Functions such as `start_time` and `socket_fds` query a single process. This module contains no policy.
 
 mod process;
 mod served;
@@ -29,13 +28,12 @@ pub use text::{field, kilobytes, number, numbers, variable};
 
 use super::at;
 
-/// Bytes that are asked for at first: more than a file of one record has, command lines and environments
-/// apart.
+/// Initial read size. This is enough for any single-record file except command lines and environments.
 const USUAL: usize = 8192;
-/// Files are read up to this size, bytes.
+/// Reading stops once a file has reached this size.
 pub const LARGEST: usize = 4 << 20;
 
-/// An open `/proc`, or a copy of one for tests.
+/// Reads files from an open `/proc` directory, or from a copy of it in tests.
 #[derive(Debug)]
 pub struct Proc {
     dir: OwnedFd,
@@ -43,7 +41,7 @@ pub struct Proc {
 }
 
 impl Proc {
-    /// Opens it, `/proc` as a rule.
+    /// Opens the procfs directory at `path`, which is normally `/proc`.
     pub fn open(path: &Path) -> io::Result<Proc> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         Ok(Proc {
@@ -52,7 +50,7 @@ impl Proc {
         })
     }
 
-    /// All processes, ascending. One that starts meanwhile may be missing.
+    /// Returns all PIDs in ascending order. A process that starts during the scan may be missing.
     pub fn pids(&mut self) -> io::Result<Vec<u32>> {
         let mut pids = Vec::new();
         self.buffer.resize(self.buffer.len().max(4 * USUAL), 0);
@@ -64,35 +62,37 @@ impl Proc {
         Ok(pids)
     }
 
-    /// Opens a file to be read often, `stat` or `7/stat`. Errors: ENOENT when there is no such process.
+    /// Opens a file such as `stat` or `7/stat` for repeated reading. Fails with `ENOENT` if the process does
+    /// not exist.
     pub fn keep(&self, name: &str) -> io::Result<Kept> {
         let flags = OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
         let fd = nix::fcntl::openat(&self.dir, name, flags, Mode::empty())?;
         Ok(Kept(File::from(fd)))
     }
 
-    /// Reads a file about a process: `stat`, `status`, `cmdline`, `environ`, `cgroup`, `io`, `comm`….
+    /// Reads a per-process file such as `stat`, `status`, `cmdline`, `environ`, `cgroup`, `io` or `comm`.
     ///
-    /// Errors: ENOENT, ESRCH (it has ended), EACCES (another user's).
+    /// Fails with `ENOENT` or `ESRCH` if the process has exited, and with `EACCES` if it belongs to another
+    /// user.
     pub fn read(&mut self, pid: u32, name: &str) -> io::Result<&[u8]> {
         self.keep(&format!("{pid}/{name}"))?.record(&mut self.buffer)
     }
 
-    /// Reads a file of the machine to its end: `stat`, `net/dev`, `self/mountinfo`….
+    /// Reads a system-wide file such as `stat`, `net/dev` or `self/mountinfo` to its end.
     pub fn read_all(&mut self, name: &str) -> io::Result<&[u8]> {
         self.keep(name)?.all(&mut self.buffer)
     }
 
-    /// When the machine was started, Unix seconds. `None`: the kernel does not say.
+    /// Returns the boot time in seconds since the Unix epoch, or `None` if the kernel does not report it.
     pub fn boot_time(&mut self) -> Option<u64> {
         number(field(self.read_all("stat").ok()?, "btime")?)
     }
 }
 
-/// A file of `/proc` that stays open.
+/// A `/proc` file that is kept open for repeated reading.
 ///
-/// That of a process belongs to this process only: once it has ended, reading fails (ESRCH), whichever
-/// process has its number then.
+/// A per-process file stays tied to its process. After the process exits, reads fail with `ESRCH` even if the
+/// PID is reused.
 #[derive(Debug)]
 pub struct Kept(File);
 
@@ -102,7 +102,7 @@ impl From<File> for Kept {
     }
 }
 
-/// To be read once, from its start.
+/// Unwraps the file so that it can be read once from the start.
 impl From<Kept> for File {
     fn from(kept: Kept) -> File {
         kept.0
@@ -116,12 +116,12 @@ impl AsFd for Kept {
 }
 
 impl Kept {
-    /// Opens another file that the kernel writes in the same way, such as those of control groups.
+    /// Opens a kernel pseudo-file by path. This also works outside `/proc`, for example for cgroup files.
     pub fn open(path: &Path) -> io::Result<Kept> {
         File::open(path).map(Kept)
     }
 
-    /// At most so many bytes from its start, for files that may be of any length.
+    /// Reads at most `max_bytes` from the start of the file. Use this for files of unbounded length.
     pub fn start<'a>(&self, buffer: &'a mut Vec<u8>, most: usize) -> io::Result<&'a [u8]> {
         buffer.resize(most, 0);
         let mut length = 0;
@@ -139,13 +139,13 @@ impl Kept {
         Ok(buffer.get(..length).unwrap_or_default())
     }
 
-    /// Its content now, if that is one record, which the kernel gives whole: files about a process,
-    /// `meminfo`, `loadavg`.
+    /// Reads a single-record file, which the kernel returns in one read. Examples are per-process files,
+    /// `meminfo` and `loadavg`.
     pub fn record<'a>(&self, buffer: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
         self.fill(buffer, false)
     }
 
-    /// Its content now, whatever it consists of: tables such as `net/dev`.
+    /// Reads until end of file. This is required for multi-record files such as `net/dev`.
     pub fn all<'a>(&self, buffer: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
         self.fill(buffer, true)
     }
@@ -174,7 +174,7 @@ impl Kept {
 mod tests {
     use super::*;
 
-    /// read(2) and its kin that this thread has made.
+    /// Returns the number of read system calls that this thread has made.
     fn reads(proc: &mut Proc) -> u64 {
         number(field(proc.read_all("thread-self/io").unwrap(), "syscr").unwrap()).unwrap()
     }

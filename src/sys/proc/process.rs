@@ -1,5 +1,5 @@
-//! One process by its number, for questions that are not asked of all. What is not there any more, or is not
-//! for us, has no answer.
+//! Queries about a single process by PID, for data that is not collected for all processes. If the process
+//! has exited or access is denied, the functions return `None` or an empty result.
 
 use std::fs;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use super::{field, numbers, variable, Kept, Stat};
 
-/// A file about it.
+/// Reads `/proc/PID/NAME`.
 fn read(pid: i32, name: &str) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     let length = open(pid, name)?.all(&mut text)?.len();
@@ -20,72 +20,73 @@ fn open(pid: i32, name: &str) -> io::Result<Kept> {
     Kept::open(Path::new(&format!("/proc/{pid}/{name}")))
 }
 
-/// What `read` finds in its `stat`.
+/// Parses `/proc/PID/stat` and passes the result to `extract`.
 fn stat<T>(pid: i32, read: impl FnOnce(&Stat<'_>) -> Option<T>) -> Option<T> {
     let mut line = Vec::new();
     read(&Stat::parse(open(pid, "stat").ok()?.record(&mut line).ok()?)?)
 }
 
-/// When it started, ticks since the boot.
+/// Returns the start time of the process in clock ticks since boot.
 pub fn start_time(pid: i32) -> Option<u64> {
     stat(pid, |stat| Some(stat.start))
 }
 
-/// Kernel name of a process that runs; `None` for one that is gone, or a zombie.
+/// Returns the name (`comm`) of a running process, or `None` if the process does not exist or is a zombie.
 pub fn running_name(pid: i32) -> Option<String> {
     let name = |stat: &Stat<'_>| String::from_utf8_lossy(stat.name).into_owned();
     stat(pid, |stat| stat.is_alive().then(|| name(stat)))
 }
 
-/// It runs: it is neither gone nor a zombie.
+/// Returns `true` if the process exists and is not a zombie.
 pub fn is_alive(pid: i32) -> bool {
     running_name(pid).is_some()
 }
 
-/// It has crashed or exited, though the kernel still has work with it; or it is gone.
+/// Returns `true` if the process no longer exists, or has crashed or exited and is still being torn down by
+/// the kernel.
 pub fn is_ending(pid: i32) -> bool {
-    // While a process has other threads it may go on without its first one.
+    // A multithreaded process can keep running after its main thread has exited.
     let ends = |stat: &Stat<'_>| stat.threads <= 1 && (stat.is_ending || !stat.is_alive());
     stat(pid, |stat| Some(ends(stat))).unwrap_or(true)
 }
 
-/// Whether it is in a control group of this name, in any hierarchy.
+/// Returns `true` if the process's cgroup path in any hierarchy has a component called `name`.
 pub fn is_in_group(pid: i32, name: &str) -> bool {
     let text = read(pid, "cgroup").unwrap_or_default();
     let mut parts = text.split(|b| matches!(b, b'\n' | b'/'));
     parts.any(|part| part == name.as_bytes())
 }
 
-/// A variable of the environment with which it was executed.
+/// Returns an environment variable that the process was started with.
 pub fn variable_of(pid: i32, name: &str) -> Option<String> {
     let environment = read(pid, "environ").ok()?;
     String::from_utf8(variable(&environment, name)?.to_vec()).ok()
 }
 
-/// Its command line, each word with a NUL behind it; empty for a moment of execve(2).
+/// Returns the command line as NUL-terminated arguments. The command line is briefly empty during execve(2).
 pub fn command_line(pid: i32) -> Option<Vec<u8>> {
     read(pid, "cmdline").ok()
 }
 
-/// The program that it runs, also if that was deleted or replaced since.
+/// Returns the path of the process's executable, even if the file has since been deleted or replaced.
 pub fn program(pid: i32) -> Option<PathBuf> {
     let path = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     Some(path.to_str()?.trim_end_matches(" (deleted)").into())
 }
 
-/// Its numbers in the PID namespaces from ours to its own.
+/// Returns the process's PID in each PID namespace, from the caller's namespace down to the process's own.
 pub fn namespace_pids(pid: i32) -> Option<Vec<u64>> {
     let status = read(pid, "status").ok()?;
     Some(numbers(field(&status, "NSpid")?).collect())
 }
 
-/// Its direct children (proc_pid_task_children(5)).
+/// Returns the PIDs of the process's direct children (see proc_pid_task_children(5)).
 pub fn children(pid: i32) -> Vec<i32> {
     let text = read(pid, &format!("task/{pid}/children")).unwrap_or_default();
     numbers(&text).filter_map(|pid| pid.try_into().ok()).collect()
 }
 
-/// Numbers of the sockets that it has open.
+/// Returns the descriptor numbers of the sockets that the process has open.
 pub fn sockets(pid: i32) -> Vec<i32> {
     let found = fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
@@ -101,7 +102,8 @@ pub fn sockets(pid: i32) -> Vec<i32> {
         .collect()
 }
 
-/// How many descriptors this process has. Since Linux 6.2 that is the size of their directory, which is slow to list.
+/// Returns the number of open descriptors of the current process. Since Linux 6.2 this is the size of
+/// `/proc/self/fd`, which avoids a slow directory listing.
 pub fn open_files() -> u64 {
     let dir = "/proc/self/fd";
     match fs::metadata(dir).map_or(0, |about| about.len()) {
@@ -110,9 +112,9 @@ pub fn open_files() -> u64 {
     }
 }
 
-/// Identity of this boot of the kernel; empty: it does not say.
+/// Returns the kernel's boot ID, or an empty string if it is unavailable.
 pub fn boot_id() -> String {
-    // Read once: each start of a container asks.
+    // Cached because every container start needs the boot ID.
     static KNOWN: OnceLock<String> = OnceLock::new();
     if let Some(id) = KNOWN.get() {
         return id.clone();
@@ -144,7 +146,7 @@ mod tests {
         assert!(sockets(me).contains(&std::os::fd::AsRawFd::as_raw_fd(&listener)));
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let id = child.id() as i32;
-        // Those of other threads are not in the list of the first one.
+        // Check the parent PID instead of `children`, which lists only the children of the main thread.
         let parent = stat(id, |stat| Some(stat.parent)).unwrap();
         assert_eq!(parent, std::process::id());
         child.kill().unwrap();

@@ -1,16 +1,17 @@
-//! Parts of `/proc` and `/sys` that a program serves through FUSE, as lxcfs does in containers. Whoever opens one waits for that
-//! program, and no flag helps: so they are told by the list of mounts.
+//! Detects FUSE mounts under `/proc` and `/sys`, such as those that lxcfs provides in containers. Opening a
+//! file on such a mount blocks on the FUSE server regardless of the open flags, so these mounts are
+//! identified from the mount table.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Their places.
+/// The FUSE mount points under `/proc` and `/sys`.
 #[derive(Debug, Default)]
 pub struct Served(Vec<PathBuf>);
 
 impl Served {
-    /// By the text of `mountinfo`.
+    /// Parses the contents of `/proc/PID/mountinfo`.
     pub fn new(mountinfo: &[u8]) -> Served {
         let place = |line: &[u8]| {
             let mut fields = line.split(|b| *b == b' ');
@@ -22,7 +23,7 @@ impl Served {
         Served(mountinfo.split(|b| *b == b'\n').filter_map(place).collect())
     }
 
-    /// Whether the way to a file leads through one.
+    /// Returns `true` if `path` is at or below one of the FUSE mount points.
     pub fn has(&self, path: impl AsRef<Path>) -> bool {
         self.0.iter().any(|place| path.as_ref().starts_with(place))
     }

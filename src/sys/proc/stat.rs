@@ -1,71 +1,72 @@
-//! `/proc/PID/stat`: one line about a process (proc_pid_stat(5)).
+//! Parser for `/proc/PID/stat` (see proc_pid_stat(5)).
 
 use super::text::number;
 
-/// `PF_KTHREAD` among the flags of the kernel.
+/// Process flag that marks a kernel thread.
 const KERNEL_THREAD: u64 = 0x0020_0000;
-/// `PF_FORKNOEXEC`.
+/// Process flag that is set between `fork` and the first `execve`.
 const ONLY_FORKED: u64 = 0x40;
-/// `PF_EXITING`.
+/// Process flag that is set while the process is exiting.
 const ENDING: u64 = 0x4;
 
-/// What the line says, as far as the toolkit needs it.
+/// The fields of `/proc/PID/stat` that this project uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stat<'a> {
-    /// Process id.
     pub pid: u32,
-    /// Name that the kernel has for it, at most 15 bytes of any kind; longer for threads of the kernel.
+    /// Process name (`comm`): up to 15 arbitrary bytes, or more for kernel threads.
     pub name: &'a [u8],
-    /// `R`, `S`, `D`, `Z`….
+    /// State letter, such as `R`, `S`, `D` or `Z`.
     pub state: u8,
-    /// PID of its parent; 0 for the first process.
+    /// PID of the parent process, or 0 for the init process.
     pub parent: u32,
-    /// Its process group.
+    /// Process group ID.
     pub group: u32,
-    /// It is a thread of the kernel: it has no memory, files or command line.
+    /// True for a kernel thread, which has no memory, files or command line.
     pub is_kernel: bool,
-    /// It runs a program that it was given by execve(2), not that of its parent.
+    /// True if the process has called execve(2) since it was forked.
     pub has_executed: bool,
-    /// It is on its way out: it opens nothing more, and what it has open is hidden from all users but root.
+    /// True if the process is exiting. An exiting process opens no more files, and only root can see its open
+    /// files.
     pub is_ending: bool,
-    /// Clock ticks spent in programs and in the kernel.
+    /// User and system CPU time, in clock ticks.
     pub times: [u64; 2],
-    /// The same of children that it has waited for.
+    /// User and system CPU time of reaped children, in clock ticks.
     pub child_times: [u64; 2],
     /// Number of threads.
     pub threads: u64,
-    /// When it started: clock ticks since the machine did.
+    /// Start time in clock ticks since boot.
     pub start: u64,
-    /// Virtual memory, bytes.
+    /// Virtual memory size in bytes.
     pub virtual_memory: u64,
-    /// Resident memory, pages.
+    /// Resident set size in pages.
     pub resident: u64,
-    /// Where its arguments lie: a place that each execve(2) draws anew. 0 where we may not know it.
+    /// Memory address of the command-line arguments (`arg_start`), which every execve(2) randomizes. 0 if the
+    /// caller is not permitted to read it.
     pub arguments: u64,
 }
 
 impl<'a> Stat<'a> {
-    /// Reads the line. `None`: it is none, or cut.
+    /// Parses the contents of `/proc/PID/stat`. Returns `None` if the line is malformed or truncated.
     pub fn parse(line: &'a [u8]) -> Option<Stat<'a>> {
-        // The name may contain everything, parentheses and newlines too.
+        // The process name may contain any byte, including parentheses and newlines.
         let open = line.iter().position(|b| *b == b'(')?;
         let close = line.iter().rposition(|b| *b == b')')?;
         let pid = number(line.get(..open)?.trim_ascii_end())?;
         let name = line.get(open + 1..close)?;
-        // By their numbers in the manual page, from 3.
+        // Indexed by the field numbers in proc_pid_stat(5). Field 3 is the first one after the name.
         let mut fields = [0u64; 49];
         let rest = line.get(close + 1..)?.trim_ascii();
         let state = *rest.first()?;
         let mut count = 3;
         for (index, word) in (4..fields.len()).zip(rest.split(|b| *b == b' ').skip(1)) {
-            // Times of children, priorities and the like are signed.
+            // Some fields, such as child CPU times and priorities, are signed. Negative values are read as 0.
             *fields.get_mut(index)? = match word.first()? {
                 b'-' => 0,
                 _ => number(word)?,
             };
             count = index;
         }
-        // Everything up to the resident memory has been there since Linux 2.6.
+        // All fields up to the resident set size (24) have existed since Linux 2.6.
         (count >= 24).then_some(Stat {
             pid,
             name,
@@ -85,7 +86,7 @@ impl<'a> Stat<'a> {
         })
     }
 
-    /// Neither gone nor waiting for its parent to ask (a zombie).
+    /// Returns `true` unless the process is dead or a zombie.
     pub fn is_alive(&self) -> bool {
         !matches!(self.state, b'Z' | b'X' | b'x')
     }
@@ -115,7 +116,7 @@ mod tests {
     #[test]
     fn what_is_no_such_line() {
         for end in 0..LINE.len() {
-            // Cut anywhere: nothing, or what was whole before the cut.
+            // A line truncated at any point must either be rejected or yield correct values.
             if let Some(stat) = Stat::parse(&LINE.as_bytes()[..end]) {
                 assert_eq!(stat.start, 900, "{end}");
             }

@@ -1,6 +1,8 @@
-//! Words and lines of kernel files, as bytes: names of processes and groups need not be UTF-8.
+//! Helpers for parsing kernel text files. They work on bytes because process and cgroup names need not be
+//! UTF-8.
 
-/// An unsigned decimal number and nothing else. `None` also when it does not fit.
+/// Parses `word` as an unsigned decimal number. Returns `None` if it contains anything but digits or
+/// overflows `T`.
 pub fn number<T: TryFrom<u64>>(word: &[u8]) -> Option<T> {
     if word.is_empty() {
         return None;
@@ -14,7 +16,7 @@ pub fn number<T: TryFrom<u64>>(word: &[u8]) -> Option<T> {
     T::try_from(value).ok()
 }
 
-/// The numbers at the beginning of a text, blanks between them.
+/// Parses the whitespace-separated numbers at the start of `text`, stopping at the first non-number.
 pub fn numbers(text: &[u8]) -> impl Iterator<Item = u64> + '_ {
     let words = text
         .split(u8::is_ascii_whitespace)
@@ -22,7 +24,7 @@ pub fn numbers(text: &[u8]) -> impl Iterator<Item = u64> + '_ {
     words.map_while(number)
 }
 
-/// What follows a name on its line, `Name:   value` or `name value`, without the blanks around it.
+/// Returns the trimmed value from the first line of the form `name: value` or `name value`.
 pub fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let after = |line: &'a [u8]| {
         let rest = line.strip_prefix(name.as_bytes())?;
@@ -37,12 +39,13 @@ pub fn field<'a>(text: &'a [u8], name: &str) -> Option<&'a [u8]> {
         .map(<[u8]>::trim_ascii)
 }
 
-/// `Name:   12 kB` in bytes.
+/// Returns the value of a `name: 12 kB` line, converted to bytes.
 pub fn kilobytes(text: &[u8], name: &str) -> Option<u64> {
     numbers(field(text, name)?).next()?.checked_mul(1024)
 }
 
-/// The value of a variable in an environment or another list that ends each entry with a NUL.
+/// Returns the value of `name` in a list of NUL-terminated `NAME=value` entries, such as a process
+/// environment.
 pub fn variable<'a>(environment: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let value = |entry: &'a [u8]| entry.strip_prefix(name.as_bytes())?.strip_prefix(b"=");
     environment.split(|b| *b == 0).find_map(value)

@@ -1,28 +1,30 @@
-//! What this process does with signals: actions and the mask, as they are before and after execve(2).
+//! Signal dispositions and the signal mask of the current process, including resetting them before execve(2).
 
 use std::io;
 use std::ptr;
 
 use super::check;
 
-/// Highest signal number of Linux on the architectures supported.
+/// Highest Linux signal number on the supported architectures.
 pub(super) const LAST_SIGNAL: i32 = 64;
 
-/// The mask with these signals (1 to 64).
+/// Builds a signal mask from `signals`, ignoring numbers outside 1 to 64.
 pub(super) fn mask_of(signals: &[i32]) -> u64 {
     let valid = signals.iter().filter(|s| (1..=64).contains(*s));
     valid.fold(0, |mask, signal| mask | (1 << (signal - 1)))
 }
 
-/// Signals that this process ignores: bit n-1 is signal n; all of them when `/proc` does not tell.
+/// Returns the mask of signals that this process ignores (bit n-1 is signal n). All bits are set if `/proc`
+/// cannot be read.
 pub fn ignored_signals() -> u64 {
     signals_of_status(|status| signals(status, "SigIgn:")).unwrap_or(u64::MAX)
 }
 
-/// Gives every signal its default action and empties the mask, so that the program to be executed starts as
-/// from a login shell (Rust's runtime ignores SIGPIPE, callers may ignore more).
+/// Resets every signal to its default action and clears the signal mask, so that the next program starts as
+/// it would from a login shell. The Rust runtime ignores `SIGPIPE`, and the parent process may have ignored
+/// other signals.
 pub fn reset_signals() -> io::Result<()> {
-    // All when `/proc` does not tell.
+    // Reset all signals if `/proc` cannot be read.
     let changed = signals_of_status(changed_signals).unwrap_or(u64::MAX);
     for signal in 1..=LAST_SIGNAL {
         let fixed = signal == libc::SIGKILL || signal == libc::SIGSTOP;
@@ -33,9 +35,9 @@ pub fn reset_signals() -> io::Result<()> {
     set_mask(0).map(drop)
 }
 
-/// What `read` finds in our `/proc/self/status`.
+/// Reads `/proc/self/status` and passes its contents to `parse`.
 fn signals_of_status(read: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
-    // In one read: this happens at every start of a program.
+    // Use a single read, because this runs every time a program is started.
     let mut status = [0; 4096];
     let n = std::fs::File::open("/proc/self/status")
         .and_then(|mut file| io::Read::read(&mut file, &mut status))
@@ -43,25 +45,26 @@ fn signals_of_status(read: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
     read(&String::from_utf8_lossy(status.get(..n)?))
 }
 
-/// Bits of the signals that are ignored or caught.
+/// Returns the mask of ignored or caught signals, given the contents of `/proc/PID/status`.
 pub(super) fn changed_signals(status: &str) -> Option<u64> {
     Some(signals(status, "SigIgn:")? | signals(status, "SigCgt:")?)
 }
 
-/// Bits of the signals in a field of `/proc/PID/status` (proc_pid_status(5)).
+/// Parses a signal mask field of `/proc/PID/status` (see proc_pid_status(5)).
 pub(super) fn signals(status: &str, field: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(field))?.trim();
-    // A shorter one was cut off at the end of the buffer.
+    // A value with fewer than 16 digits was truncated at the end of the read buffer.
     (line.len() == 16).then(|| u64::from_str_radix(line, 16).ok())?
 }
 
-/// SIG_DFL by the raw call, since libc refuses the two signals it keeps for itself.
+/// Sets the action of `signal` to `SIG_DFL`. Uses the raw system call because libc rejects the two signals
+/// that it reserves for itself.
 pub(crate) fn default_action(signal: i32) -> io::Result<()> {
-    // All-zero is SIG_DFL without flags in the kernel's sigaction of every architecture; 64 bytes cover them
-    // all.
+    // On every architecture, an all-zero kernel `sigaction` means `SIG_DFL` with no flags, and the struct
+    // fits in 64 bytes.
     let action = [0u64; 8];
-    // SAFETY: a readable structure at least as large as the kernel's, no old action wanted, a mask of 8
-    // bytes.
+    // SAFETY: `action` is readable and at least as large as the kernel's struct. The old-action pointer is
+    // null, and the mask size is 8 bytes.
     let r = unsafe {
         libc::syscall(
             libc::SYS_rt_sigaction,
@@ -74,15 +77,15 @@ pub(crate) fn default_action(signal: i32) -> io::Result<()> {
     check(r as i32)
 }
 
-/// Replaces the signal mask (bit n-1 = signal n); returns the former one.
+/// Replaces the signal mask (bit n-1 is signal n) and returns the previous mask.
 pub(crate) fn set_mask(mask: u64) -> io::Result<u64> {
     change_mask(libc::SIG_SETMASK, mask)
 }
 
-/// rt_sigprocmask(2) by the raw call; returns the former mask.
+/// Calls rt_sigprocmask(2) directly and returns the previous mask.
 pub(crate) fn change_mask(how: i32, mask: u64) -> io::Result<u64> {
     let mut old = 0u64;
-    // SAFETY: both masks are 8 bytes, the size the kernel uses on 64-bit and 32-bit architectures with 64
+    // SAFETY: both masks are 8 bytes long, which is the kernel's mask size on all architectures with 64
     // signals.
     let r = unsafe { libc::syscall(libc::SYS_rt_sigprocmask, how, &mask, &mut old, 8) };
     check(r as i32)?;

@@ -1,4 +1,5 @@
-//! fork(2) with what clone3(2) can add to it: namespaces, blocked signals, a control group, another parent.
+//! fork(2) with the extensions of clone3(2): new namespaces, initially blocked signals, a target cgroup and
+//! `CLONE_PARENT`.
 
 use std::io;
 use std::mem;
@@ -11,34 +12,39 @@ use super::parent::{now_child_of, watch_self};
 use super::{Child, Namespaces};
 use crate::sys::pidfd;
 
-/// Which side of [`fork`] this is.
+/// The result of [`fork`], which distinguishes the parent from the child.
 #[derive(Debug)]
 pub enum Fork {
-    /// The caller, with the new process.
+    /// Returned in the parent, with a handle to the new child.
     Parent(Child),
-    /// The new process.
+    /// Returned in the new child process.
     Child,
 }
 
-/// How a new process begins.
+/// Options for creating a child process with [`fork`].
 #[derive(Debug, Clone, Copy)]
 pub struct Options<'a> {
-    /// New namespaces that it is in.
+    /// Namespaces to create for the child.
     pub namespaces: Namespaces,
-    /// Signals that are blocked until it collects them: the first process of a PID namespace would otherwise
-    /// lose those that come before (pid_namespaces(7)).
+    /// Signals that start out blocked in the child. Without this, the init process of a PID namespace would
+    /// lose signals that arrive before it starts handling them (see pid_namespaces(7)).
     pub blocked: &'a [i32],
-    /// It is a child of our parent, who has to wait for it and is in the same PID namespace (`CLONE_PARENT`).
+    /// Makes the new process a sibling of the caller (`CLONE_PARENT`). The caller's parent must reap it and
+    /// must be in the same PID namespace.
     pub clone_parent: bool,
-    /// It is in the PID namespace that this process has entered by setns(2), where its parent has no number.
+    /// True if the child starts in a PID namespace that the caller joined with setns(2). The parent has no
+    /// PID in that namespace.
     pub in_entered_pids: bool,
-    /// It is in this control group of version 2 (its directory, open) from its first instruction
-    /// (`CLONE_INTO_CGROUP`, Linux 5.7). A new cgroup namespace has the group of the caller as its root.
+    /// Open directory of the cgroup v2 in which the child starts (`CLONE_INTO_CGROUP`, Linux 5.7). A new
+    /// cgroup namespace is rooted at the caller's cgroup.
     ///
-    /// Moving it there later would make every fork of the machine wait for some milliseconds. Newer kernels
-    /// (seen: 6.18, Debian's 6.1.0-48) kill the child at once when its group was emptied by `cgroup.kill`
-    /// since it was made, however long ago, and ours was not: they compare how often, to find children that
-    /// are forked while their group is killed. So a group that was killed has to be removed and made anew.
+    /// Moving the child into the cgroup afterwards would stall every fork on the host for several
+    /// milliseconds.
+    ///
+    /// A cgroup that was ever emptied with `cgroup.kill` must be removed and recreated before it is used
+    /// here. Newer kernels (observed on 6.18 and Debian's 6.1.0-48) compare the kill counts of the caller's
+    /// and the target cgroup to detect forks that race with a kill. If the counts differ, they kill the child
+    /// immediately.
     pub cgroup: Option<BorrowedFd<'a>>,
 }
 
@@ -54,23 +60,28 @@ impl From<Namespaces> for Options<'_> {
     }
 }
 
-/// Set once the kernel (or an outer sandbox) has refused clone3.
+/// Set once the kernel or an outer sandbox has rejected clone3(2) with `ENOSYS`.
 static NO_CLONE3: AtomicBool = AtomicBool::new(false);
-/// SIGCHLD has been set to its default action in this process.
+/// True once `SIGCHLD` has been reset to its default action in this process.
 static REAPS: AtomicBool = AtomicBool::new(false);
 
-/// Makes a copy of this process: clone3(2) with a pidfd, or clone(2) where clone3 is refused.
+/// Forks the current process using clone3(2) with a pidfd, or clone(2) if clone3 is unavailable. Must be
+/// called from a single-threaded process.
 ///
-/// Handlers and ignored signals stay (see [`reset_signals`](super::reset_signals)). A signal that arrives
-/// meanwhile is never handled on behalf of the wrong side. Must be called from a single-threaded process.
+/// The child inherits signal handlers and ignored signals (see `reset_signals`). A signal that arrives during
+/// the call is never handled by the wrong process.
 ///
-/// Errors: EPERM, ENOSPC, EUSERS (user namespaces forbidden or exhausted), EAGAIN (process limit), ENOMEM.
-/// With a control group also ENOSYS where clone3 is refused (fork and move the child instead), EACCES, EBUSY
-/// (the group hands controllers down and can have no processes), EOPNOTSUPP, ENODEV (the group is gone).
+/// Fails with `EPERM`, `ENOSPC` or `EUSERS` if user namespaces are forbidden or exhausted, with `EAGAIN` at
+/// the process limit, or with `ENOMEM`. If `cgroup` is set, it can also fail with:
+///
+/// * `ENOSYS`: clone3 is unavailable. Fork without a cgroup and move the child instead.
+/// * `EBUSY`: the cgroup enables controllers for its children, so it cannot contain processes.
+/// * `ENODEV`: the cgroup has been removed.
+/// * `EACCES` or `EOPNOTSUPP`.
 pub fn fork<'a>(options: impl Into<Options<'a>>) -> io::Result<Fork> {
     let options = options.into();
     keep_children()?;
-    // From another PID namespace the parent has no number.
+    // A child in a different PID namespace cannot see its parent's PID.
     let apart = options.in_entered_pids || options.namespaces.contains(Namespaces::PID);
     let (parent, watch) = match options.clone_parent {
         true => {
@@ -94,7 +105,8 @@ pub fn fork<'a>(options: impl Into<Options<'a>>) -> io::Result<Fork> {
     result
 }
 
-/// A caller that ignored SIGCHLD would make our children vanish without a status.
+/// Resets `SIGCHLD` to its default action, once per process. If the signal was inherited as ignored, the
+/// kernel would reap children automatically and discard their exit status.
 pub(super) fn keep_children() -> io::Result<()> {
     match REAPS.swap(true, Ordering::Relaxed) {
         true => Ok(()),
@@ -102,12 +114,13 @@ pub(super) fn keep_children() -> io::Result<()> {
     }
 }
 
-/// A new process has no children yet.
+/// Clears the `SIGCHLD_IS_DEFAULT` flag in a new child process, so that its first fork resets `SIGCHLD`
+/// again.
 pub(super) fn forget_children() {
     REAPS.store(false, Ordering::Relaxed);
 }
 
-/// Clones by the newest call that works.
+/// Creates the child with clone3(2), falling back to clone(2).
 fn clone_process(options: &Options<'_>) -> io::Result<Fork> {
     #[cfg(test)]
     if options.namespaces.bits() == 0 && !options.clone_parent && options.cgroup.is_none() {
@@ -115,9 +128,9 @@ fn clone_process(options: &Options<'_>) -> io::Result<Fork> {
     }
     if !NO_CLONE3.load(Ordering::Relaxed) {
         match clone3(options) {
-            // Docker's seccomp profile answers ENOSYS so that callers fall back; a few others answer EPERM,
-            // which means "forbidden" from the kernel as well, so that only ENOSYS is taken for a missing
-            // call.
+            // Docker's seccomp profile returns `ENOSYS` so that callers fall back. A few other sandboxes
+            // return `EPERM`, but the kernel also uses that for real permission errors, so only `ENOSYS`
+            // triggers the fallback.
             Err(e) if e.raw_os_error() == Some(libc::ENOSYS) => NO_CLONE3.store(true, Ordering::Relaxed),
             result => return result,
         }
@@ -128,11 +141,11 @@ fn clone_process(options: &Options<'_>) -> io::Result<Fork> {
     }
 }
 
-/// Unit tests run in threads, of which another one may have a lock of the allocator: the child would wait for it for ever.
-/// The C library's fork(3) takes these locks first.
+/// Forks through libc. Unit tests are multithreaded, and a child would deadlock if another thread held an
+/// allocator lock during the fork. The libc fork(3) wrapper acquires those locks first.
 #[cfg(test)]
 fn fork_among_threads() -> io::Result<Fork> {
-    // SAFETY: the child uses the allocator, which fork(3) keeps usable, and system calls.
+    // SAFETY: the child only makes system calls and uses the allocator, which fork(3) keeps usable.
     match unsafe { libc::fork() } {
         -1 => Err(io::Error::last_os_error()),
         0 => Ok(Fork::Child),
@@ -143,10 +156,10 @@ fn fork_among_threads() -> io::Result<Fork> {
     }
 }
 
-/// `CLONE_INTO_CGROUP`, which libc gives a type too narrow for it.
+/// Defined here because the `libc` crate declares this flag with a type that is too narrow for its value.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
-/// clone3(2), kernel 5.3.
+/// Creates the child with clone3(2), which requires Linux 5.3.
 fn clone3(options: &Options<'_>) -> io::Result<Fork> {
     let mut pidfd: libc::c_int = -1;
     // SAFETY: clone_args is plain data; zero is a valid value of every field.
@@ -154,7 +167,8 @@ fn clone3(options: &Options<'_>) -> io::Result<Fork> {
     args.flags = options.namespaces.bits() | libc::CLONE_PIDFD as u64;
     args.pidfd = ptr::from_mut(&mut pidfd) as u64;
     match options.clone_parent {
-        // The signal at the end is that of the parent's child who calls; clone3 takes none here.
+        // With `CLONE_PARENT` the child inherits the caller's exit signal, and clone3 does not accept an
+        // explicit one.
         true => args.flags |= libc::CLONE_PARENT as u64,
         false => args.exit_signal = libc::SIGCHLD as u64,
     }
@@ -162,8 +176,8 @@ fn clone3(options: &Options<'_>) -> io::Result<Fork> {
         args.flags |= CLONE_INTO_CGROUP;
         args.cgroup = group.as_raw_fd() as u64;
     }
-    // SAFETY: args outlives the call and has the size given; no stack or CLONE_VM, so this is a plain fork;
-    // the process is single-threaded (documented), hence the child's memory is consistent.
+    // SAFETY: `args` is valid for the given size. Without a stack or `CLONE_VM` this is a plain fork. `fork`
+    // requires a single-threaded process, so the child's memory is consistent.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &mut args, mem::size_of::<libc::clone_args>()) };
     match pid {
         -1 => Err(io::Error::last_os_error()),
@@ -176,7 +190,7 @@ fn clone3(options: &Options<'_>) -> io::Result<Fork> {
     }
 }
 
-/// clone(2), then pidfd_open(2) where there is one.
+/// Creates the child with clone(2), then opens a pidfd for it if the kernel supports that.
 pub(super) fn clone(options: &Options<'_>) -> io::Result<Fork> {
     let parent = if options.clone_parent {
         libc::CLONE_PARENT
@@ -184,9 +198,9 @@ pub(super) fn clone(options: &Options<'_>) -> io::Result<Fork> {
         0
     };
     let flags = options.namespaces.bits() as libc::c_ulong | (parent | libc::SIGCHLD) as libc::c_ulong;
-    // SAFETY: no stack or CLONE_VM: a plain fork, of a single-threaded process. All pointer arguments are
-    // null, so the order in which architectures take them does not matter (s390x takes flags second and is
-    // not supported).
+    // SAFETY: without a stack or `CLONE_VM` this is a plain fork of a single-threaded process. All pointer
+    // arguments are null, so their architecture-specific order does not matter. s390x, which takes the flags
+    // as second argument, is not supported.
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, 0usize, 0usize, 0usize, 0usize) };
     match pid {
         -1 => Err(io::Error::last_os_error()),

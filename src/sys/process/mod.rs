@@ -1,10 +1,11 @@
-//! Processes: fork into namespaces, exec, wait, signals, ids, the death of the parent.
+//! Process management: forking into namespaces, exec, waiting, signals, user and group IDs, and parent-death
+//! signals.
 //!
-//! A process is made by [`fork()`], as a copy of this one, or by [`spawn()`], which executes a program.
-//! [`vfork()`] is what the latter does before that, for other short work.
+//! [`fork()`] creates a copy of the current process, and [`spawn()`] starts a program. [`vfork()`] is the
+//! mechanism behind `spawn`, and can also run other short tasks in a child.
 //!
-//! The toolkit is single-threaded whenever it forks, so that a forked child may run ordinary Rust (allocate,
-//! open files) until it calls [`exec`] or [`exit_now`]. Programs started for other purposes may still use
+//! The tools are single-threaded whenever they fork, so a forked child may run ordinary Rust code (allocate,
+//! open files) until it calls [`exec`] or [`exit_now`]. Other helper programs may still be started with
 //! `std::process::Command`.
 
 use std::ffi::{CString, OsStr, OsString};
@@ -34,37 +35,37 @@ pub use signal::{
 pub use spawn::{spawn, Start};
 pub use vfork::{vfork, vfork_into};
 
-/// Set of namespaces to create, `CLONE_NEW*`.
+/// A set of Linux namespace types, stored as `CLONE_NEW*` flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Namespaces(u64);
 
 impl Namespaces {
-    /// User and group ids, capabilities.
+    /// User namespace: user and group IDs and capabilities.
     pub const USER: Namespaces = Namespaces(libc::CLONE_NEWUSER as u64);
-    /// Mounts.
+    /// Mount namespace.
     pub const MOUNT: Namespaces = Namespaces(libc::CLONE_NEWNS as u64);
-    /// Process ids.
+    /// PID namespace.
     pub const PID: Namespaces = Namespaces(libc::CLONE_NEWPID as u64);
-    /// System V IPC and POSIX message queues.
+    /// IPC namespace: System V IPC and POSIX message queues.
     pub const IPC: Namespaces = Namespaces(libc::CLONE_NEWIPC as u64);
-    /// Network devices, routes, abstract sockets.
+    /// Network namespace: devices, routes and abstract sockets.
     pub const NET: Namespaces = Namespaces(libc::CLONE_NEWNET as u64);
-    /// Host name.
+    /// UTS namespace: the hostname.
     pub const UTS: Namespaces = Namespaces(libc::CLONE_NEWUTS as u64);
-    /// Root of control groups.
+    /// Cgroup namespace: the visible root of the cgroup hierarchy.
     pub const CGROUP: Namespaces = Namespaces(libc::CLONE_NEWCGROUP as u64);
 
-    /// No new namespace.
+    /// Returns the empty set.
     pub const fn empty() -> Namespaces {
         Namespaces(0)
     }
 
-    /// True when all of `other` are in the set.
+    /// Returns `true` if every namespace in `other` is also in this set.
     pub const fn contains(self, other: Namespaces) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// `CLONE_NEW*` bits for system calls.
+    /// Returns the `CLONE_NEW*` flags to pass to system calls.
     pub const fn bits(self) -> u64 {
         self.0
     }
@@ -77,17 +78,19 @@ impl BitOr for Namespaces {
     }
 }
 
-/// A process this one has forked. Dropping it neither kills nor reaps.
+/// A handle to a forked child process. Dropping the handle neither kills nor reaps the child.
 #[derive(Debug)]
 pub struct Child {
-    /// Process id in the namespace of the caller.
+    /// PID of the child in the caller's PID namespace.
     pub pid: i32,
-    /// Readable when the process ends; `None` on kernels (or in sandboxes) without pidfds.
+    /// A pidfd that becomes readable when the child exits. `None` if the kernel or sandbox does not support
+    /// pidfds.
     pub pidfd: Option<OwnedFd>,
 }
 
 impl Child {
-    /// Sends a signal, through the pidfd if there is one. Errors: ESRCH (it has ended), EPERM.
+    /// Sends a signal to the child, through its pidfd if available. Fails with `ESRCH` if the child has
+    /// exited, or with `EPERM`.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         match &self.pidfd {
             Some(fd) => pidfd::send_signal(fd.as_fd(), signal).or_else(|e| match e.raw_os_error() {
@@ -99,8 +102,11 @@ impl Child {
     }
 }
 
-/// Replaces the process by `program` (a path, no search in PATH). `argv` includes the zeroth argument.
-/// Returns only on failure: the errno of execve(2), or InvalidInput when a string contains a NUL.
+/// Replaces the current process with `program`. `PATH` is not searched, and `argv` must include the program
+/// name.
+///
+/// Returns only on failure, with the errno of execve(2) or with `InvalidInput` if a string contains a NUL
+/// byte.
 pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Error {
     match Program::new(program, argv, env) {
         Ok(program) => program.exec(),
@@ -108,18 +114,19 @@ pub fn exec(program: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> 
     }
 }
 
-/// A program with its arguments and environment, as execve(2) takes them.
+/// A program path, arguments and environment, converted in advance to the form that execve(2) takes.
 #[derive(Debug)]
 pub struct Program {
     path: CString,
-    /// What the pointers point to.
+    /// Owns the strings that `argv` and `env` point to.
     _strings: Vec<CString>,
     argv: Vec<*const libc::c_char>,
     env: Vec<*const libc::c_char>,
 }
 
 impl Program {
-    /// For [`Program::exec`]; as for [`exec`]. Errors: InvalidInput when a string contains a NUL.
+    /// Converts the arguments, which have the same meaning as for [`exec`]. Fails with `InvalidInput` if a
+    /// string contains a NUL byte.
     pub fn new(path: &Path, argv: &[OsString], env: &[(OsString, OsString)]) -> io::Result<Program> {
         let c_string = |s: &OsStr| CString::new(s.as_bytes()).map_err(io::Error::from);
         let pair = |(name, value): &(OsString, OsString)| {
@@ -136,64 +143,65 @@ impl Program {
         })
     }
 
-    /// Replaces the process; allocates nothing. Returns only on failure: the errno of execve(2).
+    /// Replaces the current process without allocating. Returns only on failure, with the errno of execve(2).
     pub fn exec(&self) -> io::Error {
-        // SAFETY: all strings are NUL-terminated and alive, both arrays end with a null pointer.
+        // SAFETY: all strings are valid and NUL-terminated, and both arrays end with a null pointer.
         unsafe { libc::execve(self.path.as_ptr(), self.argv.as_ptr(), self.env.as_ptr()) };
         io::Error::last_os_error()
     }
 }
 
-/// Null-terminated array of the strings' addresses.
+/// Returns a null-terminated array of pointers to `strings`.
 fn pointers(strings: &[CString]) -> Vec<*const libc::c_char> {
     strings.iter().map(|s| s.as_ptr()).chain([ptr::null()]).collect()
 }
 
-/// Ends a forked child without running exit handlers or flushing what the parent had buffered.
+/// Exits a forked child without running exit handlers or flushing buffers inherited from the parent.
 pub fn exit_now(code: i32) -> ! {
-    // SAFETY: ends the process; nothing runs afterwards.
+    // SAFETY: `_exit` terminates the process, so no code runs afterwards.
     unsafe { libc::_exit(code) }
 }
 
-/// A pipe, both ends close-on-exec: (read, write).
+/// Creates a close-on-exec pipe and returns its `(read, write)` ends.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     let mut fds = [-1; 2];
-    // SAFETY: room for two descriptors.
+    // SAFETY: `fds` has space for two descriptors.
     check(unsafe { libc::pipe2(fds.as_mut_ptr(), libc::O_CLOEXEC) })?;
-    // SAFETY: both have just been created and belong to us.
+    // SAFETY: `pipe2` has just created both descriptors, so nothing else owns them.
     Ok(unsafe { (OwnedFd::from_raw_fd(fds[0]), OwnedFd::from_raw_fd(fds[1])) })
 }
 
-/// Makes `target` refer to the open file of `fd`, not close-on-exec. `target` is typically 0, 1 or 2.
+/// Duplicates `fd` onto descriptor number `target` (typically 0, 1 or 2) with close-on-exec cleared.
 pub fn dup_to(fd: BorrowedFd<'_>, target: i32) -> io::Result<()> {
     let fd = fd.as_raw_fd();
     if fd == target {
-        // dup2 would leave the close-on-exec flag.
+        // `dup2` would not clear the close-on-exec flag in this case.
         // SAFETY: integer arguments only.
         return check(unsafe { libc::fcntl(fd, libc::F_SETFD, 0) });
     }
-    // SAFETY: integer arguments; what `target` was before is closed, which the caller asks for.
+    // SAFETY: integer arguments only. Any file previously open as `target` is closed, as the caller intends.
     check(unsafe { libc::dup2(fd, target) })
 }
 
-/// Closes every descriptor from `first` up: close_range(2), or what `/proc/self/fd` lists, or all below the
-/// limit.
+/// Closes all descriptors numbered `first` or higher. Uses close_range(2), falling back to the entries of
+/// `/proc/self/fd` and then to every number below the descriptor limit.
 pub fn close_from(first: i32) -> io::Result<()> {
-    // SAFETY: only called before exec; descriptors owned by Rust values are not used afterwards (documented).
+    // SAFETY: this is only called before exec, so descriptors owned by Rust values are not used afterwards.
     let r = unsafe { libc::syscall(libc::SYS_close_range, first as libc::c_uint, libc::c_uint::MAX, 0) };
     if r == 0 {
         return Ok(());
     }
     for fd in open_descriptors().unwrap_or_else(|_| (first..descriptor_limit()).collect()) {
         if fd >= first {
-            // SAFETY: as above; EBADF of the closed directory descriptor is harmless.
+            // SAFETY: only called before exec, as for `close_range` above. The list includes the already
+            // closed descriptor of `/proc/self/fd`, and the resulting `EBADF` is harmless.
             unsafe { libc::close(fd) };
         }
     }
     Ok(())
 }
 
-/// Numbers in `/proc/self/fd`.
+/// Returns the descriptor numbers listed in `/proc/self/fd`.
 fn open_descriptors() -> io::Result<Vec<i32>> {
     let mut fds = Vec::new();
     for entry in std::fs::read_dir("/proc/self/fd")? {
@@ -202,32 +210,35 @@ fn open_descriptors() -> io::Result<Vec<i32>> {
     Ok(fds)
 }
 
-/// Soft limit of open descriptors, at most a million.
+/// Returns the soft `RLIMIT_NOFILE` limit, capped at about one million.
 fn descriptor_limit() -> i32 {
     let mut limit = libc::rlimit {
         rlim_cur: 1024,
         rlim_max: 1024,
     };
-    // SAFETY: a valid rlimit to fill.
+    // SAFETY: `limit` is valid for writing.
     unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
     limit.rlim_cur.min(1 << 20) as i32
 }
 
-/// Moves `pid` (0 = this process) into the group `pgid` (0 = a new one named after the process).
+/// Moves process `pid` into process group `pgid`. A `pid` of 0 means the current process, and a `pgid` of 0
+/// creates a new group led by the process.
 pub fn set_process_group(pid: i32, pgid: i32) -> io::Result<()> {
     // SAFETY: integer arguments only.
     check(unsafe { libc::setpgid(pid, pgid) })
 }
 
-/// Becomes the user and group given: supplementary groups, then gid, then uid (real, effective, saved).
+/// Sets the supplementary groups, then the GID, then the UID (real, effective and saved).
 ///
-/// `groups` `None` leaves the supplementary groups. When they are to be empty and the namespace denies
-/// setgroups (single-id maps), they stay as they are: then none of them has a meaning inside.
-/// Errors: EINVAL (id not mapped), EPERM.
+/// If `groups` is `None`, the supplementary groups are unchanged. They are also left unchanged if `groups` is
+/// empty and the user namespace denies `setgroups`, as it does with a single-ID mapping. In that case none of
+/// the groups is mapped in the namespace.
+///
+/// Fails with `EINVAL` if an ID is not mapped, or with `EPERM`.
 pub fn set_ids(uid: u32, gid: u32, groups: Option<&[u32]>) -> io::Result<()> {
     if let Some(groups) = groups {
-        // Raw calls: the C library would try to apply the change to all threads.
-        // SAFETY: the array is readable with the length given.
+        // Use raw system calls because the libc wrappers would apply the change to all threads.
+        // SAFETY: `groups` is valid for reads of the given length.
         let r = unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) };
         match check(r as i32) {
             Err(e) if groups.is_empty() && e.raw_os_error() == Some(libc::EPERM) => {}
@@ -240,7 +251,7 @@ pub fn set_ids(uid: u32, gid: u32, groups: Option<&[u32]>) -> io::Result<()> {
     check(unsafe { libc::syscall(libc::SYS_setresuid, uid, uid, uid) } as i32)
 }
 
-/// -1 → errno.
+/// Converts a system call result of -1 into the current errno.
 pub(super) fn check(result: i32) -> io::Result<()> {
     if result == -1 {
         return Err(io::Error::last_os_error());

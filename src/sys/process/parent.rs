@@ -1,5 +1,5 @@
-//! The death of the parent: asked for in the child, watched across PID namespaces and on kernels without
-//! pidfds.
+//! Lets a child request a signal when its parent dies. Also detects a parent that has already died, even
+//! across PID namespaces and on kernels without pidfds.
 
 use std::io;
 use std::os::fd::{BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
@@ -8,17 +8,18 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use super::{check, exit_now, pipe};
 use crate::sys::pidfd;
 
-/// In a child: process id of the parent, or 0 when it lives in another PID namespace.
+/// In a child, the PID of the parent, or 0 if the parent is in another PID namespace.
 static PARENT: AtomicI32 = AtomicI32::new(0);
-/// In a child in a new PID namespace: descriptor that becomes ready when the parent ends; -1 = none.
+/// In a child in a new PID namespace, a descriptor that becomes ready when the parent exits. Otherwise -1.
 static PARENT_WATCH: AtomicI32 = AtomicI32::new(-1);
-/// Write end of the pipe that stands in for a pidfd of this process; held open as long as it lives.
+/// Write end of the liveness pipe, which substitutes for a pidfd of this process. It stays open until the
+/// process exits.
 static LIFELINE: AtomicI32 = AtomicI32::new(-1);
-/// Its read end, of which every child gets a copy: all children watch the same pipe.
+/// Read end of the liveness pipe. Every child receives a duplicate, so all children watch the same pipe.
 static LIFELINE_END: AtomicI32 = AtomicI32::new(-1);
 
-/// Bookkeeping of a child. `parent` is 0 when it lives in another PID namespace; `watch` becomes ready when
-/// it ends.
+/// Initializes the process-wide state of a newly forked child. `parent` is 0 if the parent is in another PID
+/// namespace. `watch` becomes ready when the parent exits.
 pub(super) fn now_child_of(parent: i32, watch: Option<OwnedFd>) {
     PARENT.store(parent, Ordering::Relaxed);
     PARENT_WATCH.store(watch.map_or(-1, OwnedFd::into_raw_fd), Ordering::Relaxed);
@@ -26,7 +27,8 @@ pub(super) fn now_child_of(parent: i32, watch: Option<OwnedFd>) {
     super::fork::forget_children();
 }
 
-/// The same for a child that lives in our memory for as long as `run` takes.
+/// Sets up the parent-tracking state for a child that shares this process's memory, and restores the state
+/// after `run` returns.
 pub(super) fn lend_to_child<T>(run: impl FnOnce() -> T) -> T {
     let parent = PARENT.swap(std::process::id() as i32, Ordering::Relaxed);
     let watch = PARENT_WATCH.swap(-1, Ordering::Relaxed);
@@ -36,7 +38,7 @@ pub(super) fn lend_to_child<T>(run: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Descriptor that becomes ready (POLLIN or POLLHUP) when this process ends.
+/// Returns a descriptor that becomes ready (`POLLIN` or `POLLHUP`) when this process exits.
 pub(super) fn watch_self(pid: i32) -> io::Result<OwnedFd> {
     if let Ok(fd) = pidfd::open(pid) {
         return Ok(fd);
@@ -46,31 +48,31 @@ pub(super) fn watch_self(pid: i32) -> io::Result<OwnedFd> {
         LIFELINE.store(write.into_raw_fd(), Ordering::Relaxed);
         LIFELINE_END.store(read.into_raw_fd(), Ordering::Relaxed);
     }
-    // SAFETY: the static owns the descriptor and keeps it open in this process.
+    // SAFETY: `LIVENESS_PIPE_READ_FD` owns the descriptor and keeps it open in this process.
     let end = unsafe { BorrowedFd::borrow_raw(LIFELINE_END.load(Ordering::Relaxed)) };
     end.try_clone_to_owned()
 }
 
-/// A child must not keep its parent's lifeline open.
+/// Closes the inherited liveness pipe. A child that kept the write end open would hide the parent's exit.
 fn close_lifeline() {
     close_owned(LIFELINE.swap(-1, Ordering::Relaxed));
     close_owned(LIFELINE_END.swap(-1, Ordering::Relaxed));
 }
 
-/// Closes a descriptor taken out of one of the statics above; -1 is nothing.
+/// Closes a descriptor that was taken out of one of this module's statics. Does nothing for -1.
 fn close_owned(fd: i32) {
     if fd >= 0 {
-        // SAFETY: the statics own what they hold, and it has just been taken out.
+        // SAFETY: the static owned the descriptor, and the caller has just taken it out.
         drop(unsafe { OwnedFd::from_raw_fd(fd) });
     }
 }
 
-/// Asks for `signal` when the parent dies, and ends the process at once if it is dead already.
+/// Asks the kernel to send `signal` when the parent dies. Exits immediately if the parent is already dead.
 ///
-/// The kernel forgets the request when effective ids change or capabilities are gained, so that it comes
-/// after [`set_ids`](super::set_ids) and before [`exec`](super::exec).
+/// The kernel clears this setting when the effective IDs change or capabilities are gained, so call this
+/// after `set_ids` and before `exec`.
 ///
-/// Errors: EINVAL (no such signal).
+/// Fails with `EINVAL` if `signal` is invalid.
 pub fn set_parent_death_signal(signal: i32) -> io::Result<()> {
     // SAFETY: integer arguments only.
     check(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal as libc::c_ulong, 0, 0, 0) })?;
@@ -80,7 +82,7 @@ pub fn set_parent_death_signal(signal: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// True when the process that forked this one has ended.
+/// Returns `true` if the process that forked this one has exited.
 fn parent_is_dead() -> bool {
     let parent = PARENT.load(Ordering::Relaxed);
     // SAFETY: no arguments, cannot fail.
@@ -96,7 +98,8 @@ fn parent_is_dead() -> bool {
         events: libc::POLLIN,
         revents: 0,
     };
-    // SAFETY: one valid pollfd. POLLNVAL (the descriptor was closed) does not count as death.
+    // SAFETY: `fd` is one valid `pollfd`. `POLLNVAL` (a closed descriptor) is not treated as the parent's
+    // death.
     let ready = unsafe { libc::poll(&mut fd, 1, 0) };
     ready == 1 && fd.revents & (libc::POLLIN | libc::POLLHUP) != 0
 }

@@ -1,5 +1,5 @@
-//! Signals by name and by the number of a process. kill(2) can mean groups and all processes: here every
-//! function means one thing.
+//! Parses signal names and sends signals. Depending on its argument, kill(2) targets a process, a process
+//! group or all processes. This module has a separate function for each case.
 
 use std::fs::File;
 use std::io;
@@ -8,11 +8,13 @@ use std::os::fd::AsFd;
 use super::{check, exit_now, fork, wait, Fork, Namespaces, Status, WaitOptions};
 use crate::sys::namespace;
 
-/// The first and the last real-time signal as the C library of most images counts them (glibc, signal(7)), whatever
-/// ours does: `SIGRTMIN+3` asks systemd to halt, and is 37.
+/// `SIGRTMIN` and `SIGRTMAX` as defined by glibc (see signal(7)), which most images use. These values apply
+/// regardless of the libc that this program is linked with. For example, systemd halts on `SIGRTMIN+3`, which
+/// must be 37.
 const REAL_TIME: (i32, i32) = (34, 64);
 
-/// The number of a signal named `TERM`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`; `None` for anything else.
+/// Parses a signal name or number such as `TERM`, `SIGTERM`, `SIGRTMIN+3`, `SIGRTMAX-1` or `15`. Returns
+/// `None` if it is invalid.
 pub fn signal_by_name(text: &str) -> Option<i32> {
     if text.bytes().all(|b| b.is_ascii_digit()) {
         return text.parse().ok().filter(|n| (1..=64).contains(n));
@@ -27,7 +29,7 @@ pub fn signal_by_name(text: &str) -> Option<i32> {
     name.parse::<nix::sys::signal::Signal>().ok().map(|s| s as i32)
 }
 
-/// `IN+3` or `AX-1`.
+/// Parses the part of a real-time signal name that follows `RTM`, such as `IN+3` or `AX-1`.
 fn real_time_signal(text: &str) -> Option<i32> {
     let (first, last) = REAL_TIME;
     let (from, sign, distance) = match (text.strip_prefix("IN"), text.strip_prefix("AX")) {
@@ -48,7 +50,8 @@ fn real_time_signal(text: &str) -> Option<i32> {
     })
 }
 
-/// The name of a signal, `SIGTERM`; the number itself for those without a name (real-time signals).
+/// Returns the name of a signal, such as `SIGTERM`. Returns the number for real-time signals and other
+/// unnamed signals.
 pub fn name_of_signal(signal: i32) -> String {
     match nix::sys::signal::Signal::try_from(signal) {
         Ok(signal) => signal.as_str().to_string(),
@@ -56,10 +59,10 @@ pub fn name_of_signal(signal: i32) -> String {
     }
 }
 
-/// Sends a signal to one process. `signal` 0 only checks that it exists.
+/// Sends a signal to one process. Signal 0 only checks that the process exists.
 ///
-/// Errors: ESRCH (no such process), EPERM, EINVAL for numbers that do not mean one process (0, -1 and below
-/// mean groups, or every process the caller may signal).
+/// Fails with `ESRCH` if the process does not exist, or with `EPERM`. Fails with `EINVAL` if `pid` is not
+/// positive, because kill(2) would then target a process group or all processes.
 pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
     if pid <= 0 {
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
@@ -67,8 +70,8 @@ pub fn kill(pid: i32, signal: i32) -> io::Result<()> {
     send(pid, signal)
 }
 
-/// Sends a signal to every other process of the PID namespace. Only for its first process, whose namespace it
-/// is: EPERM elsewhere, where it would hit everything of the user.
+/// Sends a signal to every other process in the current PID namespace. Fails with `EPERM` unless the caller
+/// is PID 1, because the call would otherwise reach all of the user's processes.
 pub fn kill_namespace(signal: i32) -> io::Result<()> {
     if std::process::id() != 1 {
         return Err(io::Error::from_raw_os_error(libc::EPERM));
@@ -76,22 +79,25 @@ pub fn kill_namespace(signal: i32) -> io::Result<()> {
     send_to_others(signal)
 }
 
-/// Sends a signal to all processes of the PID namespace but the first one and this one.
+/// Sends a signal to every process in the PID namespace except PID 1 and the caller.
 fn send_to_others(signal: i32) -> io::Result<()> {
     match send(-1, signal) {
-        // The kernel says so also if the last one that it came to was just ending, though all others have got it. Signal 0
-        // is for the dying, too.
+        // The kernel also returns `ESRCH` if the last process that it visited was exiting, even though all
+        // other processes received the signal. Check again with signal 0, which succeeds for exiting
+        // processes too.
         Err(e) if e.raw_os_error() == Some(libc::ESRCH) && signal != 0 => send(-1, 0),
         result => result,
     }
 }
 
-/// Sends a signal to every process of the PID namespace that begins with the process `first`, but to that one
-/// itself; from a namespace above it. Errors: ESRCH (there is no other process), EPERM.
+/// Sends a signal to every process in the PID namespace of `init_pid`, except that init process itself. The
+/// caller must be in an ancestor namespace.
+///
+/// Fails with `ESRCH` if there is no other process, or with `EPERM`.
 pub fn kill_others(first: i32, signal: i32) -> io::Result<()> {
     let pids = File::open(format!("/proc/{first}/ns/pid"))?;
     let users = namespace::owner(pids.as_fd())?;
-    // A process that enters a PID namespace is not in it, only its children are.
+    // Fork again, because joining a PID namespace only affects the children of the calling process.
     let inside = || match fork(Namespaces::empty())? {
         Fork::Parent(child) => code_of(child.pid),
         Fork::Child => exit_now(match nix::unistd::getppid().as_raw() {
@@ -116,7 +122,8 @@ pub fn kill_others(first: i32, signal: i32) -> io::Result<()> {
     }
 }
 
-/// With what a child exits, an error number.
+/// Waits for `child` and returns its exit code, which is an errno. Returns `EPERM` if the child did not exit
+/// normally.
 fn code_of(child: i32) -> io::Result<i32> {
     match wait(Some(child), WaitOptions::default())? {
         Some((_, Status::Exited(code))) => Ok(code.into()),
@@ -124,7 +131,7 @@ fn code_of(child: i32) -> io::Result<i32> {
     }
 }
 
-/// Sends a signal to every process of the own group, this one included.
+/// Sends a signal to every process in the caller's process group, including the caller.
 pub fn kill_own_group(signal: i32) -> io::Result<()> {
     send(0, signal)
 }
@@ -134,10 +141,11 @@ fn send(pid: i32, signal: i32) -> io::Result<()> {
     check(unsafe { libc::kill(pid, signal) })
 }
 
-/// Sends a signal to every process of a group. Errors: ESRCH (no such group), EPERM.
+/// Sends a signal to every process in a process group. Fails with `ESRCH` if the group does not exist, or
+/// with `EPERM`.
 pub fn kill_group(pgid: i32, signal: i32) -> io::Result<()> {
     if pgid <= 1 {
-        // killpg(0) means the own group and killpg(1) all processes.
+        // For kill(2), group 0 means the caller's own group and group 1 means all processes.
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
     }
     send(-pgid, signal)

@@ -1,4 +1,4 @@
-//! Programs started without copying this process.
+//! Starts programs without copying the address space of the current process.
 
 use std::ffi::OsString;
 use std::io;
@@ -9,27 +9,27 @@ use super::dispositions::{default_action, set_mask, LAST_SIGNAL};
 use super::{vfork, wait, Child, Program, WaitOptions};
 use crate::sys::descriptors::arrange;
 
-/// A program to be started.
+/// The program, arguments, environment and descriptors of a process to start with [`spawn`].
 #[derive(Debug, Clone, Copy)]
 pub struct Start<'a> {
-    /// A path; PATH is not searched.
+    /// Path of the executable. `PATH` is not searched.
     pub program: &'a Path,
-    /// With the zeroth argument.
+    /// Arguments, including the program name.
     pub argv: &'a [OsString],
-    /// The whole environment.
+    /// The complete environment. Nothing is inherited.
     pub env: &'a [(OsString, OsString)],
-    /// Descriptors and the numbers they get, crossed or not. The program has these and, unless among them, 0,
-    /// 1 and 2.
+    /// Descriptors to pass, each paired with its number in the child. Source and target numbers may overlap.
+    /// The child also inherits 0, 1 and 2 unless they are listed as targets.
     pub descriptors: &'a [(BorrowedFd<'a>, i32)],
-    /// Signals that this process ignores and the program shall not: bit n-1 is signal n
-    /// ([`ignored_signals`](super::ignored_signals)).
+    /// Mask of signals that this process ignores and that must be reset to their default action in the child.
+    /// Bit n-1 is signal n (see `ignored_signals`).
     pub ignored: u64,
 }
 
-/// Starts a program, with no signal blocked. Returns when it has been executed, with a pidfd.
+/// Starts a program with an empty signal mask. Returns a handle with a pidfd once the exec has succeeded.
 ///
-/// Errors: the errno of clone(2), fcntl(2), dup2(2) or execve(2), and then there is no child; InvalidInput
-/// when a string contains a NUL.
+/// Fails with the errno of clone(2), fcntl(2), dup2(2) or execve(2), and leaves no child behind. Fails with
+/// `InvalidInput` if a string contains a NUL byte.
 pub fn spawn(start: &Start<'_>) -> io::Result<Child> {
     let program = Program::new(start.program, start.argv, start.env)?;
     let (child, failed) = vfork(|| match prepare(start) {
@@ -45,7 +45,7 @@ pub fn spawn(start: &Start<'_>) -> io::Result<Child> {
     }
 }
 
-/// Descriptors and signals of the program.
+/// Sets up descriptors and signals in the child before the exec.
 fn prepare(start: &Start<'_>) -> io::Result<()> {
     arrange(start.descriptors)?;
     let mut ignored = (1..=LAST_SIGNAL).filter(|signal| start.ignored & (1 << (signal - 1)) != 0);
@@ -70,7 +70,7 @@ mod tests {
             program: Path::new(program),
             argv: &argv,
             env: &env,
-            // Crossed, and a copy of what is inherited by mistake.
+            // Map one descriptor to stderr and also over a number that is already open in the parent.
             descriptors: &[(write.as_fd(), 2), (write.as_fd(), other.as_raw_fd())],
             ignored: 1 << (libc::SIGPIPE - 1),
         })?;

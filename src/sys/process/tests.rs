@@ -1,4 +1,4 @@
-//! Tests of processes: real children, all reaped.
+//! Process management tests. They fork real child processes and reap them.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::dispositions::changed_signals;
 use super::*;
 
-/// Exit status of a child that runs `f`; 99 when it fails.
+/// Runs `f` in a child process and returns the child's exit status. The exit code is 99 if `f` fails.
 fn in_child(ns: Namespaces, f: impl FnOnce() -> io::Result<i32>) -> Status {
     match fork(ns).unwrap() {
         Fork::Child => exit_now(f().unwrap_or(99)),
@@ -137,8 +137,8 @@ fn close_from_leaves_the_lower_ones() {
     assert_eq!(status, Status::Exited(0));
 }
 
-/// What a child writes whose parent (a child of the test) dies before it asks for the signal; `prepare` runs
-/// in the parent. `None` when the namespaces cannot be had here.
+/// Returns the output of a process that calls `set_parent_death_signal` after its parent (a child of the
+/// test) has exited. `prepare` runs in that parent. Returns `None` if the namespaces cannot be created.
 fn orphan_says(ns: Namespaces, prepare: impl FnOnce() -> io::Result<()>) -> Option<String> {
     let (read, write) = pipe().unwrap();
     let status = in_child(Namespaces::empty(), || {
@@ -204,7 +204,7 @@ fn numbers_that_mean_many_processes_are_refused() {
     }
     assert_eq!(kill_namespace(0).unwrap_err().raw_os_error(), Some(libc::EPERM));
     let status = in_child(Namespaces::USER | Namespaces::PID, || {
-        // There is no other process.
+        // The new PID namespace contains no other process.
         Ok(kill_namespace(0)
             .is_err_and(|e| e.raw_os_error() == Some(libc::ESRCH))
             .into())
@@ -221,7 +221,7 @@ fn a_mask_cut_off_is_not_believed() {
 
 #[test]
 fn the_parent_waits_for_the_sibling() {
-    // A process of its own, since tests run side by side and wait for any child here.
+    // Use a separate process, because this test waits for any child and other tests run in parallel.
     let Fork::Parent(outer) = fork(Namespaces::empty()).unwrap() else {
         let Ok(Fork::Parent(_)) = fork(Namespaces::empty()).inspect(|side| {
             if matches!(side, Fork::Child) {

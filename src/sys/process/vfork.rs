@@ -1,8 +1,9 @@
-//! Work done by a new process in our memory, while we wait: vfork(2) by clone(2).
+//! Runs a closure in a child process that shares the parent's memory while the parent waits. This is
+//! vfork(2), implemented with clone(2).
 //!
-//! Copying the page tables of a process, and then each page that one of the two writes to, takes longer than
-//! what most children do before they execute a program. Nothing but the memory is shared: descriptors, signal
-//! actions, ids, filters and limits of the child are its own.
+//! Copying the page tables and handling copy-on-write faults takes longer than the work that most children do
+//! before exec. Only memory is shared. The child has its own descriptors, signal actions, IDs, seccomp
+//! filters and resource limits.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -14,28 +15,29 @@ use super::fork::keep_children;
 use super::parent::lend_to_child;
 use super::{check, exit_now, pipe, wait, Child, Namespaces, WaitOptions};
 
-/// Address space for the stack of the child, bytes; only what it touches becomes memory.
+/// Size of the child's stack mapping. Only the pages that the child touches use memory.
 const STACK: usize = 256 << 10;
 
-/// Runs `work` in a new process on a stack of its own. Returns once that has executed a program, or has
-/// ended: then with what `work` returned, unless it was killed.
+/// Runs `work` in a child process that shares this process's memory but has its own stack. Returns once the
+/// child has called exec or exited. The result of `work` is `None` if the child called exec or was killed.
 ///
-/// `work` may do everything that a child made by [`super::fork()`] may. But what it allocates and does not
-/// free before it executes a program is lost to us, so that it belongs into a place of the caller's. It
-/// begins with all signals blocked. Must be called from a single-threaded process.
+/// `work` starts with all signals blocked and may do anything that a child of [`super::fork()`] may do.
+/// Memory that it has not freed before exec leaks in the parent, so store such allocations in a variable
+/// owned by the caller. Must be called from a single-threaded process.
 ///
-/// Errors: EAGAIN (process limit), ENOMEM.
+/// Fails with `EAGAIN` at the process limit, or with `ENOMEM`.
 pub fn vfork<T>(work: impl FnOnce() -> T) -> io::Result<(Child, Option<T>)> {
     let mut job = Job::new(work, None);
-    // SAFETY: with CLONE_VFORK the call returns when the child has its own memory or is gone.
+    // SAFETY: with `CLONE_VFORK`, the call returns only after the child has called exec or exited.
     let child = lend(|stack| unsafe { clone(stack, &raw mut job, libc::CLONE_VFORK, ptr::null_mut()) })?;
     Ok((child, job.result))
 }
 
-/// [`vfork`] into new namespaces, for a child that must wait until `prepare` has done something to it from outside, such as writing its
-/// id maps. The two take turns: one waits in the kernel while the other runs.
+/// Like [`vfork`], but creates new namespaces and holds the child until `prepare` has run in the parent, for
+/// example to write the child's ID maps. Parent and child take turns: one is blocked in the kernel while the
+/// other runs.
 ///
-/// Errors: those of clone(2) and of `prepare`; there is no child then, and `work` has not begun.
+/// If clone(2) or `prepare` fails, `work` is not run and no child is left behind.
 pub fn vfork_into<T>(
     namespaces: Namespaces,
     prepare: impl FnOnce(i32) -> io::Result<()>,
@@ -43,15 +45,16 @@ pub fn vfork_into<T>(
 ) -> io::Result<(Child, Option<T>)> {
     let (gate, opener) = pipe()?;
     let mut job = Job::new(work, Some([gate.as_raw_fd(), opener.as_raw_fd()]));
-    // The kernel clears it and wakes us when the child leaves our memory, by exec or by its end.
+    // The kernel clears this futex word and wakes the parent when the child calls exec or exits.
     let is_here = AtomicU32::new(1);
     let child = lend(|stack| {
         let flags = namespaces.bits() as libc::c_int | libc::CLONE_CHILD_CLEARTID;
-        // SAFETY: until a byte arrives the child only reads its gate, and nothing returns below before it has left.
+        // SAFETY: the child only reads from the start pipe until a byte arrives. This closure does not return
+        // before the child has stopped using the shared memory.
         let child = unsafe { clone(stack, &raw mut job, flags, is_here.as_ptr()) }?;
         let begun = prepare(child.pid).and_then(|()| Ok(nix::unistd::write(&opener, b"g")?));
         if begun.is_err() {
-            // It is our child and was not waited for, so that this cannot fail.
+            // This cannot fail, because the child has not been reaped yet.
             let _ = child.signal(libc::SIGKILL);
         }
         wait_until_cleared(&is_here);
@@ -63,29 +66,31 @@ pub fn vfork_into<T>(
     Ok((child, job.result))
 }
 
-/// Lets `start` make a child that uses our memory; that must have left it when `start` returns.
+/// Allocates a stack and calls `start` to create a child that shares this process's memory. The child must
+/// have called exec or exited by the time `start` returns.
 fn lend(start: impl FnOnce(&Stack) -> io::Result<Child>) -> io::Result<Child> {
     let stack = Stack::new(STACK)?;
     keep_children()?;
-    // No handler of ours may run on the child's stack.
+    // Block all signals so that none of the parent's handlers runs on the child's stack.
     let old = set_mask(u64::MAX)?;
     let child = lend_to_child(|| start(&stack));
     set_mask(old)?;
     child
 }
 
-/// Touches nothing that the child uses: with all signals blocked the call sets `errno` only when the word is 0 already.
+/// Waits until the futex `word` is zero, without touching any state shared with the child. With all signals
+/// blocked, the call sets `errno` only if the word is already zero.
 fn wait_until_cleared(word: &AtomicU32) {
     while word.load(Ordering::Acquire) != 0 {
         let forever = ptr::null::<libc::timespec>();
-        // SAFETY: the word is alive and aligned.
+        // SAFETY: `word` is valid and aligned.
         unsafe { libc::syscall(libc::SYS_futex, word.as_ptr(), libc::FUTEX_WAIT, 1, forever) };
     }
 }
 
-/// What both sides see.
+/// The closure that a vfork child runs and its result, in memory shared with the parent.
 struct Job<F, T> {
-    /// Both ends of a pipe: the work begins when a byte comes.
+    /// Read and write ends of a pipe. If set, the child waits for one byte before it runs `work`.
     gate: Option<[libc::c_int; 2]>,
     work: Option<F>,
     result: Option<T>,
@@ -101,7 +106,10 @@ impl<F, T> Job<F, T> {
     }
 }
 
-/// SAFETY: the caller keeps stack, job and `cleared` alive until the child has its own memory or is gone, and does nothing while it works.
+/// Creates a child that shares this process's memory and runs `job` on `stack`.
+///
+/// SAFETY: the caller must keep `stack`, `job` and `cleared` valid until the child has called exec or exited,
+/// and must not run while the child is working.
 unsafe fn clone<F: FnOnce() -> T, T>(
     stack: &Stack,
     job: *mut Job<F, T>,
@@ -111,7 +119,8 @@ unsafe fn clone<F: FnOnce() -> T, T>(
     let mut pidfd: libc::c_int = -1;
     let flags = flags | libc::CLONE_VM | libc::CLONE_PIDFD | libc::SIGCHLD;
     let no_tls = ptr::null_mut::<libc::c_void>();
-    // SAFETY: the stack is aligned and grows down from its end; the rest is up to the caller. The kernel writes the number of the pidfd.
+    // SAFETY: the stack is aligned and grows down from its top. The kernel writes the new descriptor to
+    // `pidfd`. The caller guarantees the remaining requirements.
     let pid = unsafe {
         libc::clone(
             child::<F, T>,
@@ -127,17 +136,17 @@ unsafe fn clone<F: FnOnce() -> T, T>(
         -1 => Err(io::Error::last_os_error()),
         pid => Ok(Child {
             pid,
-            // SAFETY: kernels that know CLONE_PIDFD (5.2) have stored a new descriptor that has no other
-            // owner.
+            // SAFETY: kernels that support `CLONE_PIDFD` (Linux 5.2) have stored a new descriptor that has no
+            // other owner.
             pidfd: (pidfd >= 0).then(|| unsafe { OwnedFd::from_raw_fd(pidfd) }),
         }),
     }
 }
 
-/// The child.
+/// Entry point of the child process.
 extern "C" fn child<F: FnOnce() -> T, T>(job: *mut libc::c_void) -> libc::c_int {
-    // SAFETY: `clone` passes a job of these types that outlives this function, and does not touch it
-    // meanwhile.
+    // SAFETY: `clone` passes a `VforkTask<F, T>` that outlives this function, and the parent does not access
+    // it in the meantime.
     let job = unsafe { &mut *job.cast::<Job<F, T>>() };
     if job.gate.is_none_or(pass) {
         job.result = job.work.take().map(|work| work());
@@ -145,10 +154,12 @@ extern "C" fn child<F: FnOnce() -> T, T>(job: *mut libc::c_void) -> libc::c_int 
     exit_now(127)
 }
 
-/// Waits at the gate, while the parent runs: none of these calls fails, which would set the `errno` of both. False: the parent has died.
+/// Blocks until the parent writes a byte to the start pipe. Returns `false` if the parent has died.
+///
+/// The parent runs concurrently and shares `errno` with the child, so none of these calls may fail.
 fn pass([gate, opener]: [libc::c_int; 2]) -> bool {
     let mut byte = 0u8;
-    // SAFETY: the child's own copies of the descriptors, and room for one byte.
+    // SAFETY: the descriptors are the child's own copies, and `byte` has space for one byte.
     unsafe {
         libc::syscall(libc::SYS_close, opener);
         let read = libc::syscall(libc::SYS_read, gate, &raw mut byte, 1usize);
@@ -157,41 +168,42 @@ fn pass([gate, opener]: [libc::c_int; 2]) -> bool {
     }
 }
 
-/// At the lower end, never accessible, bytes: a multiple of every page size.
+/// Size of the inaccessible guard region at the low end of the stack. This is a multiple of every page size.
 const GUARD: usize = 64 << 10;
 
-/// A stack of its own, with a guard below.
+/// A memory-mapped stack for a vfork child, with a guard region at its low end.
 struct Stack {
     start: *mut libc::c_void,
     size: usize,
 }
 
 impl Stack {
-    /// Address space, bytes; only what is touched becomes memory.
+    /// Maps a stack of `size` bytes. Only the pages that are touched use memory.
     fn new(size: usize) -> io::Result<Stack> {
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE | libc::MAP_STACK;
-        // SAFETY: a new mapping wherever the kernel likes.
+        // SAFETY: this creates a new mapping at an address chosen by the kernel.
         let start = unsafe { libc::mmap(ptr::null_mut(), size, libc::PROT_NONE, flags, -1, 0) };
         if start == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
         let stack = Stack { start, size };
         let access = libc::PROT_READ | libc::PROT_WRITE;
-        // SAFETY: a part of the mapping just made, which is not used yet.
+        // SAFETY: the range lies within the new mapping, which is not in use yet.
         check(unsafe { libc::mprotect(start.byte_add(GUARD), size - GUARD, access) })?;
         Ok(stack)
     }
 
-    /// Where it begins, for it grows down; aligned as every architecture wants it.
+    /// Returns the initial stack pointer. The stack grows down, so this is the end of the mapping, which is
+    /// suitably aligned for every architecture.
     fn top(&self) -> *mut libc::c_void {
-        // SAFETY: the end of the mapping.
+        // SAFETY: the offset points to the end of the mapping.
         unsafe { self.start.byte_add(self.size) }
     }
 }
 
 impl Drop for Stack {
     fn drop(&mut self) {
-        // SAFETY: the mapping is ours, and no process runs on it any more.
+        // SAFETY: `self` owns the mapping, and no process is running on it any more.
         unsafe { libc::munmap(self.start, self.size) };
     }
 }

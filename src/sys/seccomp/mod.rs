@@ -1,8 +1,8 @@
-//! System call filters (seccomp(2)): calls that answer with an errno, or with success, without being
-//! executed.
+//! System call filters (see seccomp(2)) that make calls return an errno, or success, without executing them.
 //!
-//! Filters are inherited by all descendants and cannot be taken back. Errors of all: EACCES when neither
-//! CAP_SYS_ADMIN nor `no_new_privs` can be had, EINVAL without seccomp in the kernel.
+//! Filters are inherited by all descendants and cannot be removed. Installing one fails with `EACCES` if the
+//! process has no `CAP_SYS_ADMIN` and cannot set `no_new_privs`, and with `EINVAL` if the kernel lacks
+//! seccomp.
 
 mod program;
 
@@ -13,11 +13,11 @@ use super::process::check;
 use program::{allowing, allowing_all, Foreign};
 pub use program::{Condition, Exception};
 
-/// `SECCOMP_SET_MODE_FILTER` of `linux/seccomp.h`.
+/// Operation code from `linux/seccomp.h`.
 const SET_MODE_FILTER: u32 = 1;
 
-/// System calls younger than Linux 5.1 that the toolkit has a fallback for; kernels and outer sandboxes of
-/// users refuse them.
+/// System calls added since Linux 5.1 for which this project has a fallback. Older kernels and some outer
+/// sandboxes reject them.
 #[cfg(any(test, feature = "test-tools"))]
 pub const YOUNG_CALLS: &[(&str, i64)] = &[
     ("openat2", libc::SYS_openat2),
@@ -37,14 +37,14 @@ pub const YOUNG_CALLS: &[(&str, i64)] = &[
     ("epoll_pwait2", libc::SYS_epoll_pwait2),
 ];
 
-/// Older forms of chown.
+/// Legacy `chown` system calls that exist on x86-64.
 #[cfg(target_arch = "x86_64")]
 const OLD_CHOWN: &[i64] = &[libc::SYS_chown, libc::SYS_lchown];
-/// This architecture has only the newer forms.
+/// Empty, because other architectures have no legacy `chown` system calls.
 #[cfg(not(target_arch = "x86_64"))]
 const OLD_CHOWN: &[i64] = &[];
 
-/// Calls that change the owner of files or the ids of the process, on every architecture.
+/// System calls that change file ownership or process credentials and exist on every architecture.
 const OWNERSHIP: &[i64] = &[
     libc::SYS_fchown,
     libc::SYS_fchownat,
@@ -59,29 +59,32 @@ const OWNERSHIP: &[i64] = &[
     libc::SYS_setfsgid,
 ];
 
-/// `ioctl` of 32-bit x86 and ARM; on x86-64 the number is setsockopt, whose second argument never is one of
-/// [`TYPING`].
+/// System call number of `ioctl` on 32-bit x86 and ARM. On x86-64 this number is `setsockopt`, whose second
+/// argument never matches `TTY_INJECTION_IOCTLS`.
 const IOCTL_32: i64 = 54;
-/// `ioctl` of the x32 interface, without [`X32_BIT`].
+/// System call number of `ioctl` in the x32 ABI, without [`X32_BIT`].
 const IOCTL_X32: i64 = 514;
-/// Marks system calls of the x32 interface.
+/// Bit that is set in all system call numbers of the x32 ABI.
 const X32_BIT: i64 = 0x4000_0000;
-/// Requests of ioctl: TIOCSTI puts characters into the input queue, TIOCLINUX pastes the selection of a virtual
-/// console.
+/// Matches the `ioctl` requests that inject terminal input. `TIOCSTI` pushes characters into the input queue,
+/// and `TIOCLINUX` pastes the selection of a virtual console.
 pub const TYPING: [Condition; 2] = [
     Condition::value(1, libc::TIOCSTI as u32),
     Condition::value(1, 0x541c),
 ];
 
-/// From now on only the calls of these lists work, with these exceptions (of calls in the list, or not).
-/// Other calls fail with EPERM; with ENOSYS those with numbers above all listed, which a program takes for an
-/// older kernel, and all of other interfaces of the architecture (32-bit programs, x32).
+/// Installs a filter that allows only the system calls in `calls`. `exceptions` take precedence and may name
+/// listed or unlisted calls.
+///
+/// Other calls fail with `EPERM`. Calls numbered above all listed ones fail with `ENOSYS`, so that programs
+/// assume an older kernel. Calls from other ABIs (32-bit, x32) also fail with `ENOSYS`.
 pub fn allow_only(calls: &[&[i64]], exceptions: &[Exception]) -> io::Result<()> {
     install(&allowing(calls, exceptions))
 }
 
-/// From now on these calls fail with `errno`, or succeed without any effect with 0, in this process and all its
-/// descendants. Programs of another architecture (32-bit programs on a 64-bit kernel) are not filtered.
+/// Makes `syscalls` fail with `errno` in this process and its descendants. If `errno` is 0, the calls succeed
+/// without doing anything. Programs of another architecture, such as 32-bit programs on a 64-bit kernel, are
+/// not filtered.
 pub fn refuse(syscalls: &[i64], errno: i32) -> io::Result<()> {
     let refused: Vec<_> = syscalls
         .iter()
@@ -90,8 +93,8 @@ pub fn refuse(syscalls: &[i64], errno: i32) -> io::Result<()> {
     install(&allowing_all(&refused, Foreign::Free))
 }
 
-/// From now on sockets of this domain and protocol (socket(2)) cannot be made, as on a kernel without the
-/// protocol, in this process and all its descendants.
+/// Makes socket(2) fail for the given domain and protocol in this process and its descendants, as on a kernel
+/// without that protocol.
 #[cfg(any(test, feature = "test-tools"))]
 pub fn refuse_sockets(domain: i32, protocol: i32) -> io::Result<()> {
     let both = [
@@ -102,17 +105,18 @@ pub fn refuse_sockets(domain: i32, protocol: i32) -> io::Result<()> {
     install(&allowing_all(&[refused], Foreign::Free))
 }
 
-/// From now on calls that change owners, ids of the process, or make device nodes succeed without any effect.
+/// Makes system calls that change file ownership, change process credentials or create device nodes succeed
+/// without doing anything.
 ///
-/// For builds in a user namespace with a single id, where dpkg, apt, apk and tar would otherwise stop: every
-/// file then belongs to the user, as without root.
+/// This is for builds in a user namespace with a single mapped ID, where dpkg, apt, apk and tar would
+/// otherwise fail. All files then belong to the invoking user.
 pub fn fake_ownership() -> io::Result<()> {
     install(&faking())
 }
 
-/// From now on nothing can be typed into a terminal (ioctl_tty(2), TIOCSTI), in this process and all its
-/// descendants, of whatever architecture: a program that shares the controlling terminal of the user's shell
-/// could otherwise make the shell execute commands outside of its sandbox.
+/// Blocks terminal input injection (`TIOCSTI`, see ioctl_tty(2)) in this process and its descendants, for all
+/// architectures. Otherwise a program that shares the controlling terminal of the user's shell could make
+/// that shell run commands outside the sandbox.
 pub fn refuse_typing() -> io::Result<()> {
     install(&not_typing())
 }
@@ -126,8 +130,9 @@ fn faking() -> Vec<libc::sock_filter> {
     allowing_all(&faked, Foreign::Free)
 }
 
-/// Device nodes, where argument number `mode` is their mode and the next one the device. A node of none (0)
-/// really is made: everybody may.
+/// Returns rules that fake the creation of character and block devices. `mode_arg` is the index of the mode
+/// argument, and the device number is the next argument. Nodes with device number 0 are really created,
+/// because that needs no privileges.
 fn devices(call: i64, mode: u32) -> [Exception; 2] {
     [libc::S_IFCHR, libc::S_IFBLK].map(|kind| {
         let kind = Condition::value(mode, kind).of(libc::S_IFMT);
@@ -144,7 +149,8 @@ fn not_typing() -> Vec<libc::sock_filter> {
     allowing_all(&refused, Foreign::Alike)
 }
 
-/// Installs without `no_new_privs` where that is allowed, so that set-user-id programs keep working.
+/// Installs `program`. Sets `no_new_privs` only if the kernel requires it, so that setuid programs keep
+/// working where possible.
 fn install(program: &[libc::sock_filter]) -> io::Result<()> {
     match set_filter(program) {
         Err(e) if e.raw_os_error() == Some(libc::EACCES) => {
@@ -161,7 +167,7 @@ fn set_filter(program: &[libc::sock_filter]) -> io::Result<()> {
         len: program.len() as u16,
         filter: program.as_ptr().cast_mut(),
     };
-    // SAFETY: the program is alive during the call and has the length given; the kernel only reads it.
+    // SAFETY: `program` is valid for the given length during the call, and the kernel only reads it.
     check(unsafe { libc::syscall(libc::SYS_seccomp, SET_MODE_FILTER, 0, ptr::from_ref(&fprog)) } as i32)
 }
 
@@ -172,7 +178,8 @@ mod tests {
     use crate::sys::process::{exit_now, fork, set_ids, wait, Fork, Namespaces, Status, WaitOptions};
     use std::os::unix::fs::{chown, MetadataExt};
 
-    /// True when `f` says so in a child, where filters may stay.
+    /// Runs `f` in a child process, because filters cannot be removed. Returns `true` if `f` returned
+    /// `Ok(true)`.
     fn in_child(f: impl FnOnce() -> io::Result<bool>) -> bool {
         match fork(Namespaces::empty()).unwrap() {
             Fork::Child => exit_now(if matches!(f(), Ok(true)) { 0 } else { 1 }),
@@ -279,9 +286,9 @@ mod tests {
         }
     }
 
-    /// errno of a call without meaningful arguments.
+    /// Makes a system call with one dummy argument and returns its errno, or `None` on success.
     fn errno(call: i64, argument: i64) -> Option<i32> {
-        // SAFETY: none of the calls used here takes a pointer or changes anything with these arguments.
+        // SAFETY: none of the tested system calls takes a pointer or has side effects with these arguments.
         let n = unsafe { libc::syscall(call, argument, 0, 0) };
         (n == -1)
             .then(|| io::Error::last_os_error().raw_os_error())
@@ -318,9 +325,9 @@ mod tests {
         }));
     }
 
-    /// errno of the ioctl on a descriptor that is not open.
+    /// Returns the errno of an `ioctl` on a descriptor that is not open.
     fn ioctl(request: libc::c_ulong) -> Option<i32> {
-        // SAFETY: a readable byte; no descriptor has this number.
+        // SAFETY: the argument points to a readable byte, and descriptor 1000 is not open.
         unsafe { libc::ioctl(1000, request as _, b"x".as_ptr()) };
         io::Error::last_os_error().raw_os_error()
     }

@@ -1,7 +1,8 @@
-//! The assembler of filters: a binary search among ranges of numbers, with conditions on arguments at its end.
+//! Assembles seccomp BPF programs. A program does a binary search over ranges of system call numbers and then
+//! checks argument conditions.
 //!
-//! The kernel evaluates a program once for each number when it is installed, and then remembers which calls are
-//! always allowed (Linux 5.11).
+//! Since Linux 5.11, the kernel evaluates a new program once for each system call number and caches which
+//! calls are always allowed.
 
 const LOAD: u16 = 0x20;
 const AND: u16 = 0x54;
@@ -10,16 +11,16 @@ const JUMP: u16 = 0x05;
 const JUMP_EQ: u16 = 0x15;
 const JUMP_GT: u16 = 0x25;
 const JUMP_GE: u16 = 0x35;
-/// Instructions that a condition can skip, less one.
+/// Maximum number of instructions that a conditional jump can skip, minus one.
 const FARTHEST: usize = 254;
-/// Answers that lie closer are jumped to.
+/// An already emitted action is reused if it is fewer than this many instructions away.
 const NEAR: usize = 120;
 const ALLOW: u32 = 0x7fff_0000;
 const ERRNO: u32 = 0x0005_0000;
-/// Offsets in `struct seccomp_data`.
+/// Field offsets in `struct seccomp_data`.
 const NUMBER: u32 = 0;
 const ARCHITECTURE: u32 = 4;
-/// Offset of the low half of argument 0; arguments have 8 bytes.
+/// Offset of the low 32 bits of argument 0. Each argument occupies 8 bytes.
 const ARGUMENTS: u32 = if cfg!(target_endian = "little") { 16 } else { 20 };
 
 #[cfg(target_arch = "x86_64")]
@@ -29,8 +30,8 @@ const OURS: u32 = 0xc000_00b7;
 #[cfg(target_arch = "riscv64")]
 const OURS: u32 = 0xc000_00f3;
 
-/// Holds when the low 32 bits of an argument (from 0), of which only those of `mask` count, are between `first`
-/// and `last`, both included.
+/// A condition on one system call argument. It holds if the argument's low 32 bits, ANDed with `mask`, are in
+/// `first..=last`. `argument` is a zero-based index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Condition {
     argument: u32,
@@ -42,7 +43,7 @@ pub struct Condition {
 impl Condition {
     const ALWAYS: Condition = Condition::within(0, 0, u32::MAX);
 
-    /// It has any of the bits.
+    /// Matches if the argument has any of `bits` set.
     pub const fn bits(argument: u32, bits: u32) -> Condition {
         Condition::within(argument, 1, u32::MAX).of(bits)
     }
@@ -60,13 +61,13 @@ impl Condition {
         }
     }
 
-    /// Only these bits count.
+    /// Restricts the comparison to the bits in `mask`.
     pub const fn of(self, mask: u32) -> Condition {
         Condition { mask, ..self }
     }
 
-    /// From the last instruction to the first; what is between the condition and the next exception is `skipped`
-    /// when it does not hold.
+    /// Compiles the condition to BPF instructions in reverse order. If the condition does not hold, the code
+    /// jumps over `skipped` instructions to the next rule.
     fn reversed(self, skipped: u8) -> Vec<libc::sock_filter> {
         let mut program = match (self.first, self.last) {
             (first, last) if first == last => vec![op(JUMP_EQ, 0, skipped, first)],
@@ -81,14 +82,15 @@ impl Condition {
     }
 }
 
-/// A call with an answer of its own, for some arguments or for all.
+/// A rule that overrides the result of one system call, either always or for certain arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Exception {
     call: i64,
     check: Check,
 }
 
-/// What fails with `errno` (0: succeeds without being executed) when both conditions hold.
+/// Returns `errno` from a system call if both conditions hold. An errno of 0 makes the call succeed without
+/// being executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Check {
     conditions: [Condition; 2],
@@ -96,17 +98,17 @@ struct Check {
 }
 
 impl Exception {
-    /// The call always has this errno, 0 for success.
+    /// Makes `call` always return `errno`, where 0 means success.
     pub const fn always(call: i64, errno: i32) -> Exception {
         Exception::both(call, [Condition::ALWAYS; 2], errno)
     }
 
-    /// The call fails with EPERM when this holds.
+    /// Makes `call` fail with `EPERM` if `condition` holds.
     pub const fn when(call: i64, condition: Condition) -> Exception {
         Exception::both(call, [condition, Condition::ALWAYS], libc::EPERM)
     }
 
-    /// The call has this errno when both hold.
+    /// Makes `call` return `errno` if both conditions hold.
     pub const fn both(call: i64, conditions: [Condition; 2], errno: i32) -> Exception {
         let check = Check { conditions, errno };
         Exception { call, check }
@@ -118,7 +120,8 @@ impl Check {
         self.conditions == [Condition::ALWAYS; 2]
     }
 
-    /// From the last instruction to the first. The number of the call is not needed any more.
+    /// Compiles the check to BPF instructions in reverse order. The code may overwrite the accumulator,
+    /// because the system call number is no longer needed.
     fn reversed(&self) -> Vec<libc::sock_filter> {
         let mut program = vec![refuse(self.errno)];
         for condition in self.conditions.iter().rev() {
@@ -130,24 +133,25 @@ impl Check {
     }
 }
 
-/// Programs of other architectures (32-bit ones), for which numbers mean other calls.
+/// The treatment of programs from another architecture, such as 32-bit programs, which use different system
+/// call numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Foreign {
-    /// All their calls fail with ENOSYS.
+    /// All system calls fail with `ENOSYS`.
     Refused,
-    /// They are not filtered.
+    /// No system calls are filtered.
     Free,
-    /// Their numbers have the same answers.
+    /// The same rules apply by system call number, regardless of the architecture.
     Alike,
 }
 
-/// Allows the calls of the lists. Others fail with EPERM; with ENOSYS those with numbers above all listed, which a
-/// program takes for an older kernel.
+/// Builds a filter that allows the system calls in `calls`. Other calls fail with `EPERM`. Calls numbered
+/// above all listed ones fail with `ENOSYS`, so that programs assume an older kernel.
 pub fn allowing(calls: &[&[i64]], exceptions: &[Exception]) -> Vec<libc::sock_filter> {
     program(&ranges(calls), exceptions, Foreign::Refused)
 }
 
-/// Allows everything but the exceptions.
+/// Builds a filter that allows every system call except those matched by `exceptions`.
 pub fn allowing_all(exceptions: &[Exception], foreign: Foreign) -> Vec<libc::sock_filter> {
     program(&[(0, u32::MAX)], exceptions, foreign)
 }
@@ -186,28 +190,32 @@ fn program(ranges: &[(u32, u32)], exceptions: &[Exception], foreign: Foreign) ->
     program
 }
 
-/// What becomes of the calls of a stretch.
+/// The filter's action for a range of system call numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Answer {
-    /// What is looked at before.
+    /// Argument checks, which are evaluated first.
     checks: Vec<Check>,
-    /// `None`: allowed.
+    /// The errno to return if no check matches. `None` allows the call.
     errno: Option<i32>,
 }
 
-/// The end of a program, which is made from its end on: jumps lead forward, so that an answer that is there
-/// already can be jumped to. The kernel compiles the program at each start of a container.
+/// Assembles a BPF program from its last instruction to its first. BPF jumps only go forward, so this order
+/// lets a jump reuse an action that was already emitted. Program size matters because the kernel compiles the
+/// filter on every container start.
 #[derive(Default)]
 struct Tail {
     reversed: Vec<libc::sock_filter>,
-    /// Answers that are there, the nearest last, with the place of their first instruction in `reversed`.
+    /// Emitted actions, nearest last, each with the index of its first instruction in `reversed`.
     answers: Vec<(Answer, usize)>,
 }
 
 impl Tail {
-    /// The number in the accumulator to its answer, by halving: the kernel tries all numbers when a filter is
-    /// installed, so that a walk over all ranges would cost more than the rest of the start. Gives the place
-    /// to begin at, which is the last instruction unless that is an answer.
+    /// Emits a binary search that dispatches the system call number in the accumulator to its action. Returns
+    /// the index of the entry point, which is the last emitted instruction unless an existing action was
+    /// reused.
+    ///
+    /// The kernel evaluates every number when it installs a filter, so a linear scan would cost more than the
+    /// rest of the container start.
     fn search(&mut self, stretches: &[(u32, Answer)]) -> usize {
         let (low, high) = stretches.split_at(stretches.len() / 2);
         let Some((middle, answer)) = high.first() else {
@@ -237,16 +245,17 @@ impl Tail {
         place
     }
 
-    /// The place itself, or that of a jump to it if it is too far away for a condition.
+    /// Returns `index` if a conditional jump can reach it. Otherwise emits an unconditional jump to `index`
+    /// and returns the index of that jump.
     fn within_reach(&mut self, place: usize) -> usize {
         match self.distance(place) {
-            // A jump may still come between.
+            // The limit leaves space for one more jump that may be inserted in between.
             ..=FARTHEST => place,
             skipped => self.push(op(JUMP, 0, 0, skipped as u32)),
         }
     }
 
-    /// Instructions that lie between a place and the next one to be pushed.
+    /// Returns the number of instructions between `index` and the next instruction to be pushed.
     fn distance(&self, place: usize) -> usize {
         self.reversed.len().saturating_sub(place + 1)
     }
@@ -257,7 +266,8 @@ impl Tail {
     }
 }
 
-/// All numbers as ascending stretches, each with its first number and its answer.
+/// Partitions all system call numbers into ascending segments. Returns the first number and the action of
+/// each segment.
 fn stretches(ranges: &[(u32, u32)], exceptions: &[Exception]) -> Vec<(u32, Answer)> {
     let listed = ranges.last().map_or(0, |(_, last)| last.saturating_add(1));
     let mut firsts = Vec::with_capacity(2 + 2 * (ranges.len() + exceptions.len()));
@@ -284,7 +294,7 @@ fn stretches(ranges: &[(u32, u32)], exceptions: &[Exception]) -> Vec<(u32, Answe
     let answer = |call: u32| {
         let of_call = exceptions.iter().filter(|e| e.call as u32 == call);
         let mut checks: Vec<Check> = of_call.map(|e| e.check).collect();
-        // Nothing comes behind a check that always holds.
+        // Checks that follow an unconditional check are unreachable.
         let end = checks.iter().position(Check::is_unconditional);
         let last = end.and_then(|end| checks.drain(end..).next());
         let errno = last.map_or_else(|| errno(call), |check| Some(check.errno));
@@ -295,7 +305,7 @@ fn stretches(ranges: &[(u32, u32)], exceptions: &[Exception]) -> Vec<(u32, Answe
     stretches
 }
 
-/// Ascending, disjoint, without gaps of nothing between them.
+/// Merges system call numbers into ascending, disjoint and non-adjacent inclusive ranges.
 fn ranges(calls: &[&[i64]]) -> Vec<(u32, u32)> {
     let mut all = Vec::with_capacity(calls.iter().map(|list| list.len()).sum());
     all.extend(
@@ -326,13 +336,13 @@ pub(super) mod tests {
         assert!(ranges(&[]).is_empty());
     }
 
-    /// What the program returns for a call with these low halves of its arguments, and after how many
-    /// instructions.
+    /// Runs `program` for a native system call with the given low argument halves. Returns the filter's
+    /// result and the number of instructions executed.
     fn evaluate(program: &[libc::sock_filter], call: u32, arguments: [u32; 2]) -> (u32, usize) {
         run(program, OURS, call, &arguments)
     }
 
-    /// The errno of a call, if it is not allowed.
+    /// Returns the errno that `program` produces for a system call, or `None` if the call is allowed.
     pub fn errno(
         program: &[libc::sock_filter],
         is_ours: bool,

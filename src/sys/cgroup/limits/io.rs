@@ -1,25 +1,25 @@
-//! Ceilings of disk access by device, in the words of both versions. Pure.
+//! Per-device I/O limits and their control file syntax in cgroup v1 and v2. This module does no I/O.
 //!
-//! Source: `io.max` in `cgroup-v2.rst`, `cgroup-v1/blkio-controller.rst`.
+//! See `io.max` in `cgroup-v2.rst`, and `cgroup-v1/blkio-controller.rst`.
 
 use super::{setting, Setting, Version};
 
-/// Ceiling for one block device; `None` is no ceiling.
+/// Bandwidth and IOPS limits for one block device. `None` means unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IoMax {
-    /// Major and minor number, of a whole disk: the kernel takes no partitions.
+    /// Major and minor number of a whole disk. The kernel does not accept partitions.
     pub device: (u32, u32),
-    /// Bytes read in a second.
+    /// Maximum bytes read per second.
     pub read_bytes: Option<u64>,
-    /// Bytes written in a second.
+    /// Maximum bytes written per second.
     pub write_bytes: Option<u64>,
-    /// Reads in a second.
+    /// Maximum read operations per second.
     pub read_operations: Option<u64>,
-    /// Writes in a second.
+    /// Maximum write operations per second.
     pub write_operations: Option<u64>,
 }
 
-/// Of version 1, a file each.
+/// The cgroup v1 control file for each rate, in the order of `rates`.
 const THROTTLES: [&[&str]; 4] = [
     &["blkio.throttle.read_bps_device"],
     &["blkio.throttle.write_bps_device"],
@@ -28,7 +28,7 @@ const THROTTLES: [&[&str]; 4] = [
 ];
 
 impl IoMax {
-    /// The lower of both for each number; the device stays.
+    /// Returns the stricter of the two limits for each rate, for the device of `self`.
     pub fn lower(&self, other: &IoMax) -> IoMax {
         let least = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         IoMax {
@@ -49,7 +49,7 @@ impl IoMax {
         ]
     }
 
-    /// `MAJ:MIN rbps=… wbps=… riops=… wiops=…`
+    /// Formats the limits as a line for the v2 file `io.max`: `MAJ:MIN rbps=… wbps=… riops=… wiops=…`.
     pub(super) fn line(&self) -> String {
         let (major, minor) = self.device;
         let mut line = format!("{major}:{minor}");
@@ -60,7 +60,7 @@ impl IoMax {
         line
     }
 
-    /// The same for version 1.
+    /// Returns the cgroup v1 settings for the rates that are limited.
     pub(super) fn throttles(&self) -> Vec<Setting> {
         let (major, minor) = self.device;
         let values = THROTTLES.into_iter().zip(self.rates());
@@ -70,8 +70,8 @@ impl IoMax {
     }
 }
 
-/// What takes away ceilings that a group has and that are not among the wanted ones. `read` gives the text of
-/// a control file.
+/// Returns settings that clear the cgroup's existing I/O limits that are not in `configured`. `read` returns
+/// the contents of a control file.
 pub(super) fn stale(wanted: &[IoMax], version: Version, read: impl Fn(&str) -> String) -> Vec<Setting> {
     match version {
         Version::Two => {
@@ -95,7 +95,8 @@ pub(super) fn stale(wanted: &[IoMax], version: Version, read: impl Fn(&str) -> S
     }
 }
 
-/// Of one file of version 1, in which 0 takes a ceiling away.
+/// Returns settings that clear the stale limits in one cgroup v1 throttle file. Writing a rate of 0 removes a
+/// limit.
 fn stale_in(files: &'static [&'static str], kept: &[Setting], read: impl Fn(&str) -> String) -> Vec<Setting> {
     let text = files.first().map(|file| read(file)).unwrap_or_default();
     let is_kept = |device: &str| {
@@ -111,7 +112,7 @@ fn stale_in(files: &'static [&'static str], kept: &[Setting], read: impl Fn(&str
         .collect()
 }
 
-/// The devices at the beginnings of lines `MAJ:MIN …`.
+/// Parses the device number at the start of each `MAJ:MIN …` line.
 fn devices(text: &str) -> Vec<(u32, u32)> {
     let device = |line: &str| {
         let (major, minor) = line.split_ascii_whitespace().next()?.split_once(':')?;

@@ -1,63 +1,62 @@
-//! Limits of a group as a value, and the control files of both versions that enforce them.
+//! Resource limits for a cgroup, and their translation to the control files of cgroup v1 and v2.
 //!
-//! Pure: what is to be written where is decided here, and written in [`super::scope`].
-//! Source: `Documentation/admin-guide/cgroup-v2.rst` and `cgroup-v1/` of the kernel.
+//! This module does no I/O. It computes the values, and the `scope` module writes them. See
+//! `Documentation/admin-guide/cgroup-v2.rst` and `cgroup-v1/` in the kernel sources.
 
 mod io;
 
 use super::Version;
 pub use io::IoMax;
 
-/// Length of the period of [`Limits::cpu_quota`], microseconds.
+/// Length of the scheduling period to which the CPU quota applies, in microseconds.
 pub const CPU_PERIOD: u64 = 100_000;
 
-/// The weight of a group for which none was set.
+/// The kernel's default I/O weight for a cgroup.
 pub const USUAL_IO_WEIGHT: u64 = 100;
 
-/// What a group may use. `None` and an empty list mean no limit.
+/// Resource limits of a cgroup. `None` or an empty list means unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of memory; beyond it the kernel reclaims, then kills.
+    /// Hard memory limit in bytes. At the limit the kernel reclaims memory and then invokes the OOM killer.
     pub memory: Option<u64>,
-    /// Bytes of memory beyond which the group is slowed down; v2 only.
+    /// Memory usage in bytes above which the cgroup is throttled. cgroup v2 only.
     pub memory_high: Option<u64>,
-    /// Bytes of swap in addition to the memory.
+    /// Swap limit in bytes, in addition to the memory limit.
     pub memory_swap: Option<u64>,
-    /// Weight in the shares of v1, 2..=262144; 1024 is usual.
+    /// CPU weight in cgroup v1 shares, from 2 to 262144. The default is 1024.
     pub cpu_shares: Option<u64>,
-    /// Microseconds of processor time in each [`CPU_PERIOD`]; 150 000 is one and a half processors. At least
-    /// 1000.
+    /// CPU time in microseconds per `CPU_PERIOD_US`, at least 1000. For example, 150000 is 1.5 CPUs.
     pub cpu_quota: Option<u64>,
-    /// Number of processes and threads.
+    /// Maximum number of processes and threads.
     pub pids: Option<u64>,
-    /// Weight of disk access, 1..=10000; 100 is usual.
+    /// I/O weight, from 1 to 10000. The default is 100.
     pub io_weight: Option<u64>,
-    /// Ceilings of disk access by device.
+    /// I/O bandwidth and IOPS limits per device.
     pub io_max: Vec<IoMax>,
-    /// Out of memory kills the whole group rather than one process; v2 only.
+    /// Whether the OOM killer kills the whole cgroup instead of a single process. cgroup v2 only.
     pub oom_group: bool,
 }
 
-/// One value for a control file.
+/// A value to write to a cgroup control file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// By its name in v2: `memory`, `cpu`, `pids`, `io`.
+    /// The controller's v2 name: `memory`, `cpu`, `pids` or `io`.
     pub controller: &'static str,
-    /// Files that may hold it, the first that exists is taken.
+    /// Candidate file names. The first file that exists is written.
     pub files: &'static [&'static str],
-    /// What to write.
     pub value: String,
-    /// It is what a new group has anyway: only written to a group that is used again.
+    /// Whether `value` is the default for a new cgroup. Defaults are only written when a cgroup is reused.
     pub is_default: bool,
-    /// Nothing is lost when none of the files exists.
+    /// Whether the setting can be skipped silently if none of `files` exists.
     pub is_optional: bool,
 }
 
-/// What a version cannot do: name of the limit.
+/// The name of a limit that the cgroup version in use does not support.
 pub type Missing = &'static str;
 
 impl Limits {
-    /// The settings of one controller in the order in which they have to be written.
+    /// Returns the settings for `controller` in the order in which they must be written, and any limit that
+    /// `version` does not support.
     pub fn settings(&self, controller: &str, version: Version) -> (Vec<Setting>, Option<Missing>) {
         match (controller, version) {
             ("memory", Version::Two) => (self.memory_v2(), None),
@@ -74,7 +73,7 @@ impl Limits {
         }
     }
 
-    /// True when something is asked of the controller.
+    /// Returns whether any configured limit needs `controller`.
     pub fn wants(&self, controller: &str) -> bool {
         match controller {
             "memory" => {
@@ -104,17 +103,19 @@ impl Limits {
         ]
     }
 
-    /// The largest number of the configuration means no limit.
+    /// Returns the memory limit. Values of `i64::MAX` and above mean unlimited.
     fn memory(&self) -> Option<u64> {
         self.memory.filter(|bytes| *bytes < i64::MAX as u64)
     }
 
-    /// A limit of memory alone would only move the excess to the swap space.
+    /// Returns the swap limit. It defaults to 0 if memory is limited, because the excess would otherwise just
+    /// move to swap.
     fn swap(&self) -> Option<u64> {
         self.memory_swap.or(self.memory().map(|_| 0))
     }
 
-    /// A kernel that does not account for swap has no such file; that matters only if some was promised.
+    /// Marks `setting` as optional unless a swap limit was configured. Kernels without swap accounting lack
+    /// the swap control files.
     fn without_swap(&self, setting: Setting) -> Setting {
         let is_optional = setting.is_optional || self.memory_swap.is_none();
         Setting {
@@ -123,7 +124,8 @@ impl Limits {
         }
     }
 
-    /// The limit of both together must never be below that of memory: see [`super::scope`] on the order.
+    /// Returns the v1 memory settings. The memory+swap limit must never be below the memory limit, so the
+    /// `scope` module has to write them in the right order.
     fn memory_v1(&self) -> Vec<Setting> {
         let (memory, swap) = (self.memory(), self.swap());
         let both = memory.zip(swap).map(|(memory, swap)| memory.saturating_add(swap));
@@ -163,8 +165,8 @@ impl Limits {
         ]
     }
 
-    /// What a group that is used again still has of ceilings that are not wanted any more; `read` gives the
-    /// text of a control file.
+    /// Returns settings that clear obsolete I/O limits left in a reused cgroup. `read` returns the contents
+    /// of a control file.
     pub fn stale(&self, controller: &str, version: Version, read: impl Fn(&str) -> String) -> Vec<Setting> {
         match controller {
             "io" => io::stale(&self.io_max, version, read),
@@ -174,7 +176,7 @@ impl Limits {
 
     fn io_v2(&self) -> Vec<Setting> {
         let weight = self.io_weight.unwrap_or(USUAL_IO_WEIGHT).clamp(1, 10_000);
-        // Each disk goes by one of them: its cost model, or its scheduler.
+        // Set both files, because each disk uses either the `io.cost` model or the BFQ scheduler.
         let files: [(&[&str], u64); 2] = [(&["io.weight"], weight), (&["io.bfq.weight"], bfq_weight(weight))];
         let weights = files.map(|(file, weight)| Setting {
             is_optional: true,
@@ -201,13 +203,13 @@ impl Limits {
     }
 }
 
-/// Weight of v2 (1..=10000) for shares of v1 (2..=262144), so that both ends meet:
-/// `1 + (shares−2)×9999/262142`.
+/// Converts v1 CPU shares (2 to 262144) linearly to a v2 CPU weight (1 to 10000).
 pub fn cpu_weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9999 / 262_142
 }
 
-/// Weight of the disk scheduler BFQ (1..=1000) for a weight of v2 (1..=10000); 100 stays 100.
+/// Converts a v2 I/O weight (1 to 10000) to a BFQ scheduler weight (1 to 1000). The default of 100 maps to
+/// 100.
 fn bfq_weight(weight: u64) -> u64 {
     match weight.clamp(1, 10_000) {
         low @ 0..=100 => low,
@@ -221,7 +223,7 @@ fn limit(
     value: Option<u64>,
     none: &str,
 ) -> Setting {
-    // The kernel reads signed numbers and takes the largest one for no limit.
+    // The kernel parses signed integers and treats the maximum value as unlimited.
     let text = value.map_or(none.to_string(), |n| n.min(i64::MAX as u64).to_string());
     setting(controller, files, text, value.is_none())
 }
@@ -367,7 +369,7 @@ mod tests {
         assert_eq!(lines(&none, "pids", Version::Two), ["-pids.max=max"]);
     }
 
-    /// The default of the container file is 2⁶³−1; a sum with swap must not wrap.
+    /// The container config's default memory limit is 2⁶³−1. Adding swap to a large limit must not overflow.
     #[test]
     fn the_largest_number_is_no_limit() {
         for memory in [i64::MAX as u64, u64::MAX] {

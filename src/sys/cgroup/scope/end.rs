@@ -1,4 +1,4 @@
-//! The end of a container's group: kill everything in it, wait until it is empty, remove it.
+//! Tears down a container's cgroup: thaws its processes, waits until it is empty, and removes it.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,8 +11,8 @@ use crate::sys::cgroup::{control, Version};
 use crate::sys::{pidfd, poll};
 
 impl Scope {
-    /// Lets frozen processes go on: those of version 1 do not even die before. Nothing happens where none
-    /// are.
+    /// Resumes frozen processes, if any. On cgroup v1, a frozen process cannot even be killed until it is
+    /// thawed.
     pub fn thaw(&self) {
         for part in &self.parts {
             let _ = match part.version {
@@ -22,8 +22,8 @@ impl Scope {
         }
     }
 
-    /// A handle to each process but this one. It was a member after the handle was made, so it is no other
-    /// process that has got its number.
+    /// Opens a pidfd for every process in the cgroup except this one. Membership is checked again after
+    /// opening, so that a pidfd never refers to an unrelated process with a reused PID.
     fn open_processes(&self) -> io::Result<Vec<OwnedFd>> {
         let me = std::process::id() as i32;
         let mut open = Vec::new();
@@ -39,8 +39,8 @@ impl Scope {
         Ok(open.into_iter().map(|(_, fd)| fd).collect())
     }
 
-    /// Waits until no process is in the group or below it; without waking up meanwhile for anything else.
-    /// `false`: the deadline has passed. No deadline = forever. A group that is gone is empty.
+    /// Blocks, without periodic wakeups, until the cgroup and its descendants contain no process. Returns
+    /// `false` if `deadline` passes first. `None` waits forever. A removed cgroup counts as empty.
     pub fn wait_empty(&self, deadline: Option<Instant>) -> io::Result<bool> {
         if let Some(part) = self.part(Version::Two) {
             match wait_for_event(part, deadline) {
@@ -52,7 +52,7 @@ impl Scope {
         self.wait_for_each(deadline)
     }
 
-    /// Version 1 does not report that a group is empty.
+    /// Waits for each process to exit, because cgroup v1 has no event for a cgroup becoming empty.
     fn wait_for_each(&self, deadline: Option<Instant>) -> io::Result<bool> {
         if self.parts.iter().all(|part| part.version == Version::Two) {
             return Ok(true);
@@ -68,12 +68,11 @@ impl Scope {
         }
     }
 
-    /// Removes the group and groups below it from all hierarchies. One that is gone is fine.
-    ///
-    /// Errors: EBUSY (processes are in it).
+    /// Removes the cgroup and its descendants from all hierarchies. Succeeds if it is already removed. Fails
+    /// with `EBUSY` if it still contains processes.
     pub fn remove(&self) -> io::Result<()> {
         let remove = |part: &Part| control::remove(part.slice.as_fd(), OsStr::new(&self.name));
-        // The others are removed also when one is not.
+        // Try every hierarchy, even if removal fails in one of them.
         let results: Vec<io::Result<()>> = self.parts.iter().map(remove).collect();
         results
             .into_iter()
@@ -86,7 +85,8 @@ impl Scope {
     }
 }
 
-/// `cgroup.events` says so when the last process has gone.
+/// Waits until `cgroup.events` reports that the v2 cgroup is empty. Returns `false` if `deadline` passes
+/// first.
 fn wait_for_event(part: &Part, deadline: Option<Instant>) -> io::Result<bool> {
     let mut file = control::open(part.dir.as_fd(), "cgroup.events")?;
     loop {
@@ -106,7 +106,7 @@ fn is_populated(events: &mut File) -> io::Result<bool> {
     Ok(control::field(&text, "populated") == Some(1))
 }
 
-/// Waits for the end of all of them, `false`: the deadline has passed.
+/// Waits for all processes in `pidfds` to exit. Returns `false` if `deadline` passes first.
 fn wait_all(open: &[OwnedFd], deadline: Option<Instant>) -> io::Result<bool> {
     for process in open {
         if poll::wait(&[process.as_fd()], deadline)? == [false] {

@@ -1,4 +1,4 @@
-//! The group of one container in all hierarchies: limits, members, use, end.
+//! A container's cgroup across all hierarchies: setting limits, adding processes and removing the cgroup.
 
 mod end;
 mod oom;
@@ -12,22 +12,22 @@ use super::{control, scope_name, Version};
 use crate::sys::path::Root;
 pub use oom::OomCounter;
 
-/// The group in one hierarchy.
+/// A container's cgroup directory in one hierarchy.
 #[derive(Debug)]
 struct Part {
     version: Version,
     controllers: Vec<String>,
-    /// Name of the directory where the hierarchy is mounted, `memory` or `cpu,cpuacct`; `None` for one that measures
-    /// nothing.
+    /// Name of the hierarchy's mount directory, such as `memory` or `cpu,cpuacct`. `None` if the hierarchy
+    /// does no resource accounting.
     mounted: Option<String>,
-    /// The group that holds ours.
+    /// The parent cgroup.
     slice: Root,
     dir: Root,
-    /// It was not used before.
+    /// Whether the cgroup was newly created rather than reused.
     is_new: bool,
 }
 
-/// The group of one container. Dropping it changes nothing.
+/// The cgroup of one container, across all hierarchies. Dropping the value does not remove the cgroup.
 #[derive(Debug)]
 pub struct Scope {
     name: String,
@@ -42,7 +42,8 @@ impl Scope {
         for branch in branches {
             match Part::make(branch, &name) {
                 Ok(part) => parts.push(part),
-                // Beside version 1 it only helps to kill and to wait.
+                // On a hybrid host, a v2 hierarchy without controllers only helps with killing and waiting,
+                // so it is optional.
                 Err(_)
                     if branch.version == Version::Two
                         && !parts.is_empty()
@@ -74,8 +75,8 @@ impl Scope {
         }
     }
 
-    /// Limits that could not be set, a line each: no such controller, or refused by the kernel. They are for
-    /// the log; the container runs without them.
+    /// Returns a log message for each limit that could not be set, because the controller is missing or the
+    /// kernel rejected the value. The container runs without these limits.
     pub fn unset(&self) -> &[String] {
         &self.unset
     }
@@ -110,7 +111,7 @@ impl Scope {
         }
     }
 
-    /// The weight of disk access was set, and the kernel does not apply it.
+    /// Records a warning that the configured I/O weight has no effect on this host.
     pub(super) fn weighs_nothing(&mut self) {
         if self.parts.iter().any(|part| part.has("io")) {
             let why = "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost model (io.cost.qos)";
@@ -118,26 +119,26 @@ impl Scope {
         }
     }
 
-    /// The group in each hierarchy that measures something, and the name of the directory where that is mounted.
+    /// Returns the version, mount directory name and cgroup descriptor for each hierarchy that does resource
+    /// accounting.
     pub fn hierarchies(&self) -> impl Iterator<Item = (Version, &str, BorrowedFd<'_>)> {
         let parts = self.parts.iter();
         parts.filter_map(|part| Some((part.version, part.mounted.as_deref()?, part.dir.as_fd())))
     }
 
-    /// For `CLONE_INTO_CGROUP` of clone3(2): the group in the hierarchy of version 2, if there is one. A
-    /// child that is cloned so is in it from its first instruction, and the machine's other forks need not be
-    /// stopped as for [`Scope::add`]. It is in the groups of version 1 only if its parent is: see
-    /// [`Scope::join_v1`].
+    /// Returns the v2 cgroup directory, if there is one, for use with `CLONE_INTO_CGROUP` of clone3(2). The
+    /// child then starts inside the cgroup, and other forks on the host are not blocked as they are by
+    /// `add_process`. The child inherits its v1 cgroups from its parent (see `join_v1`).
     ///
-    /// A cgroup namespace made by the same clone3 has the *parent's* group as its root: unshare it
-    /// afterwards.
+    /// A cgroup namespace created by the same clone3 call is rooted at the *parent's* cgroup, so unshare the
+    /// namespace afterwards instead.
     pub fn join_fd(&self) -> Option<BorrowedFd<'_>> {
         let part = self.parts.iter().find(|part| part.version == Version::Two)?;
         Some(part.dir.as_fd())
     }
 
-    /// Moves this (single-threaded) process into the groups of version 1; its later children begin there. The
-    /// cheap way, for callers that then clone into [`Scope::join_fd`].
+    /// Moves this single-threaded process into the container's v1 cgroups, which its future children inherit.
+    /// This is cheaper than `add_process`, and is meant to be followed by a clone into `clone_into_fd`.
     pub fn join_v1(&self) -> io::Result<()> {
         let ours = |part: &&Part| part.version == Version::One;
         self.parts
@@ -146,15 +147,17 @@ impl Scope {
             .try_for_each(|part| self.write(part, "tasks", "0"))
     }
 
-    /// Moves this (single-threaded) process into the group.
+    /// Moves this single-threaded process into the container's cgroup in every hierarchy.
     pub fn join(&self) -> io::Result<()> {
         self.join_v1()?;
         self.members(Version::Two, "0")
     }
 
-    /// Moves a process, all its threads, into the group. Takes some milliseconds; see [`Scope::join_fd`].
+    /// Moves the process `pid` and all its threads into the cgroup. This takes a few milliseconds, which
+    /// `clone_into_fd` avoids.
     ///
-    /// Errors: ESRCH (it has ended), EACCES, ENOMEM, EAGAIN (limits of the group).
+    /// Fails with `ESRCH` if the process has exited, with `EACCES`, or with `ENOMEM` or `EAGAIN` because of
+    /// the cgroup's limits.
     pub fn add(&self, pid: i32) -> io::Result<()> {
         self.members(Version::One, &pid.to_string())?;
         self.members(Version::Two, &pid.to_string())
@@ -177,7 +180,7 @@ impl Scope {
         })
     }
 
-    /// Ids of the processes in the group and below, as our PID namespace sees them.
+    /// Returns the PIDs, in the current PID namespace, of the processes in the cgroup and its descendants.
     pub fn processes(&self) -> io::Result<Vec<i32>> {
         let mut found = Vec::new();
         for part in &self.parts {
@@ -191,7 +194,7 @@ impl Scope {
         Ok(found)
     }
 
-    /// The counter alone, for a process that keeps nothing else of the group.
+    /// Opens the cgroup's OOM kill counter, which remains usable after this value is dropped.
     pub fn oom_counter(&self) -> Option<OomCounter> {
         let part = self.parts.iter().find(|part| part.has("memory"))?;
         OomCounter::open(part.dir.as_fd(), part.version).ok()
@@ -222,7 +225,7 @@ impl Part {
         })
     }
 
-    /// Of a control file; empty when it cannot be read.
+    /// Returns the contents of a control file, or an empty string if it cannot be read.
     fn text(&self, file: &str) -> String {
         control::read(self.dir.as_fd(), file).unwrap_or_default()
     }
@@ -231,8 +234,9 @@ impl Part {
         self.controllers.iter().any(|c| c == controller)
     }
 
-    /// Writes the values; those that the kernel refuses once more after the others, since one may have to
-    /// make room for another (memory and memory with swap of version 1). The result: what could not be set.
+    /// Writes `settings` and returns an error message for each one that fails. Rejected settings are retried
+    /// once at the end, because their validity can depend on a later setting (such as the v1 memory and
+    /// memory+swap limits).
     fn apply(&self, settings: Vec<Setting>) -> Vec<String> {
         let wanted = settings.into_iter().filter(|s| !(s.is_default && self.is_new));
         let refused: Vec<Setting> = wanted.filter(|setting| self.set(setting).is_err()).collect();
@@ -260,7 +264,7 @@ impl Part {
 
 #[cfg(test)]
 impl Scope {
-    /// Of a control file in whichever hierarchy has it, empty if none.
+    /// Returns the contents of a control file from the first hierarchy that has it, or an empty string.
     pub(super) fn text(&self, file: &str) -> String {
         let read = |part: &Part| control::read(part.dir.as_fd(), file).ok();
         self.parts.iter().find_map(read).unwrap_or_default()

@@ -1,7 +1,6 @@
-//! How often the kernel has killed in a group for want of memory, and the sign that it may have done so
-//! again.
+//! Counts out-of-memory (OOM) kills in a cgroup and provides a pollable notification for new ones.
 //!
-//! Source: `memory.events` in `cgroup-v2.rst`, `cgroup-v1/memory.rst` (OOM control).
+//! See `memory.events` in `cgroup-v2.rst` and "OOM Control" in `cgroup-v1/memory.rst`.
 
 use std::fs::File;
 use std::io;
@@ -12,13 +11,13 @@ use super::super::{control, Version};
 use crate::sys::poll::Sign;
 use crate::sys::process::check;
 
-/// The open file with the number of kills for want of memory. Readable from everywhere, also after the switch
-/// of roots.
+/// The open control file that holds a cgroup's OOM kill count. It remains readable after the root directory
+/// changes.
 #[derive(Debug)]
 pub struct OomCounter {
     file: File,
-    /// Of version 1, whose file says nothing by itself: readable when memory is short, a moment before the
-    /// kill.
+    /// On cgroup v1, whose control file cannot be polled, an eventfd that becomes readable on an OOM
+    /// condition, shortly before the kill.
     alarm: Option<OwnedFd>,
 }
 
@@ -29,7 +28,7 @@ impl OomCounter {
             Version::Two => "memory.events",
         };
         let file = control::open(group, name)?;
-        // Without it kills are still counted.
+        // Kills are still counted if the eventfd cannot be registered.
         let alarm = (version == Version::One).then(|| alarm(group, &file).ok());
         Ok(OomCounter {
             file,
@@ -37,7 +36,8 @@ impl OomCounter {
         })
     }
 
-    /// Kills since the group was made; 0 when it cannot be read. From here on the sign is a new one.
+    /// Returns the number of OOM kills since the cgroup was created, or 0 if it cannot be read. Also clears
+    /// the pending notification.
     pub fn read(&self) -> u64 {
         let mut buffer = [0; 512];
         if let Some(alarm) = &self.alarm {
@@ -52,7 +52,8 @@ impl OomCounter {
         control::field(&String::from_utf8_lossy(text), "oom_kill").unwrap_or(0)
     }
 
-    /// Memory is short: there may be more kills now, or a moment later.
+    /// Returns the poll condition that signals memory exhaustion. The kill count may have increased by then,
+    /// or may increase shortly afterwards.
     pub fn sign(&self) -> Sign<'_> {
         match &self.alarm {
             Some(alarm) => Sign::Readable(alarm.as_fd()),
@@ -60,7 +61,7 @@ impl OomCounter {
         }
     }
 
-    /// Descriptors to keep.
+    /// Returns the file descriptors that must stay open for the counter to work.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         [self.file.as_fd()]
             .into_iter()
@@ -68,12 +69,12 @@ impl OomCounter {
     }
 }
 
-/// An eventfd(2) to which the kernel tells of the group.
+/// Creates an eventfd(2) and registers it for the OOM notifications of a v1 cgroup.
 fn alarm(group: BorrowedFd<'_>, file: &File) -> io::Result<OwnedFd> {
-    // SAFETY: integer arguments only.
+    // SAFETY: the call takes only integer arguments.
     let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
     check(fd)?;
-    // SAFETY: the kernel has just given us this descriptor.
+    // SAFETY: `eventfd` just returned this descriptor, so nothing else owns it.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     let pair = format!("{} {}", fd.as_raw_fd(), file.as_raw_fd());
     control::write(group, "cgroup.event_control", &pair)?;

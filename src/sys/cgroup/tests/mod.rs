@@ -1,5 +1,5 @@
-//! Fabricated trees (directories that look like control groups), and the real hierarchies of this machine
-//! where root runs the tests. The second version with all controllers is tested in a virtual machine:
+//! Tests cgroup management against fake hierarchies made of ordinary directories. The `real` module tests the
+//! host's hierarchies when run as root. cgroup v2 with all controllers is tested in a virtual machine by
 //! `make test-vm`.
 
 use std::fs;
@@ -23,14 +23,16 @@ fn named(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| name.to_string()).collect()
 }
 
-/// A directory for each hierarchy, and the texts of `/proc` that lead there.
+/// A fake cgroup file system with one directory per hierarchy, and the matching `/proc` data.
 struct Fake {
     dir: Temp,
     sources: Sources,
 }
 
 impl Fake {
-    /// `v2`: its controllers.
+    /// Creates one hierarchy per entry of `v1`, and a v2 hierarchy with the controllers in `v2` if given.
+    /// `process_cgroups` and `init_cgroups` are the contents of `/proc/PID/cgroup` for this process and for
+    /// PID 1.
     fn new(v1: &[&str], v2: Option<&str>, own: &str, first: &str) -> Fake {
         let dir = Temp::new();
         let mut mountinfo = String::new();
@@ -92,7 +94,8 @@ fn the_second_version_alone_does_for_the_default_list() {
     let groups = fake.detect(&[]).unwrap();
     assert!(groups.absent().is_empty());
     groups.enter().unwrap();
-    // A real one adds the words up, these files hold the last one and what it did not cover.
+    // The kernel accumulates the controllers. In a plain file each write overwrites the start of the previous
+    // one, so `+pids` over `+memory` leaves `+pidsry`.
     assert_eq!(fake.get("unified/cgroup.subtree_control"), "+pidsry");
     assert_eq!(fake.get("unified/lithos.slice/cgroup.subtree_control"), "+pidsry");
     assert_eq!(fake.get("unified/lithos.slice/supervisor/cgroup.procs"), "0");
@@ -117,7 +120,7 @@ fn limits_are_written_to_the_files_of_the_group() {
     assert_eq!(fake.get(&format!("{scope}/memory.max")), "67108864");
     assert_eq!(fake.get(&format!("{scope}/memory.swap.max")), "0");
     assert_eq!(fake.get(&format!("{scope}/cpu.weight")), "20");
-    // The group was there: what a former container had set goes.
+    // The cgroup already existed, so limits from a previous container are reset.
     assert_eq!(fake.get(&format!("{scope}/memory.high")), "max");
     let [line] = scope_of.unset() else {
         panic!("{:?}", scope_of.unset())
@@ -137,7 +140,7 @@ fn a_unit_with_delegation_is_not_left() {
     let inside = "unified/sys/lithos.service/lithos.slice";
     assert_eq!(fake.get(&format!("{inside}/supervisor/cgroup.procs")), "0");
     assert_eq!(fake.get("unified/cgroup.subtree_control"), "");
-    // The next start begins in that group.
+    // After a restart, the process starts in the `supervisor` cgroup.
     let fake = Fake {
         sources: Sources {
             own: layout::memberships(&format!("{own}/lithos.slice/supervisor\n")),
@@ -162,7 +165,8 @@ fn a_group_with_others_in_it_is_left_for_the_root() {
     assert_eq!(fake.get("unified/lithos.slice/supervisor/cgroup.procs"), "0");
 }
 
-/// With `Delegate=yes` alone a next tree could not begin in the unit's group while containers are below it.
+/// With only `Delegate=yes`, a new `lithos_tree` could not start in the unit's cgroup while containers run
+/// below it.
 #[test]
 fn the_own_group_of_a_unit_is_left() {
     let fake = Fake::new(&[], Some("memory"), "0::/sys/lithos.service", "0::/init.scope");
@@ -171,7 +175,7 @@ fn the_own_group_of_a_unit_is_left() {
     assert_eq!(fake.get("unified/lithos.slice/supervisor/cgroup.procs"), "0");
 }
 
-/// `Delegate=yes`, `DelegateSubgroup=supervisor`.
+/// Simulates a systemd unit with `Delegate=yes` and `DelegateSubgroup=supervisor`.
 #[test]
 fn a_unit_with_a_subgroup_is_not_left() {
     let own = "0::/sys/lithos.service/supervisor";
@@ -202,7 +206,7 @@ fn controllers_of_both_versions_on_a_hybrid_machine() {
     fake.put("unified/lithos.slice/app:web.0.scope/pids.max", "");
     let groups = fake.detect(&[]).unwrap();
     groups.enter().unwrap();
-    // [F33]: the first process is in our group already: nothing nests.
+    // `[F33]`: PID 1 is already in the slice, so no nested slice is created.
     assert_eq!(fake.get("memory/lithos.slice/tasks"), "0");
     assert_eq!(fake.get("cpu,cpuacct/c/lithos.slice/tasks"), "0");
     let limits = Limits {

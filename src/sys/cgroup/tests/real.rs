@@ -1,4 +1,4 @@
-//! The real hierarchies of this machine, where root runs the tests.
+//! Tests against the host's real cgroup hierarchies. They are skipped without permission to create cgroups.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -16,13 +16,13 @@ fn kill_all(scope: &Scope) {
     }
 }
 
-/// The real hierarchies, in a group of this test's own. `None`: this user cannot make any; said on standard
-/// error.
+/// A slice in the host's cgroup hierarchies that belongs to one test and is removed on drop.
 struct Real {
     groups: Cgroups,
 }
 
 impl Real {
+    /// Creates the slice. Reports the test as skipped and returns `None` if this user cannot create cgroups.
     fn new(test: &str) -> Option<Real> {
         let name = format!("orchestration-{test}-{}.slice", std::process::id());
         let options = Options {
@@ -51,7 +51,7 @@ impl Drop for Real {
     }
 }
 
-/// Into the group, if that is possible at once.
+/// Forks directly into the v2 cgroup of `scope`, if there is one.
 fn fork_into(scope: &Scope) -> Fork {
     let options = ForkOptions {
         cgroup: scope.join_fd(),
@@ -60,7 +60,7 @@ fn fork_into(scope: &Scope) -> Fork {
     fork(options).unwrap()
 }
 
-/// A process that sleeps in the group until it is killed.
+/// Forks a process that sleeps in the cgroup until it is killed, and returns its PID.
 fn sleeper(scope: &Scope) -> i32 {
     match fork_into(scope) {
         Fork::Parent(child) => {
@@ -136,7 +136,8 @@ fn a_real_kill_for_want_of_memory_is_counted() {
     assert_eq!(counter.read(), before + 1);
 }
 
-/// What a knot does: a process between us and the container has it cloned into the group, as our child.
+/// Mirrors `lithos_knot`: an intermediate process clones the container into the cgroup with `CLONE_PARENT`,
+/// so that the container becomes a child of the test process.
 #[test]
 fn a_real_group_gets_a_sibling_at_once() {
     let Some(real) = Real::new("sibling") else { return };
@@ -178,7 +179,6 @@ fn a_real_group_gets_a_sibling_at_once() {
     scope.remove().unwrap();
 }
 
-/// A process takes some time to move, one that is cloned into the group takes none.
 #[test]
 fn a_real_group_is_taken_over_with_its_limits_renewed() {
     let Some(real) = Real::new("again") else { return };
@@ -204,7 +204,8 @@ fn a_real_group_is_taken_over_with_its_limits_renewed() {
     assert_eq!(bytes, (1u64 << 30).to_string());
 }
 
-/// What a tree in a unit of systemd with `Delegate=yes` does at its start and at the next one.
+/// Simulates a start and a restart of `lithos_tree` in a systemd unit with `Delegate=yes`. Returns whether
+/// the slice stayed inside the unit.
 fn tree_in_unit(unit: &Path, name: &str) -> io::Result<bool> {
     fs::write(unit.join("cgroup.procs"), "0")?;
     let options = Options {
@@ -243,7 +244,7 @@ fn a_tree_in_a_real_unit_stays_inside() {
         .point
         .join(format!("orchestration-{}.service", std::process::id()));
     fs::create_dir(&unit).unwrap();
-    // What the first process hands down to its units.
+    // The controllers that PID 1 enables for its units.
     let given = fs::read_to_string(mount.point.join("cgroup.subtree_control")).unwrap();
     let Fork::Parent(child) = fork(Namespaces::empty()).unwrap() else {
         exit_now(match tree_in_unit(&unit, &name) {

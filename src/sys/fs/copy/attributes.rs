@@ -1,6 +1,7 @@
-//! Owner, extended attributes, mode and times of a finished copy, in the one order that keeps them all:
-//! changing the owner drops setuid bits and capabilities, changing anything but the times does not change the
-//! times asked for.
+//! Applies the owner, extended attributes, mode and timestamps to a copied file.
+//!
+//! The order matters. The owner comes first because chown clears setuid bits and file capabilities. The
+//! timestamps come last so that no later step can change them.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -12,7 +13,8 @@ use super::{CopyOptions, CopyStats};
 use crate::sys::at;
 use crate::sys::fs::{xattr, Kind, Stat};
 
-/// Attributes of the original that make no sense on a copy in another place.
+/// Name prefixes of extended attributes that are not copied, because they are only valid in their original
+/// location.
 const LEFT_BEHIND: [&str; 4] = [
     "trusted.overlay.",
     "user.overlay.",
@@ -20,10 +22,10 @@ const LEFT_BEHIND: [&str; 4] = [
     "system.nfs4_acl",
 ];
 
-/// Names and values of extended attributes.
+/// The names and values of a file's extended attributes.
 pub type Xattrs = Vec<(OsString, Vec<u8>)>;
 
-/// Gives the entry `name` of `dir` the attributes of an original.
+/// Applies the metadata `original` and the extended attributes `xattrs` to the entry `name` in `dir`.
 pub fn apply(
     dir: BorrowedFd<'_>,
     name: &OsStr,
@@ -58,7 +60,7 @@ pub fn apply(
     }
 }
 
-/// Attributes worth copying of something open.
+/// Reads the extended attributes of `fd` that should be copied.
 pub fn xattrs(fd: BorrowedFd<'_>, options: &CopyOptions) -> io::Result<Xattrs> {
     let mut found = Vec::new();
     if options.without_xattrs {
@@ -69,7 +71,7 @@ pub fn xattrs(fd: BorrowedFd<'_>, options: &CopyOptions) -> io::Result<Xattrs> {
         if LEFT_BEHIND.iter().any(|prefix| text.starts_with(prefix)) {
             continue;
         }
-        // Removed meanwhile, or not for our eyes.
+        // Skip attributes that were removed concurrently or that cannot be read.
         if let Ok(Some(value)) = xattr::get(fd, &name) {
             found.push((name, value));
         }
@@ -93,12 +95,13 @@ fn set_xattrs(
     Ok(())
 }
 
-/// The id is not mapped (`EINVAL`), or we may not give files away.
+/// Returns whether chown failed because the ID is unmapped (`EINVAL`) or the process lacks permission
+/// (`EPERM`).
 fn is_owner_refused(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EPERM | libc::EINVAL))
 }
 
-/// The file system has no such attributes, or we may not set this one.
+/// Returns whether the file system does not support the extended attribute or the process may not set it.
 fn is_xattr_refused(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),

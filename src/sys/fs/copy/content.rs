@@ -1,4 +1,5 @@
-//! The bytes of one file: shared, copied inside the kernel, or read and written; holes stay holes.
+//! Copies the contents of a file by reflink, by an in-kernel copy, or with read and write. Holes in sparse
+//! files are preserved.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -10,8 +11,8 @@ use nix::fcntl::OFlag;
 use crate::sys::fs::Stat;
 use crate::sys::path::Root;
 
-/// Fills the empty file `to`. `try_share` is cleared when the file systems cannot share blocks; true when
-/// shared.
+/// Copies the contents of `from` into the empty file `to`. Returns `true` if a reflink was used. Clears
+/// `try_reflink` if reflinks turn out to be unsupported.
 pub fn copy(from: &mut File, to: &mut File, stat: &Stat, try_share: &mut bool) -> io::Result<bool> {
     if stat.size == 0 {
         return Ok(false);
@@ -31,7 +32,8 @@ pub fn copy(from: &mut File, to: &mut File, stat: &Stat, try_share: &mut bool) -
     Ok(false)
 }
 
-/// Copies the parts with data only. Where the file system does not know them everything counts as data.
+/// Copies only the data ranges of a sparse file. If the file system does not report holes, the whole file is
+/// copied.
 fn copy_sparse(from: &mut File, to: &mut File, size: u64) -> io::Result<()> {
     let mut at = 0;
     while let Some(part) = next_data(from, at, size)? {
@@ -49,8 +51,8 @@ fn copy_sparse(from: &mut File, to: &mut File, size: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The first part of `at..end` that is no hole. Where the file system does not know its holes everything is
-/// data.
+/// Returns the first range within `offset..end` that contains data rather than a hole. If the file system
+/// does not report holes, the whole file counts as data.
 pub fn next_data(file: &File, at: u64, end: u64) -> io::Result<Option<Range<u64>>> {
     let start = seek(file, at, libc::SEEK_DATA)?.filter(|start| *start < end);
     let Some(start) = start else { return Ok(None) };
@@ -58,10 +60,10 @@ pub fn next_data(file: &File, at: u64, end: u64) -> io::Result<Option<Range<u64>
     Ok(Some(start..hole.clamp(start, end)))
 }
 
-/// Next offset of data or of a hole at or after `at`; `None` behind the last data.
+/// Returns the next data or hole position at or after `offset`, or `None` if there is no more data.
 fn seek(file: &File, at: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
     let at = libc::off64_t::try_from(at).map_err(|_| io::Error::from_raw_os_error(libc::EOVERFLOW))?;
-    // SAFETY: a descriptor we own and numbers.
+    // SAFETY: `file` keeps the descriptor open, and the other arguments are integers.
     let n = unsafe { libc::lseek64(file.as_raw_fd(), at, whence) };
     match u64::try_from(n) {
         Ok(n) => Ok(Some(n)),
@@ -72,7 +74,7 @@ fn seek(file: &File, at: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
     }
 }
 
-/// Tries it with two files that have no name.
+/// Tests for reflink support by cloning one `O_TMPFILE` file in `dir` to another.
 pub fn can_share(dir: &Root) -> io::Result<bool> {
     let flags = OFlag::O_TMPFILE | OFlag::O_RDWR;
     let mut one = File::from(dir.open_with(".", flags, 0o600)?);
@@ -81,9 +83,9 @@ pub fn can_share(dir: &Root) -> io::Result<bool> {
     Ok(clone(&one, &two).is_ok())
 }
 
-/// Makes `to` share all blocks of `from`.
+/// Makes `to` share all data blocks of `from` (`FICLONE`).
 fn clone(from: &File, to: &File) -> io::Result<()> {
-    // SAFETY: FICLONE takes a descriptor as its argument and touches no memory of ours.
+    // SAFETY: `FICLONE` takes a descriptor as its argument and does not access this process's memory.
     let n = unsafe { libc::ioctl(to.as_raw_fd(), libc::FICLONE as _, from.as_raw_fd()) };
     match n {
         0 => Ok(()),

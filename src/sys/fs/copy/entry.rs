@@ -1,4 +1,4 @@
-//! Copying one entry that is not a directory.
+//! Copies a single file, symlink or special file as part of a tree copy.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -19,13 +19,14 @@ use crate::sys::path::Root;
 /// An open directory and the name of an entry in it.
 type Entry<'a> = (BorrowedFd<'a>, &'a OsStr);
 
-/// Makes copies of entries and remembers what concerns more than one of them.
+/// Copies non-directory entries and holds the state that they share, such as hard links and statistics.
 pub struct Writer<'a> {
     to: &'a Root,
     target: &'a Path,
     pub options: &'a CopyOptions,
     pub stats: CopyStats,
-    /// Path, relative to the top, of the first copy of files with several names.
+    /// For each source file with several hard links, the relative path of its first copy, keyed by device and
+    /// inode.
     linked: HashMap<(u64, u64), PathBuf>,
     try_share: bool,
     try_link: bool,
@@ -44,7 +45,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Copies one entry over whatever is there, unless that is a directory. `path` is relative to the top.
+    /// Copies one entry, replacing any existing entry other than a directory. `path` is relative to the root
+    /// of the copy.
     pub fn entry(&mut self, from: Entry<'_>, to: Entry<'_>, stat: &Stat, path: &Path) -> io::Result<()> {
         match stat.kind() {
             Kind::File => self.file(from, to, stat, path),
@@ -89,8 +91,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Links to an earlier copy of the same file, or to the original if that is wanted; false when it must be
-    /// copied.
+    /// Creates a hard link to the source file if the options request it, or to an earlier copy of the same
+    /// file. Returns `false` if the file has to be copied instead.
     fn link(&mut self, from: Entry<'_>, to: Entry<'_>, stat: &Stat) -> io::Result<bool> {
         if self.try_link {
             match displace(to, || at::hard_link(from.0, from.1, to.0, to.1)) {
@@ -132,7 +134,7 @@ impl<'a> Writer<'a> {
             done => done?,
         }
         if is_device && at::stat(to.0, to.1).is_err() {
-            // A system call filter only pretends that devices can be made.
+            // A seccomp filter made `mknod` report success without creating the device.
             self.stats.skipped_devices += 1;
             return Ok(());
         }
@@ -141,7 +143,7 @@ impl<'a> Writer<'a> {
         attributes::apply(to.0, to.1, stat, &xattrs, self.options, &mut self.stats)
     }
 
-    /// Attributes of what cannot be opened for reading.
+    /// Reads the extended attributes of a symlink or special file, which cannot be opened for reading.
     fn xattrs_of(&self, from: Entry<'_>) -> io::Result<attributes::Xattrs> {
         if self.options.without_xattrs {
             return Ok(Vec::new());
@@ -151,8 +153,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Creates an entry; something other than a directory that stands in its place is removed first. A file that
-/// is there is never written to: it may have other names, in other images.
+/// Calls `create`, first unlinking any existing non-directory entry at `to`. An existing file is never
+/// overwritten in place, because it may be hard-linked into other images.
 fn displace<T>(to: Entry<'_>, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match create() {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
@@ -165,7 +167,8 @@ fn displace<T>(to: Entry<'_>, create: impl Fn() -> io::Result<T>) -> io::Result<
     create()
 }
 
-/// The kernel protects the file from links, or it has too many of them.
+/// Returns whether a hard link failed because the file is protected, has too many links, or is on another
+/// file system.
 fn is_link_refused(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),

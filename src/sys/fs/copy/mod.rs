@@ -1,5 +1,5 @@
-//! Copying trees: by descriptor, with hard links, attributes and times, sharing blocks where the file system
-//! can.
+//! Copies directory trees using directory descriptors. Hard links, attributes and timestamps are preserved,
+//! and file data is reflinked if the file system supports it.
 
 mod attributes;
 mod content;
@@ -13,29 +13,29 @@ use super::{Stat, Time};
 use crate::sys::path::Root;
 pub use content::next_data;
 
-/// How the content of regular files gets to the copy.
+/// The method used to copy the contents of regular files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Method {
-    /// Shared blocks (`FICLONE`) where possible, else the bytes.
+    /// Reflinks the file (`FICLONE`) if possible, and otherwise copies its data.
     #[default]
     Copy,
-    /// A hard link to the original where possible, else as [`Method::Copy`]. Attributes are then the
-    /// original's.
+    /// Hard-links the source file if possible, and otherwise behaves like `Copy`. A hard link shares the
+    /// source's attributes.
     HardLink,
 }
 
-/// Which permission bits a copy gets.
+/// The policy that determines the permission bits of copied files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// All 12 bits of the original.
+    /// Preserves all 12 permission bits of the source.
     #[default]
     Keep,
-    /// `0777 & !umask` for directories and files their owner may execute, `0666 & !umask` for other files.
+    /// Uses `0777 & !umask` for directories and owner-executable files, and `0666 & !umask` for other files.
     Umask(u32),
 }
 
 impl Mode {
-    /// The permission bits of the copy of an original (no link).
+    /// Returns the permission bits for a copy of `original`, which must not be a symlink.
     pub fn apply(self, original: &Stat) -> u32 {
         let executable = original.kind() == super::Kind::Dir || original.mode & 0o100 != 0;
         match self {
@@ -46,87 +46,88 @@ impl Mode {
     }
 }
 
-/// What to do with an entry of the tree.
+/// A copy filter's decision for one directory entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verdict {
-    /// Copy it, with the directories above it.
+    /// Whether to copy the entry. Its parent directories are created as needed.
     pub select: bool,
-    /// Look into the directory, even if it is not selected itself.
+    /// Whether to visit the directory's contents, even if the directory itself is not selected.
     pub descend: bool,
 }
 
 impl Verdict {
-    /// Neither the entry nor anything below it.
+    /// Skips the entry and everything below it.
     pub const NONE: Verdict = Verdict {
         select: false,
         descend: false,
     };
-    /// The whole tree.
+    /// Copies the entry and visits everything below it.
     pub const ALL: Verdict = Verdict {
         select: true,
         descend: true,
     };
 }
 
-/// Decides about entries: path relative to the top (never empty) and its data. An error ends the copying.
+/// A callback that chooses the entries to copy. It receives an entry's metadata and its non-empty path
+/// relative to the source root. An error aborts the copy.
 pub type Select<'a> = &'a mut dyn FnMut(&Path, &Stat) -> io::Result<Verdict>;
 
-/// How a tree is copied. The default keeps everything and fails when an owner cannot be kept.
+/// Options for copying a directory tree. The default preserves all attributes and fails if ownership cannot
+/// be preserved.
 #[derive(Debug, Clone, Default)]
 pub struct CopyOptions {
-    /// See [`Method`].
     pub method: Method,
-    /// See [`Mode`].
     pub mode: Mode,
-    /// Owner of all copies, else the original's.
+    /// Owner of all copies. `None` preserves the source's owner.
     pub uid: Option<u32>,
-    /// Group of all copies, else the original's.
+    /// Group of all copies. `None` preserves the source's group.
     pub gid: Option<u32>,
-    /// Count instead of failing when the owner cannot be set (a user namespace with few ids). Setuid and
-    /// setgid bits of such a copy are dropped, since they were meant for another user.
+    /// Whether to count ownership errors instead of failing, as needed in a user namespace with few mapped
+    /// IDs. An affected file loses its setuid and setgid bits, because they were meant for a different user.
     pub tolerate_owner: bool,
-    /// Directories that exist already get the original's attributes too, instead of keeping their own.
+    /// Whether directories that already exist in the destination also receive the source's attributes.
     pub take_over_directories: bool,
-    /// Access and modification time of regular files; `None` keeps those of everything.
+    /// Access and modification time to set on regular files. `None` preserves the timestamps of all entries.
     pub times: Option<Time>,
-    /// Leave extended attributes behind.
+    /// Whether to skip extended attributes.
     pub without_xattrs: bool,
-    /// Fail on fifos, sockets and devices instead of copying them.
+    /// Whether to fail on FIFOs, sockets and devices instead of copying them.
     pub refuse_special: bool,
 }
 
-/// What was done. Sums are over the whole tree.
+/// Totals for a completed directory tree copy.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CopyStats {
-    /// Regular files, hard links not included.
+    /// Number of regular files copied, excluding hard links.
     pub files: u64,
-    /// Directories created.
+    /// Number of directories created.
     pub directories: u64,
-    /// Symbolic links.
+    /// Number of symlinks copied.
     pub symlinks: u64,
-    /// Further names of files already counted, and links to originals.
+    /// Number of hard links created, either to an earlier copy or to a source file.
     pub hard_links: u64,
-    /// Fifos, sockets, devices.
+    /// Number of FIFOs, sockets and devices copied.
     pub special: u64,
-    /// Sizes of the regular files, in bytes.
+    /// Total size of the copied regular files in bytes.
     pub bytes: u64,
-    /// Files that share their blocks with the original.
+    /// Number of files that were copied by reflink.
     pub shared: u64,
-    /// Devices left out because we may not make them.
+    /// Number of device files skipped for lack of permission to create them.
     pub skipped_devices: u64,
-    /// Entries whose owner could not be set.
+    /// Number of entries whose owner could not be set.
     pub skipped_owners: u64,
-    /// Extended attributes that could not be set.
+    /// Number of extended attributes that could not be set.
     pub skipped_xattrs: u64,
 }
 
-/// Copies `source` below `from` to `target` below `to`: a file or link becomes `target`, a directory is
-/// merged into it.
+/// Copies `source`, resolved inside `from`, to `target`, resolved inside `to`. A file or symlink is copied as
+/// `target`, and a directory is merged into `target`.
 ///
-/// The parent of `target` must exist. Existing directories keep owner, mode and times unless the options say
-/// otherwise (a link to a directory counts as one, as long as it stays inside `to`); other entries are
-/// replaced. A link at `source` is copied as a link. Entries come in the byte order of their names. Errors
-/// say which entry it was, relative to `source`.
+/// The parent of `target` must exist. Existing directories keep their owner, mode and timestamps unless
+/// `options` overrides this. A symlink to a directory inside `to` counts as a directory. Other existing
+/// entries are replaced. If `source` is a symlink, it is not followed.
+///
+/// Entries are copied in the byte order of their names. Errors include the entry's path relative to `source`.
 pub fn copy_tree(
     from: &Root,
     source: impl AsRef<Path>,
@@ -137,8 +138,8 @@ pub fn copy_tree(
     copy_selected(from, source, to, target, options, &mut |_, _| Ok(Verdict::ALL))
 }
 
-/// [`copy_tree`] of a part: `select` is asked about every entry below the top. Directories above selected
-/// entries are made when the first of them comes.
+/// Copies part of a tree like [`copy_tree`], calling `select` for every entry below `source`. A parent
+/// directory is created when the first selected entry inside it is reached.
 pub fn copy_selected(
     from: &Root,
     source: impl AsRef<Path>,
@@ -150,7 +151,7 @@ pub fn copy_selected(
     tree::Copier::new(to, target.as_ref(), options).run(from, source.as_ref(), select)
 }
 
-/// True when files below `dir` can share blocks with each other (`FICLONE`: btrfs, xfs, bcachefs…).
+/// Returns whether the file system of `dir` supports reflinks (`FICLONE`), as btrfs, XFS and bcachefs do.
 pub fn can_share(dir: &Root) -> bool {
     content::can_share(dir).unwrap_or(false)
 }

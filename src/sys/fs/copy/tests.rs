@@ -1,4 +1,5 @@
-//! Copies of real trees. Owners, devices and capabilities need root and are left out of the check without it.
+//! Tests that copy real directory trees. Checks of owners, devices and capabilities are skipped unless the
+//! tests run as root.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -21,7 +22,7 @@ fn roots() -> (Temp, Root, Root) {
     (t, a, b)
 }
 
-/// Root of the machine; root of a container makes no devices.
+/// Returns whether the process is root on the host. Root in a container cannot create devices.
 fn is_root() -> bool {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap();
     nix::unistd::geteuid().is_root()
@@ -74,7 +75,7 @@ fn everything_is_kept() {
     {
         a.set_times(path, time(n as u32), time(n as u32 + 100)).unwrap();
     }
-    // Reading changes the access time of the originals.
+    // Record the metadata before copying, because reading updates the source's access times.
     let paths = [
         "",
         "d",
@@ -198,7 +199,7 @@ fn a_tree_is_not_copied_into_itself() {
             "{target}"
         );
     }
-    // A new directory is not met on the way.
+    // A newly created target is not traversed, because the source was listed first.
     copy_tree(&a, "d/e", &a, "d/e/fresh", &CopyOptions::default()).unwrap();
     assert!(a.lstat("d/e/fresh/copy").is_ok());
 }
@@ -311,7 +312,7 @@ fn one_id_is_enough_when_owners_are_tolerated() {
                 .unwrap();
             fs::set_permissions(t.0.join("b"), fs::Permissions::from_mode(0o777)).unwrap();
             {
-                // SAFETY: changes only this child.
+                // SAFETY: the calls take only integers and affect only this isolated child process.
                 unsafe {
                     assert_eq!(
                         libc::setresgid(4242, 4242, 4242) | libc::setresuid(4242, 4242, 4242),
@@ -326,7 +327,7 @@ fn one_id_is_enough_when_owners_are_tolerated() {
                 let stats = copy_tree(&a, "", &b, "new", &options).unwrap();
                 assert_eq!((stats.skipped_devices, stats.files), (1, 1));
                 assert!(stats.skipped_owners >= 1);
-                // Another user's setuid program does not become one of ours silently.
+                // The copy of another user's setuid file is owned by the copying user.
                 assert_eq!(b.lstat("new/f").unwrap().uid, 4242);
             }
         },
@@ -347,7 +348,7 @@ fn removal_does_not_follow_and_opens_what_is_its_own() {
             symlink("..", t.0.join("a/up")).unwrap();
             let dir = t.0.join("a");
             {
-                // SAFETY: changes only this child.
+                // SAFETY: the call takes only integers and affects only this isolated child process.
                 unsafe { libc::setresuid(4242, 4242, 4242) };
                 a.mkdir_all("d/e", 0o755).unwrap();
                 put(&a, "d/e/f", "", 0o644);

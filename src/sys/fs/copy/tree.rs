@@ -1,4 +1,5 @@
-//! The walk over a tree that is copied: two chains of directories, one in the original and one in the copy.
+//! The directory traversal behind a tree copy. It keeps one directory stack for the source and one for the
+//! destination.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -15,29 +16,30 @@ use crate::sys::fs::descent::Descent;
 use crate::sys::fs::{explain, Kind, Stat};
 use crate::sys::path::{Place, Root};
 
-/// One call of `copy_selected`.
+/// The state of one directory tree copy.
 pub struct Copier<'a> {
     to: &'a Root,
     target: &'a Path,
     writer: Writer<'a>,
-    /// Path of the current entry relative to the top.
+    /// Path of the current entry, relative to the source root.
     path: PathBuf,
-    /// Directories of the original from the top to here.
+    /// The source directories from the root down to the current directory.
     source: Descent,
-    /// The same in the copy, as far down as they were made.
+    /// The corresponding destination directories that have been created or opened so far.
     copy: Descent,
     levels: Vec<Level>,
-    /// Device and inode of the copy's top: when we meet it in the original, the copy would contain itself.
+    /// Device and inode of the destination root. Finding it in the source means that the tree is being copied
+    /// into itself.
     copy_id: Option<(u64, u64)>,
 }
 
-/// A directory of the original we are in.
+/// A source directory that is being copied.
 struct Level {
     name: OsString,
     stat: Stat,
-    /// Entries to come, the next one last.
+    /// Entries that remain to be copied, in reverse order.
     rest: Vec<OsString>,
-    /// Its copy gets the attributes when it is complete.
+    /// Whether to apply the source's attributes to the destination directory once its contents are copied.
     finish: bool,
 }
 
@@ -85,10 +87,11 @@ impl<'a> Copier<'a> {
         Ok(self.writer.stats)
     }
 
-    /// One entry of the current directory. True when it is a directory that was entered.
+    /// Processes one entry of the current directory. Returns `true` if the entry is a directory that was
+    /// entered.
     fn visit(&mut self, name: &OsStr, target: &Place<'_>, select: &mut SelectFn<'_>) -> io::Result<bool> {
         let stat = match at::stat(self.source.here()?, name) {
-            // Removed since the directory was listed.
+            // The entry was removed after the directory was listed.
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
             stat => stat.map_err(|e| explain(e, "read", &self.path))?,
         };
@@ -144,7 +147,7 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Makes (or opens) the copies of all directories we are in, from where they are missing on.
+    /// Creates or opens the missing destination directories down to the current source directory.
     fn make_directories(&mut self, target: &Place<'_>) -> io::Result<()> {
         while let Some(level) = self.levels.get_mut(self.copy.depth()) {
             let top = self.copy.depth() == 0;
@@ -179,7 +182,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Follows, inside the root, a link that stands where the copy of the directory at `depth` belongs.
+    /// Opens the destination directory at `depth` if it is a symlink. The symlink is resolved inside the
+    /// destination root.
     fn linked_directory(&self, depth: usize) -> io::Result<OwnedFd> {
         let below = self.path.components().take(depth);
         let path = self.target.join(below.collect::<PathBuf>());
@@ -216,7 +220,7 @@ impl<'a> Copier<'a> {
 
 type SelectFn<'a> = dyn FnMut(&Path, &Stat) -> io::Result<Verdict> + 'a;
 
-/// What stood where a directory of the copy belongs.
+/// The outcome of creating a destination directory, which may already exist or be a symlink.
 enum Made {
     New(OwnedFd),
     Existing(OwnedFd),
