@@ -1,16 +1,29 @@
-//! One toolkit from `git clone` to a self-healing cluster: vagga, lithos, cantal, verwalter.
+//! A container toolkit that covers everything from development to a self-healing cluster: vagga, lithos,
+//! cantal and verwalter.
 //!
-//! **These modules are no interface for other crates**: they move whenever that makes the code plainer. What
-//! users rely on are commands, configuration and file formats. Tests and fuzz targets see them by the feature
-//! `internals`. Without it the crate offers its programs only, and the compiler reports what none of them uses.
+//! **These modules are not a public API** and may change at any time. The stable interfaces are the commands,
+//! the configuration and the file formats. Tests and fuzz targets access the modules through the `internals`
+//! feature. Without that feature, the crate exports only its programs, so the compiler can report unused
+//! code.
 //!
-//! Rooms, from the ground up: [`sys`] (the kernel), [`config`] (guarded YAML), `cli` (command lines),
-//! `metrics` (files of numbers), [`container`] (a root file system as data, and its interpreter), `secrets` (keys), `image`
-//! (what is in an image, as text), `daemon` (what every long-lived program needs), `http`, `graphql`, `cluster` (what the
-//! daemons of a cluster share), `carrier` (images on their way to machines), then the tools. A room uses those before it, never those after it, and tools never import one another.
-//! `CONTRIBUTING.md` explains how to extend them.
+//! The modules form layers, from lowest to highest:
+//!
+//! * [`sys`]: kernel interfaces
+//! * [`config`]: YAML parsing with resource limits
+//! * `cli`: command-line parsing
+//! * `metrics`: metrics files
+//! * [`container`]: declarative root file systems and their setup
+//! * `secrets`: keys
+//! * `image`: text descriptions of image contents
+//! * `daemon`: support code for long-running programs
+//! * `http` and `graphql`
+//! * `cluster`: code shared by the cluster daemons
+//! * the four tools
+//!
+//! A layer may only use the layers before it, and the tools never import one another. `CONTRIBUTING.md`
+//! explains how to extend them.
 #![deny(unsafe_code)]
-// With a single tool the rooms below it have parts that only the others use.
+// When only some tools are built, the shared layers contain code that only the other tools use.
 #![cfg_attr(
     not(all(
         feature = "vagga",
@@ -63,7 +76,7 @@ mod rooms {
     pub mod verwalter;
 }
 
-/// What `src/bin` starts.
+/// Entry points of the executables in `src/bin`.
 pub mod programs {
     #[cfg(feature = "cantal")]
     pub use crate::cantal::main as cantal;

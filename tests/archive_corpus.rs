@@ -1,4 +1,5 @@
-//! Replays the corpora of the fuzz targets for archives: nothing panics, nothing is written outside.
+//! Replays the corpora of the archive fuzz targets. No input may cause a panic or a write outside the target
+//! directory.
 
 #![cfg(feature = "vagga")]
 
@@ -14,10 +15,10 @@ use orchestration::vagga::build::alpine::index;
 use orchestration::vagga::build::alpine::keys::Keys;
 use orchestration::vagga::build::debian::deb::Deb;
 
-/// Bytes after which an archive ends, as in the fuzz targets.
+/// Maximum number of decompressed bytes to read. Matches the fuzz targets.
 const LIMIT: u64 = 4 << 20;
 
-/// Calls `replay` with every file of a corpus.
+/// Calls `replay` for every file in the corpus of the fuzz target `target`.
 fn each(target: &str, mut replay: impl FnMut(&Path)) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fuzz/corpus")
@@ -28,9 +29,10 @@ fn each(target: &str, mut replay: impl FnMut(&Path)) {
     files.iter().for_each(|path| replay(path));
 }
 
-/// Calls `unpack` with the root in a directory of its own, and looks for traces beside it.
+/// Calls `unpack` with a temporary root directory and asserts that nothing was written outside the root.
 fn confined(name: &Path, unpack: impl FnOnce(&Root)) {
-    // Corpora have files of the same name, and their tests run side by side.
+    // Include the corpus name, because different corpora have files with the same name and their tests run in
+    // parallel.
     let name = name
         .components()
         .rev()
@@ -84,7 +86,7 @@ fn deb() {
     });
 }
 
-/// As the fuzz target does: packages and indexes.
+/// Parses each file as both a package and an index, like the fuzz target.
 #[test]
 fn apk() {
     each("apk", |path| {

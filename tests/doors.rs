@@ -1,16 +1,21 @@
-//! Guards that stand at many doors: here is the list of the doors, so that a new one without its guard is red. Where
-//! the code has a table of its doors, the test is beside it: keys that name files in `vagga/config/paths_tests.rs`,
-//! requests in `bats/verwalter/ctl.bats` and `bats/cantal/peers.bats`, ways into a container in `session.bats` and
-//! `confinement.bats`.
+//! Source-level checks for invariants that must hold at many call sites. Each check has an allowlist of
+//! exceptions, so a new call site that bypasses a safeguard fails the test.
+//!
+//! Invariants whose entry points are listed in a table in the code are tested elsewhere:
+//!
+//! * Configuration keys that name files: `vagga/config/paths_tests.rs`.
+//! * API requests: `bats/verwalter/ctl.bats` and `bats/cantal/peers.bats`.
+//! * Ways to enter a container: `session.bats` and `confinement.bats`.
 
 mod sources;
 
 use std::path::Path;
 
-/// Files that do something in a way of their own, and why they may.
+/// Source files that are exempt from a check, each with the reason for the exemption.
 type Reasons = &'static [(&'static str, &'static str)];
 
-/// Every line for which `is_door` is true has to be in one of the files in `known`, and each of these has one.
+/// Asserts that every source line that matches `is_violation` is in a file in `allowlist`, and that every
+/// file in `allowlist` still has such a line.
 fn check(known: Reasons, advice: &str, is_door: impl Fn(&str) -> bool) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let (mut wrong, mut met) = (Vec::new(), Vec::new());
@@ -34,7 +39,8 @@ fn check(known: Reasons, advice: &str, is_door: impl Fn(&str) -> bool) {
     assert!(gone.is_empty(), "no longer needed in the list: {gone:#?}");
 }
 
-/// What writes to the terminal past `cli::output`, which lets no text of others control it.
+/// Files that may write to the terminal without `cli::output`, which prevents untrusted text from controlling
+/// the terminal.
 const PRINTERS: Reasons = &[
     ("cli/output.rs", "the guard itself"),
     (
@@ -77,8 +83,8 @@ fn what_is_printed_cannot_control_the_terminal() {
     });
 }
 
-/// What makes a path of the host out of the project's directory, where a link can lead anywhere. Steps read by
-/// `Project::read`, or beneath a `Root`.
+/// Files that may build a host path by joining onto the project directory, where a symlink could point
+/// anywhere. Build steps must instead read files with `Project::read` or through a `Root`.
 const JOINERS: Reasons = &[
     (
         "vagga/build/alpine/system.rs",
@@ -116,7 +122,8 @@ fn files_of_a_project_are_looked_for_in_the_project() {
     });
 }
 
-/// Writes a file in place, which a killed program leaves half-written: `sys::fs::replace` does not.
+/// Files that may write a file in place, which leaves it half-written if the process is killed. Other code
+/// must use the atomic `sys::fs::replace`.
 const WRITERS: Reasons = &[
     ("cantal/history/saved.rs", "a temporary file, which is renamed"),
     (
@@ -181,7 +188,8 @@ fn files_are_replaced_and_not_rewritten() {
     });
 }
 
-/// Scripts of the pages of both daemons, which show names and texts of others.
+/// The web UIs of cantal and verwalter display untrusted strings, so their scripts must not interpret strings
+/// as HTML or code.
 #[test]
 fn pages_read_no_text_as_markup() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

@@ -1,4 +1,4 @@
-//! Replays the corpora of the fuzz targets for HTTP, and what is like them.
+//! Replays the corpora of the HTTP fuzz targets, along with random mutations of them.
 
 #![cfg(feature = "cluster")]
 
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 #[path = "../fuzz/fuzz_targets/http/mod.rs"]
 mod http;
 
-/// Every file of a corpus, by name.
+/// Returns the name and contents of every file in the corpus of `target`, sorted by name.
 fn corpus(target: &str) -> Vec<(String, Vec<u8>)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fuzz/corpus")
@@ -64,7 +64,7 @@ fn answers_and_frames_are_read_or_refused() {
         .for_each(|(_, bytes)| http::websocket(bytes));
 }
 
-/// A file of the corpus, or two one after the other, with some bytes changed.
+/// Generates the concatenation of two corpus files with up to three bytes changed.
 fn changed(target: &'static str) -> impl Strategy<Value = Vec<u8>> {
     let files: Vec<Vec<u8>> = corpus(target).into_iter().map(|(_, bytes)| bytes).collect();
     let pair = (prop::sample::select(files.clone()), prop::sample::select(files));

@@ -1,4 +1,5 @@
-//! A thousand clients, a process without descriptors, and what a request costs in system calls.
+//! HTTP load tests: a thousand concurrent clients, descriptor exhaustion, and the number of system calls per
+//! request.
 
 #![cfg(feature = "cluster")]
 
@@ -41,7 +42,7 @@ impl World {
         }
     }
 
-    /// Waits for something, at most so many milliseconds, and answers every request.
+    /// Runs one event loop iteration, waiting at most `timeout_ms`, and responds to every request.
     fn turn(&mut self, time: u64) {
         let all = [
             self.server.deadline(),
@@ -60,7 +61,7 @@ impl World {
         }
     }
 
-    /// Asks over the connection that is there, and waits for the answer.
+    /// Sends a request, reusing the client's connection if it has one, and waits for the response.
     fn ask(&mut self) {
         self.client.send(Call::new(Method::Get, self.address, "/x"));
         loop {
@@ -73,7 +74,7 @@ impl World {
     }
 }
 
-/// A socket that has a descriptor already, but no connection.
+/// Creates a socket that occupies a descriptor but is not connected yet.
 fn unconnected() -> OwnedFd {
     socket(
         AddressFamily::Inet,
@@ -84,7 +85,7 @@ fn unconnected() -> OwnedFd {
     .unwrap()
 }
 
-/// One test, since the limit of descriptors belongs to the process.
+/// Both scenarios share one test because the descriptor limit is process-wide.
 #[test]
 fn a_thousand_clients_and_no_descriptor_left() {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
@@ -93,7 +94,8 @@ fn a_thousand_clients_and_no_descriptor_left() {
     let mut clients = Vec::new();
     for n in 0..1000 {
         let mut client = TcpStream::connect(world.address).unwrap();
-        // A third says nothing, a third half of something.
+        // A third of the clients send nothing, a third send a partial request, and a third send a complete
+        // one.
         if n % 3 > 0 {
             client.write_all(b"GET /a HTTP/1.1\r\n").unwrap();
         }
@@ -115,14 +117,15 @@ fn a_thousand_clients_and_no_descriptor_left() {
         assert_eq!(&head, b"HTTP/1.1 200 OK");
     }
 
-    // One more is served, for which an idle one goes, and waiting for nothing takes no turn.
+    // One more client is served by evicting an idle connection. After that, the idle event loop must not wake
+    // up early.
     world.ask();
     assert_eq!(world.server.connections(), 1000);
     let before = monotonic::millis();
     world.turn(100);
     assert!(world.events.is_empty() && monotonic::millis() >= before + 100);
 
-    // The next descriptor would be beyond the limit.
+    // Lower the limit so that the next descriptor allocation fails.
     let late = unconnected();
     let next = unconnected().as_raw_fd() as u64;
     setrlimit(Resource::RLIMIT_NOFILE, next, hard).unwrap();
@@ -143,7 +146,8 @@ fn a_thousand_clients_and_no_descriptor_left() {
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard).unwrap();
 }
 
-/// What `counts` watches. The calls between two of getppid(2) are those of a hundred requests.
+/// The workload that the system call count test traces. The two getppid(2) calls mark the start and end of a
+/// hundred requests.
 #[test]
 #[ignore = "started by the test below"]
 fn a_hundred_requests() {
@@ -174,6 +178,6 @@ fn a_request_costs_three_calls_on_either_side() {
     let count = |name: &str| between.lines().filter(|line| line.contains(name)).count();
     let calls = ["epoll_wait(", "recvfrom(", "sendto("].map(count);
     assert_eq!(calls, [200; 3], "{between}");
-    // The allocator may ask for memory once.
+    // Allow a few extra calls, because the allocator may request memory once.
     assert!(count("(") < 605, "{between}");
 }

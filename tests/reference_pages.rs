@@ -18,14 +18,14 @@ use orchestration::config::{Key, Kind, Variant};
 
 const MARK: &str = "<!-- keys: ";
 
-/// What stands before the names of the keys, and the keys.
+/// A prefix to print before each key name, and the keys of one reference table.
 type Table = (&'static str, &'static [Key]);
 
 struct Page {
     name: &'static str,
-    /// Values whose tags the page explains.
+    /// The tagged types whose YAML tags the page documents.
     tagged: &'static [Kind],
-    /// Keys by the name that a comment gives them.
+    /// Looks up a table by the name that is used in a `<!-- keys: … -->` marker.
     keys: fn(&str) -> Option<Table>,
 }
 
@@ -58,7 +58,7 @@ mod vagga {
         },
     ];
 
-    /// Keys that a table has all for itself.
+    /// Returns the keys of the table called `name`.
     fn keys(name: &str) -> Option<Table> {
         let process = split(CommandInfo::KEYS, "after");
         let keys = match name {
@@ -92,7 +92,8 @@ mod lithos {
         keys,
     }];
 
-    /// All keys of a structure, or as in `sandbox:image-dir..auto-clean` those of a file from one to another.
+    /// Returns the keys of the table called `name`. A name such as `sandbox:image-dir..auto-clean` selects an
+    /// inclusive range of the keys.
     fn keys(name: &str) -> Option<Table> {
         let (name, part) = name.split_once(':').unwrap_or((name, ""));
         let (above, keys) = match name {
@@ -121,17 +122,17 @@ fn tags(page: &Page) -> impl Iterator<Item = &'static Variant> {
     })
 }
 
-/// The rows of what a comment names: `!Tar`, `container`.
+/// Renders the table rows for one name in a marker, such as `!Tar` or `container`.
 fn rows(name: &str, page: &Page) -> String {
     if let Some((above, keys)) = (page.keys)(name) {
-        // The highest number of all is no limit.
+        // An upper bound of `i64::MAX` means no limit, so it is omitted.
         return key_rows(above, keys.iter()).replace(&i64::MAX.to_string(), "");
     }
     let tag = tags(page).find(|v| name.strip_prefix('!') == Some(v.tag));
     tag_rows(tag.unwrap_or_else(|| panic!("the code has no keys of {name}")))
 }
 
-/// The page with the tables that belong to its comments, which begin with `mark`.
+/// Returns the page with a regenerated table after each comment that starts with `marker`.
 fn with_tables(written: &str, mark: &str, tables: &dyn Fn(&str) -> String) -> String {
     let mut text = String::new();
     let mut lines = written.lines().peekable();
@@ -152,7 +153,7 @@ fn with_tables(written: &str, mark: &str, tables: &dyn Fn(&str) -> String) -> St
     text
 }
 
-/// The page has these tables, or gets them.
+/// Asserts that the tables on the page `name` are up to date, or rewrites them if `UPDATE_DOCS` is set.
 fn check(name: &str, mark: &str, tables: &dyn Fn(&str) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("docs/reference")

@@ -1,6 +1,6 @@
-//! The rooms of each tool (the folders and files directly below `src/TOOL`) build upon one another in one
-//! direction: no two of them import each other. What both need belongs into a third room below them. Tests
-//! may use every room.
+//! Checks the layering of modules. No two top-level modules of a tool (the directories and files directly in
+//! `src/TOOL`) may import each other. Code that both need belongs in a third, lower-level module. Test code
+//! may import any module.
 
 mod sources;
 
@@ -8,17 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What belongs together in one file more than it hurts between two rooms.
+/// Module pairs that may import each other, because keeping related code in one file is worth the cycle.
 const KNOWN: [&str; 4] = [
-    // The page of the API lists the routes, and is one of them.
+    // The API's index page lists the routes and is itself a route.
     "cantal: api and page",
-    // A build step has its keys, its part of the version and its build in one file.
+    // Each build step keeps its configuration keys, version hashing and build logic in one file.
     "vagga: build and config",
     "vagga: build and storage",
     "vagga: build and version",
 ];
 
-/// The rooms below the tools: each may use those before it, and tests all.
+/// The shared modules below the tools, lowest layer first. Each may import only the modules listed before it.
+/// Test code is exempt.
 const GROUND: [&str; 12] = [
     "sys",
     "config",
@@ -34,15 +35,15 @@ const GROUND: [&str; 12] = [
     "carrier",
 ];
 
-/// Which room imports which, with the first place where it does.
+/// Maps each `(importer, imported)` module pair to the source location of the first such import.
 type Imports = BTreeMap<(String, String), String>;
 
-/// The names that follow `prefix` in a line of code: one each time, or those of a group in braces.
+/// Returns the identifier after each occurrence of `prefix` in `line`, expanding `{…}` groups.
 fn names<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut found = Vec::new();
     for (at, _) in line.match_indices(prefix) {
         let (before, rest) = (&line[..at], &line[at + prefix.len()..]);
-        // Another number of `super` leads to another module.
+        // A path with a different number of `super::` segments refers to another module.
         if before.ends_with("super::") || rest.starts_with("super::") {
             continue;
         }
@@ -123,7 +124,7 @@ fn no_room_uses_one_above_it() {
     assert!(seen > 100 && wrong.is_empty(), "{seen}: {wrong:#?}");
 }
 
-/// The paths and the shell test that `CONTRIBUTING.md` names exist.
+/// Checks that the paths and the bats test mentioned in `CONTRIBUTING.md` exist.
 #[test]
 fn the_how_tos_lead_somewhere() {
     let text = fs::read_to_string("CONTRIBUTING.md").unwrap();
@@ -134,7 +135,7 @@ fn the_how_tos_lead_somewhere() {
     };
     let mut paths = 0;
     for path in quoted.filter(is_path) {
-        // `NAME` and `KIND` stand for what the reader adds.
+        // `NAME` and `KIND` are placeholders for the files that the reader adds.
         let made = path
             .split('/')
             .take_while(|part| !part.contains("NAME") && *part != "KIND");

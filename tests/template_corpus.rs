@@ -1,5 +1,5 @@
-//! Templates that once were trouble, or might be: reading and printing them has to end, with a text or with
-//! problems that have a place. Those of the corpus are also cut off everywhere.
+//! Replays the template fuzz corpus, including every prefix of each template. Parsing and rendering must
+//! return either output or errors with a source location.
 
 #![cfg(feature = "verwalter")]
 
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use orchestration::verwalter::template::{Template, Variables};
 
-/// What is printed, or what is wrong.
+/// Parses and renders a template, and returns the output or the error message.
 fn print(name: &str, text: &str, variables: &Variables) -> Result<String, String> {
     let template = Template::parse(name, text).map_err(|e| e.to_string())?;
     template.render(variables).map_err(|e| e.to_string())
@@ -25,7 +25,7 @@ fn every_template_is_printed_or_refused_also_in_part() {
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         let text = std::fs::read_to_string(&path).expect("text");
         let places = text.char_indices().map(|(place, _)| place).chain([text.len()]);
-        // Loops take long in a debug build, and cuts of them nothing new.
+        // Do not truncate `loops.trm`. It is slow in a debug build, and its prefixes add no coverage.
         for place in places.filter(|place| *place == text.len() || name != "loops.trm") {
             match print(&name, &text[..place], &variables) {
                 Ok(_) => printed += 1,

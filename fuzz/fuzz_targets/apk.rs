@@ -1,7 +1,7 @@
-//! Reads bytes as an Alpine package, and as an index: it has to return.
+//! Parses the input as an Alpine package and as a package index. Neither parser may panic or hang.
 //!
-//! `cargo +nightly fuzz run apk`; what it finds belongs into `corpus/apk`, which the ordinary test
-//! `archive_corpus` replays.
+//! Run with `cargo +nightly fuzz run apk`. Add failing inputs to `corpus/apk`, which the `archive_corpus`
+//! test replays.
 #![no_main]
 
 use std::io::{self, Read};
@@ -11,7 +11,7 @@ use orchestration::vagga::build::alpine::apk::Apk;
 use orchestration::vagga::build::alpine::keys::Keys;
 use orchestration::vagga::build::alpine::index;
 
-/// Bytes of content read, since compressed zeros are cheap.
+/// Maximum number of decompressed bytes to read, because a small input can expand to a huge size.
 const LIMIT: u64 = 4 << 20;
 
 fuzz_target!(|bytes: &[u8]| {

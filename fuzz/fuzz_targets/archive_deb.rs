@@ -1,7 +1,7 @@
-//! Reads bytes as a Debian package: it has to return.
+//! Parses the input as a Debian package. The parser must not panic or hang.
 //!
-//! `cargo +nightly fuzz run archive_deb`; what it finds belongs into `corpus/archive_deb`, which the ordinary
-//! test `archive_corpus` replays.
+//! Run with `cargo +nightly fuzz run archive_deb`. Add failing inputs to `corpus/archive_deb`, which the
+//! `archive_corpus` test replays.
 #![no_main]
 
 use std::io::{self, Read};
@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use libfuzzer_sys::fuzz_target;
 use orchestration::vagga::build::debian::deb::Deb;
 
-/// Bytes of content read, since compressed zeros are cheap.
+/// Maximum number of decompressed bytes to read, because a small input can expand to a huge size.
 const LIMIT: u64 = 4 << 20;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,7 +1,8 @@
-//! Unpacks bytes as a tar archive, compressed or not: it has to return, and to write nothing outside.
+//! Unpacks the input as a tar archive, which may be compressed. Unpacking must not panic, hang or write
+//! outside the target directory.
 //!
-//! `cargo +nightly fuzz run archive_tar`; what it finds belongs into `corpus/archive_tar`, which the ordinary
-//! test `archive_corpus` replays.
+//! Run with `cargo +nightly fuzz run archive_tar`. Add failing inputs to `corpus/archive_tar`, which the
+//! `archive_corpus` test replays.
 #![no_main]
 
 mod confined;
@@ -12,7 +13,7 @@ use std::path::Path;
 use libfuzzer_sys::fuzz_target;
 use orchestration::vagga::archive::{decompress, unpack_tar, Options, Writer};
 
-/// Bytes after which an archive ends, since disks are small and compressed zeros cheap.
+/// Maximum number of decompressed bytes to unpack, so that a small input cannot fill the disk.
 const LIMIT: u64 = 4 << 20;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,7 +1,7 @@
-//! Unpacks bytes as a zip file: it has to return, and to write nothing outside.
+//! Unpacks the input as a zip file. Unpacking must not panic, hang or write outside the target directory.
 //!
-//! `cargo +nightly fuzz run archive_zip`; what it finds belongs into `corpus/archive_zip`, which the ordinary
-//! test `archive_corpus` replays.
+//! Run with `cargo +nightly fuzz run archive_zip`. Add failing inputs to `corpus/archive_zip`, which the
+//! `archive_corpus` test replays.
 #![no_main]
 
 mod confined;

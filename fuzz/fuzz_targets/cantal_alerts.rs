@@ -1,7 +1,7 @@
-//! Feeds texts to the reader of `alerts.yaml`.
+//! Fuzzes the `alerts.yaml` parser.
 //!
-//! `cargo +nightly fuzz run cantal_alerts`; what it finds belongs into `corpus/cantal_alerts`, which a test of
-//! `cantal::fuzzing` replays.
+//! Run with `cargo +nightly fuzz run cantal_alerts`. Add failing inputs to `corpus/cantal_alerts`, which a
+//! test in `cantal::fuzzing` replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

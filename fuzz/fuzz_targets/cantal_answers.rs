@@ -1,7 +1,7 @@
-//! Feeds answers of other machines to the agent that puts them together.
+//! Fuzzes the code in the cantal agent that merges responses from other nodes.
 //!
-//! `cargo +nightly fuzz run cantal_answers`; what it finds belongs into `corpus/cantal_answers`, which a test of
-//! `cantal::fuzzing` replays.
+//! Run with `cargo +nightly fuzz run cantal_answers`. Add failing inputs to `corpus/cantal_answers`, which a
+//! test in `cantal::fuzzing` replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

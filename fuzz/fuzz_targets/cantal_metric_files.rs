@@ -1,7 +1,7 @@
-//! Feeds descriptions and values of programs to the reader of metric files.
+//! Fuzzes the parser for the metric description and value files that applications write.
 //!
-//! `cargo +nightly fuzz run cantal_metric_files`; what it finds belongs into `corpus/cantal_metric_files`, which a test of
-//! `cantal::fuzzing` replays.
+//! Run with `cargo +nightly fuzz run cantal_metric_files`. Add failing inputs to
+//! `corpus/cantal_metric_files`, which a test in `cantal::fuzzing` replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

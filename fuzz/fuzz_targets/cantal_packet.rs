@@ -1,8 +1,8 @@
-//! Reads bytes as a packet between agents; what is understood is written and read again, and has to be the
-//! same.
+//! Decodes the input as a cantal gossip packet. Every valid packet must survive an encode and decode round
+//! trip.
 //!
-//! `cargo +nightly fuzz run cantal_packet`; what it finds belongs into `corpus/cantal_packet`, which the unit
-//! tests of `cantal::gossip` replay.
+//! Run with `cargo +nightly fuzz run cantal_packet`. Add failing inputs to `corpus/cantal_packet`, which the
+//! unit tests of `cantal::gossip` replay.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,7 +1,8 @@
-//! Feeds questions to a small history: each is refused, or has a sound answer.
+//! Runs the input as a query against a small metric history. Each query must be rejected or produce a valid
+//! result.
 //!
-//! `cargo +nightly fuzz run cantal_query`; what it finds belongs into `corpus/cantal_query`, which a test of
-//! `cantal::fuzzing` replays.
+//! Run with `cargo +nightly fuzz run cantal_query`. Add failing inputs to `corpus/cantal_query`, which a test
+//! in `cantal::fuzzing` replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

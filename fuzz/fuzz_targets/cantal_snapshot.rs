@@ -1,7 +1,8 @@
-//! Feeds saved histories to the reader: each is refused, or can be gone on with.
+//! Loads the input as a snapshot of the metric history. Each snapshot must be rejected or produce a usable
+//! history.
 //!
-//! `cargo +nightly fuzz run cantal_snapshot`; what it finds belongs into `corpus/cantal_snapshot`, which a test of
-//! `cantal::fuzzing` replays.
+//! Run with `cargo +nightly fuzz run cantal_snapshot`. Add failing inputs to `corpus/cantal_snapshot`, which
+//! a test in `cantal::fuzzing` replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

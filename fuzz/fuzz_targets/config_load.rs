@@ -1,7 +1,7 @@
-//! Feeds bytes to the loader of configurations: it has to return, with a value or with problems.
+//! Fuzzes the configuration loader, which must return a value or errors without panicking or hanging.
 //!
-//! `cargo +nightly fuzz run config_load`; what it finds belongs into `corpus/config_load`, which the ordinary
-//! test `config` replays.
+//! Run with `cargo +nightly fuzz run config_load`. Add failing inputs to `corpus/config_load`, which the
+//! `config` test replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! Feeds text to the readers of what a deployment sends: both texts of an image, the record of a version, numbers of blocks, news.
-//! They have to return.
+//! Fuzzes the parsers for the data that a deployment sends: an image's index and attributes, the release
+//! manifest, block numbers and announcements. No parser may panic or hang.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -8,7 +8,7 @@ use orchestration::carrier::{numbers, record::Record, told::News};
 use orchestration::image::index::Index;
 use orchestration::image::layout::Layout;
 
-/// A machine that lacks everything.
+/// A node that has no releases, indexes or blocks.
 struct Empty;
 
 impl Here for Empty {
@@ -34,7 +34,7 @@ fuzz_target!(|bytes: &[u8]| {
         exchange.heard(news);
         exchange.next(&Empty, 1);
     }
-    // The same with a right last line of the first text.
+    // Parse the input again with a valid checksum line appended to the index.
     if let Some((index, attributes)) = text.split_once("ATTRIBUTES.v1\n") {
         let _ = Layout::read(&(Index::sealed(index) + "ATTRIBUTES.v1\n" + attributes));
     }

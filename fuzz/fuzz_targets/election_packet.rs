@@ -1,8 +1,8 @@
-//! Feeds datagrams to verwalter's election: each is refused, or means the same when it is written and read
-//! again.
+//! Decodes the input as a verwalter election packet. Each input must be rejected or survive an encode and
+//! decode round trip.
 //!
-//! `cargo +nightly fuzz run election_packet`; what it finds belongs into `corpus/election_packet`, which the
-//! ordinary test `corpus_of_the_fuzzer` of the election replays.
+//! Run with `cargo +nightly fuzz run election_packet`. Add failing inputs to `corpus/election_packet`, which
+//! a unit test of the election module replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

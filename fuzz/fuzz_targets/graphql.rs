@@ -1,7 +1,7 @@
-//! Feeds queries to the reader of GraphQL: each is answered or refused.
+//! Fuzzes the GraphQL parser. Every query must produce a JSON result or a JSON error.
 //!
-//! `cargo +nightly fuzz run graphql`; what it finds belongs into `corpus/graphql`, which the ordinary test
-//! `no_text_is_too_strange` replays.
+//! Run with `cargo +nightly fuzz run graphql`. Add failing inputs to `corpus/graphql`, which a unit test of
+//! the GraphQL module replays.
 #![no_main]
 
 use std::sync::LazyLock;

@@ -1,7 +1,7 @@
-//! Reads bytes as answers, in pieces of several sizes: the same has to come out.
+//! Parses the input as an HTTP response. The result must be the same for every chunk size.
 //!
-//! `cargo +nightly fuzz run http_client`; what it finds belongs into `corpus/http_client`, which the ordinary
-//! test `http_corpus` replays.
+//! Run with `cargo +nightly fuzz run http_client`. Add failing inputs to `corpus/http_client`, which the
+//! `http_corpus` test replays.
 #![no_main]
 
 #[allow(dead_code)]

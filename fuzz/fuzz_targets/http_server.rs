@@ -1,7 +1,7 @@
-//! Reads bytes as requests, in pieces of several sizes: the same has to come out.
+//! Parses the input as HTTP requests. The result must be the same for every chunk size.
 //!
-//! `cargo +nightly fuzz run http_server`; what it finds belongs into `corpus/http_server`, which the ordinary
-//! test `http_corpus` replays.
+//! Run with `cargo +nightly fuzz run http_server`. Add failing inputs to `corpus/http_server`, which the
+//! `http_corpus` test replays.
 #![no_main]
 
 #[allow(dead_code)]

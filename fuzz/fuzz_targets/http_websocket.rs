@@ -1,7 +1,7 @@
-//! Reads bytes as frames, in pieces of several sizes: the same has to come out.
+//! Parses the input as WebSocket frames. The result must be the same for every chunk size.
 //!
-//! `cargo +nightly fuzz run http_websocket`; what it finds belongs into `corpus/http_websocket`, which the
-//! ordinary test `http_corpus` replays.
+//! Run with `cargo +nightly fuzz run http_websocket`. Add failing inputs to `corpus/http_websocket`, which
+//! the `http_corpus` test replays.
 #![no_main]
 
 #[allow(dead_code)]

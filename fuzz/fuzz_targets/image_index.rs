@@ -1,7 +1,8 @@
-//! Feeds text to the reader of `index.ds1`, as it is and with a right last line: it has to return.
+//! Fuzzes the `index.ds1` parser with the input as is, and with a valid checksum line appended. The parser
+//! must not panic or hang.
 //!
-//! `cargo +nightly fuzz run image_index`; what it finds belongs into `corpus/image_index`, which an ordinary
-//! test replays.
+//! Run with `cargo +nightly fuzz run image_index`. Add failing inputs to `corpus/image_index`, which a
+//! regular test replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,7 +1,8 @@
-//! Feeds text to the reader of verwalter's runtime metadata: a value, or an error with its place.
+//! Fuzzes the YAML parser for verwalter's runtime metadata. It must return a value or an error that starts
+//! with a source position.
 //!
-//! `cargo +nightly fuzz run runtime_yaml`; what it finds belongs into `corpus/runtime_yaml`, which the
-//! ordinary test `corpus_of_the_fuzzer` of the runtime metadata replays.
+//! Run with `cargo +nightly fuzz run runtime_yaml`. Add failing inputs to `corpus/runtime_yaml`, which a unit
+//! test of the runtime metadata module replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,8 +1,8 @@
-//! Feeds answers of peers to the reader of schedules: each is refused, or means the same when it is written
-//! and read again.
+//! Parses the input as a schedule received from a peer. Each input must be rejected or survive a serialize
+//! and parse round trip.
 //!
-//! `cargo +nightly fuzz run schedule`; what it finds belongs into `corpus/schedule`, which the ordinary test
-//! `corpus_of_the_fuzzer` of the schedule replays.
+//! Run with `cargo +nightly fuzz run schedule`. Add failing inputs to `corpus/schedule`, which a unit test of
+//! the schedule module replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

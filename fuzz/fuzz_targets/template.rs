@@ -1,8 +1,8 @@
-//! Feeds text to the reader of templates, and prints what it accepts: both have to return, with a text or
-//! with problems.
+//! Parses the input as a template and renders it if it is valid. Both steps must return a result or errors
+//! without panicking or hanging.
 //!
-//! `cargo +nightly fuzz run template`; what it finds belongs into `corpus/template`, which the ordinary test
-//! `template_corpus` replays.
+//! Run with `cargo +nightly fuzz run template`. Add failing inputs to `corpus/template`, which the
+//! `template_corpus` test replays.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

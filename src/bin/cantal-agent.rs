@@ -1,7 +1,7 @@
-//! The `cantal-agent` executable; everything is in the library.
+//! The `cantal-agent` executable, a thin wrapper around the library.
 #![cfg_attr(target_env = "gnu", no_main)]
 
-/// Called by the C runtime; the standard library finds the arguments by itself.
+/// Entry point called by the C runtime. With glibc, the standard library obtains the arguments on its own.
 #[cfg(target_env = "gnu")]
 #[no_mangle]
 extern "C" fn main() -> i32 {

@@ -1,4 +1,4 @@
-//! A tool of the tests; everything is in the library.
+//! The `refuse-syscalls` test helper, a thin wrapper around the library.
 fn main() {
     std::process::exit(orchestration::programs::refuse_syscalls());
 }

@@ -1,9 +1,10 @@
-//! The `vagga` executable; everything is in the library.
+//! The `vagga` executable, a thin wrapper around the library.
 //!
-//! With the GNU C library its `main` is ours, which spares the start of Rust's runtime, see `sys::start`.
+//! With glibc, the executable defines the C `main` directly to skip the initialization of the Rust runtime
+//! (see `sys::start`).
 #![cfg_attr(target_env = "gnu", no_main)]
 
-/// Called by the C runtime; the standard library finds the arguments by itself.
+/// Entry point called by the C runtime. With glibc, the standard library obtains the arguments on its own.
 #[cfg(target_env = "gnu")]
 #[no_mangle]
 extern "C" fn main() -> i32 {

@@ -1,11 +1,11 @@
-//! Manual pages in roff: the pieces, and the page of a [`Tool`].
+//! Generates the man page of a [`Tool`] in roff format.
 
 use std::fmt::Write;
 
 use super::tool::{HELP_HELP, VERSION_HELP};
 use super::{Arity, Flag, Positional, Tool, Value};
 
-/// The page of a tool, see man-pages(7) for the order of its sections.
+/// Returns the man page of `tool`. The sections are in the order given in man-pages(7).
 pub fn page<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let (name, section) = (tool.name, tool.manual.section);
@@ -30,7 +30,7 @@ pub fn page<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
 
 fn synopsis<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     let _ = write!(text, ".SH SYNOPSIS\n.B {}\n[\\fIOPTIONS\\fR]", tool.name);
-    // A tool whose commands are not all in the table has a positional argument for them.
+    // A program with subcommands that are not in the table declares its own positional argument for them.
     if !tool.commands.is_empty() && tool.positionals.is_empty() {
         text.push_str(" \\fICOMMAND\\fR [\\fIOPTIONS\\fR]");
     }
@@ -77,22 +77,22 @@ fn commands<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     }
 }
 
-/// A section of terms and their meanings.
+/// Writes a man page section that lists terms and their definitions.
 fn definitions(text: &mut String, title: &str, list: &[(&str, &str)]) {
-    // Writing to a string does not fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(text, ".SH {title}");
     for (term, meaning) in list {
         let _ = writeln!(text, ".TP\n.B {}\n{}", escape(term), escape(meaning));
     }
 }
 
-/// A positional argument.
+/// Writes the man page entry for a positional argument.
 fn positional(text: &mut String, positional: &Positional) {
     let name = positional.name.to_uppercase();
     let _ = writeln!(text, ".TP\n.I {name}\n{}.", escape(positional.help));
 }
 
-/// An option.
+/// Writes the man page entry for an option.
 pub fn flag<K>(text: &mut String, flag: &Flag<K>) {
     let value = match flag.value {
         Value::Flag | Value::Alone => None,
@@ -102,7 +102,7 @@ pub fn flag<K>(text: &mut String, flag: &Flag<K>) {
     item(text, flag.names, value.as_deref(), flag.help);
 }
 
-/// An option by its parts.
+/// Writes a man page entry from an option's names, value placeholder and help text.
 fn item(text: &mut String, names: &[&str], value: Option<&str>, help: &str) {
     let bold: Vec<String> = names.iter().map(|n| format!("\\fB{}\\fR", escape(n))).collect();
     let value = value
@@ -111,7 +111,8 @@ fn item(text: &mut String, names: &[&str], value: Option<&str>, help: &str) {
     let _ = writeln!(text, ".TP\n{}{value}\n{}.", bold.join(", "), escape(help));
 }
 
-/// Dashes as typed, no accidental requests at the beginning of a line.
+/// Escapes backslashes and dashes for roff, and prevents a leading `.` or `'` from being read as a roff
+/// request.
 pub fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\\\").replace('-', "\\-");
     match text.starts_with(['.', '\'']) {

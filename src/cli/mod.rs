@@ -1,7 +1,7 @@
-//! Command lines: a tool declares one [`Tool`] table, and parser, help, manual page and completion are made
-//! of it.
+//! Declarative command-line interfaces.
 //!
-//! Nothing in this room knows a tool, and nothing here does what an option asks for.
+//! Each program declares one [`Tool`] table, from which the parser, help text, man page and shell completions
+//! are generated. This module does not depend on any specific program and does not act on the parsed options.
 
 pub mod columns;
 pub mod completion;

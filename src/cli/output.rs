@@ -1,27 +1,28 @@
-//! Printing. A reader that went away is not an error, and nothing here panics.
+//! Safe output to stdout and stderr. These functions never panic and ignore a closed pipe.
 //!
-//! **All text goes through here**, so that no words of a project, a file or a packet control the terminal:
-//! `tests/doors.rs` has the list of what writes past this file, with the reasons. On stderr, which others read in
-//! logs, addresses have no passwords.
+//! **All text output must go through this module**, which escapes control characters so that data from a
+//! project, a file or a network packet cannot control the terminal. `tests/doors.rs` lists the exceptions and
+//! their reasons. Credentials in URLs are redacted on stderr, because it often ends up in logs.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
 use crate::config::logins::without_logins;
 
-/// Moves the cursor to the first cell; clears the rest of the line, and of the screen (ECMA-48).
+/// ECMA-48 escape sequence that moves the cursor to the top left corner.
 const HOME: &str = "\x1b[H";
 const REST_OF_LINE: &str = "\x1b[K";
 const REST_OF_SCREEN: &str = "\x1b[J";
-/// Ends all colours.
+/// Escape sequence that resets all colors and text attributes.
 const PLAIN: &str = "\x1b[0m";
 
-/// Prints on stdout. Errors: stdout is full or broken; not when its reader has closed it.
+/// Prints `text` to stdout with control characters escaped. Returns any write error except a broken pipe.
 pub fn print(text: &str) -> io::Result<()> {
     write(escaped(text).as_bytes())
 }
 
-/// Prints bytes for programs and files, as they are; on a terminal like other text.
+/// Writes `bytes` to stdout unchanged if it is a pipe or a file. On a terminal, control characters are
+/// escaped.
 pub fn print_exactly(bytes: &[u8]) -> io::Result<()> {
     match io::stdout().is_terminal() {
         true => print(&String::from_utf8_lossy(bytes)),
@@ -29,33 +30,33 @@ pub fn print_exactly(bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// The same as [`print()`] for text with colours.
+/// Prints `text` to stdout with control characters escaped, except for color sequences.
 pub fn print_in_colour(text: &str) -> io::Result<()> {
     write(coloured(text).as_bytes())
 }
 
-/// Shows a text alone on the screen, again and again without flickering.
+/// Replaces the contents of the screen with `text`. Repeated calls do not flicker.
 pub fn redraw(text: &str) -> io::Result<()> {
     let text = escaped(text).replace('\n', &format!("{REST_OF_LINE}\n"));
     write(format!("{HOME}{text}{REST_OF_SCREEN}").as_bytes())
 }
 
-/// Prints on stderr in one write.
+/// Prints `text` to stderr in a single write, with control characters escaped and URL credentials redacted.
 pub fn complain(text: &str) {
     write_aloud(&escaped(&without_logins(text)));
 }
 
-/// The same for text with colours.
+/// Prints `text` to stderr like `print_stderr`, but keeps color sequences.
 pub fn complain_in_colour(text: &str) {
     write_aloud(&coloured(&without_logins(text)));
 }
 
-/// Puts a text in the place of the last line of the terminal on stderr, and stays there.
+/// Overwrites the current terminal line on stderr with `text`, without moving to the next line.
 pub fn replace_line(text: &str) {
     write_aloud(&format!("\r{REST_OF_LINE}{}", escaped(&without_logins(text))));
 }
 
-/// `eprintln!` by way of [`complain`]; it does not panic when stderr is closed.
+/// Like `eprintln!`, but sanitizes the text with `print_stderr` and does not panic if stderr is closed.
 #[macro_export]
 macro_rules! tell {
     ($($words:tt)*) => { $crate::cli::output::complain(&(format!($($words)*) + "\n")) };
@@ -70,7 +71,7 @@ fn write(bytes: &[u8]) -> io::Result<()> {
 }
 
 fn write_aloud(text: &str) {
-    // There is no place left to report that stderr is closed.
+    // A failure to write to stderr cannot be reported anywhere.
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
@@ -78,7 +79,8 @@ fn is_harmful(c: char) -> bool {
     c.is_control() && !matches!(c, '\n' | '\t')
 }
 
-/// Control characters but for line ends and tabs as `\u001b`: to programs that read JSON it is the same.
+/// Escapes all control characters except newlines and tabs in the form `\u001b`, which preserves the meaning
+/// of JSON output.
 fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(is_harmful) {
         return text.into();
@@ -93,7 +95,8 @@ fn escaped(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Like [`escaped`], but colours (SGR: numbers and an `m`) stay. They end with the text.
+/// Escapes control characters but keeps SGR color sequences. Appends a reset if a color is still active at
+/// the end.
 fn coloured(text: &str) -> Cow<'_, str> {
     if !text.contains(is_harmful) {
         return text.into();
@@ -139,7 +142,7 @@ mod tests {
                 "\\u001b[1;31ma\\u001b[0m\n",
                 "\x1b[1;31ma\x1b[0m\n",
             ),
-            // A colour that is left on, and sequences that only begin like one.
+            // A color that is never reset, and sequences that only start like a color sequence.
             ("\x1b[8ma", "\\u001b[8ma", "\x1b[8ma\x1b[0m"),
             (
                 "\x1b[1\x1b[?1m\x1b]0;m",

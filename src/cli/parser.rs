@@ -1,6 +1,7 @@
-//! From the table to `argparse` and back: parsed options in the order given, usage errors with a suggestion.
+//! Parses a command line with `argparse` according to a table of options.
 //!
-//! `argparse` is fed arguments that are already known to be UTF-8 and writes into memory only.
+//! Options are returned in the order given, and usage errors include a suggestion. `argparse` only receives
+//! valid UTF-8 and only writes to memory buffers.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,29 +12,29 @@ use argparse::ArgumentParser;
 use super::table::{Arity, Flag, Positional, Value};
 use crate::config::suggest;
 
-/// What a command line may look like.
+/// The options and positional arguments that a command accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct Grammar<'a, K> {
-    /// The command as typed, e.g. `vagga _build`.
+    /// The command name for usage lines, such as `vagga _build`.
     pub program: &'a str,
-    /// First paragraph of the help.
+    /// First paragraph of the help text.
     pub about: &'a str,
-    /// Options besides `--help`.
+    /// The accepted options, excluding `--help`.
     pub flags: &'a [Flag<K>],
-    /// Positional arguments.
     pub positionals: &'a [Positional],
-    /// Options end at the first positional argument.
+    /// Whether option parsing stops at the first positional argument.
     pub stops: bool,
-    /// `--` is an argument like any other.
+    /// Whether `--` is kept as an ordinary argument.
     pub keeps_dashes: bool,
 }
 
-/// What a command line says.
+/// The options and positional arguments of a parsed command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parsed<K> {
-    /// Options in the order given, with their values. An option with many values is there once for each.
+    /// The options and their values, in the order given. An option with several values has one entry per
+    /// value.
     pub options: Vec<(K, Option<String>)>,
-    /// Positional arguments in order.
+    /// The positional arguments, in the order given.
     pub positionals: Vec<String>,
 }
 
@@ -47,47 +48,48 @@ impl<K> Default for Parsed<K> {
 }
 
 impl<K: Copy + PartialEq> Parsed<K> {
-    /// True when the option was given.
+    /// Returns whether the option `key` was given.
     pub fn has(&self, key: K) -> bool {
         self.options.iter().any(|(k, _)| *k == key)
     }
 
-    /// The value of the option that was given last.
+    /// Returns the last value given for the option `key`.
     pub fn last(&self, key: K) -> Option<&str> {
         let of_key = self.options.iter().rev().filter(|(k, _)| *k == key);
         of_key.filter_map(|(_, v)| v.as_deref()).next()
     }
 
-    /// The positional argument at this place, empty when there are fewer.
+    /// Returns the positional argument at `index`, or an empty string if there is none.
     pub fn word(&self, place: usize) -> &str {
         self.positionals.get(place).map_or("", String::as_str)
     }
 
-    /// The positional arguments from this place on.
+    /// Returns the positional arguments starting at `index`.
     pub fn after(&self, place: usize) -> &[String] {
         self.positionals.get(place..).unwrap_or_default()
     }
 
-    /// All values of the option.
+    /// Returns all values given for the option `key`.
     pub fn values(&self, key: K) -> Vec<String> {
         let of_key = self.options.iter().filter(|(k, _)| *k == key);
         of_key.filter_map(|(_, v)| v.clone()).collect()
     }
 }
 
-/// The result of parsing.
+/// The result of parsing a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome<K> {
-    /// `--help` was given, here it is.
+    /// `--help` was given. Contains the help text.
     Help(String),
-    /// The command line is wrong: usage block, message, perhaps a hint; ends with a newline.
+    /// The command line is invalid. Contains the usage text, the error message and an optional hint, ending
+    /// with a newline.
     Wrong(String),
-    /// It is right.
+    /// The command line is valid.
     Right(Parsed<K>),
 }
 
 impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
-    /// Parses arguments (without the program's name).
+    /// Parses `args`, which must not include the program name.
     pub fn parse(&self, args: &[String]) -> Outcome<K> {
         match self.plain(args) {
             Some(parsed) => Outcome::Right(parsed),
@@ -95,8 +97,10 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
         }
     }
 
-    /// Options that are spelled out, each with its value in the next word, and nothing else: as programs
-    /// start each other. To build the parser with all its texts takes longer. `None`: it has to look.
+    /// Parses a simple command line without building the `argparse` parser, which is slow.
+    ///
+    /// Handles only exact option names with any value in the next argument, which is how the programs invoke
+    /// each other. Returns `None` if the full parser is needed.
     fn plain(&self, args: &[String]) -> Option<Parsed<K>> {
         if self.positionals.iter().any(|p| p.arity == Arity::Required) {
             return None;
@@ -130,17 +134,17 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
         })
     }
 
-    /// The help.
+    /// Returns the help text.
     pub fn help(&self) -> String {
         self.with_parser(|parser, _| {
             let mut out = Vec::new();
-            // Writing to memory does not fail.
+            // Writing to a `Vec` cannot fail.
             let _ = parser.print_help(self.program, &mut out);
             text(out)
         })
     }
 
-    /// A usage error in the form of the others.
+    /// Formats `message` as a usage error in the style of `argparse`.
     pub fn wrong(&self, message: &str) -> String {
         self.with_parser(|parser, _| {
             let mut err = Vec::new();
@@ -149,7 +153,8 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
         })
     }
 
-    /// `argparse` takes the word after an option as its value even if it is an option itself.
+    /// Rejects values of multi-value options that start with `-`. `argparse` accepts the argument after an
+    /// option as its value even if it is another option.
     fn check(&self, parsed: Parsed<K>) -> Outcome<K> {
         for flag in self.flags.iter().filter(|f| matches!(f.value, Value::Many(_))) {
             if parsed.values(flag.key).iter().any(|v| v.starts_with('-')) {
@@ -160,7 +165,7 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
         Outcome::Right(parsed)
     }
 
-    /// Builds the parser and passes it on.
+    /// Builds the `argparse` parser and calls `f` with the parser and the collector of its results.
     fn with_parser<T>(&self, f: impl FnOnce(&ArgumentParser<'_>, &Record<K>) -> T) -> T {
         let record = Record::default();
         let mut slots = vec![(); self.flags.len() + self.positionals.len()];
@@ -202,7 +207,7 @@ impl<K: Copy + PartialEq + 'static> Grammar<'_, K> {
         f(&parser, &record)
     }
 
-    /// Adds a suggestion for a mistyped option.
+    /// Appends a suggestion to `error` if it is about a mistyped option.
     fn with_hint(&self, mut error: String) -> String {
         let typed = error
             .rsplit_once("Unknown option ")
@@ -223,7 +228,7 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// What the actions have seen.
+/// A shared buffer in which the `argparse` actions collect the parsed arguments.
 struct Record<K>(Rc<RefCell<Parsed<K>>>);
 
 impl<K> Default for Record<K> {
@@ -255,7 +260,7 @@ impl<K> Record<K> {
     }
 }
 
-/// Records an option.
+/// An `argparse` action that records an option and its values.
 #[derive(Clone)]
 struct Recorder<K> {
     record: Record<K>,
@@ -292,7 +297,7 @@ impl<K: Copy> IArgsAction for Recorder<K> {
     }
 }
 
-/// Ends the parsing.
+/// An `argparse` action that records an option and stops parsing.
 struct Alone<K>(Recorder<K>);
 
 impl<K: Copy> IFlagAction for Alone<K> {
@@ -302,7 +307,7 @@ impl<K: Copy> IFlagAction for Alone<K> {
     }
 }
 
-/// An option with one value.
+/// An `argparse` action for an option with one value.
 struct One<K>(Recorder<K>);
 
 impl<K: Copy + 'static> TypedAction<()> for One<K> {
@@ -311,7 +316,7 @@ impl<K: Copy + 'static> TypedAction<()> for One<K> {
     }
 }
 
-/// An option with many values.
+/// An `argparse` action for an option with several values.
 struct Many<K>(Recorder<K>);
 
 impl<K: Copy + 'static> TypedAction<()> for Many<K> {
@@ -320,7 +325,7 @@ impl<K: Copy + 'static> TypedAction<()> for Many<K> {
     }
 }
 
-/// One positional argument.
+/// An `argparse` action for one positional argument.
 struct Word<K>(Record<K>);
 
 impl<K> Clone for Word<K> {
@@ -341,7 +346,7 @@ impl<K: 'static> TypedAction<()> for Word<K> {
     }
 }
 
-/// The remaining positional arguments.
+/// An `argparse` action for all remaining positional arguments.
 struct Words<K>(Record<K>);
 
 impl<K> Clone for Words<K> {
@@ -403,7 +408,8 @@ mod tests {
         ];
         let mut plain = 0;
         for n in 0..words.len().pow(4) {
-            // Each digit is a word; the last ones may be missing.
+            // Each decimal digit of `n` selects one argument. Every prefix of the resulting command line is
+            // tested.
             let digits = [n % 10, n / 10 % 10, n / 100 % 10, n / 1000];
             let line: Vec<String> = digits.iter().map(|d| words[*d].to_string()).collect();
             for length in 0..=line.len() {

@@ -1,10 +1,10 @@
-//! The command line of a tool as tables in Markdown, for a reference page.
+//! Formats the command-line interface of a program as Markdown tables for the reference documentation.
 
 use std::fmt::Write;
 
 use super::{Arity, Command, Flag, Offer, Positional, Tool, Value};
 
-/// Commands with their options, if there are several, and what each option means.
+/// Returns a Markdown table of the subcommands, if there are any, and a table of all options.
 pub fn tables<K>(tool: &Tool<K>) -> String {
     let mut text = String::new();
     if !tool.commands.is_empty() {
@@ -35,8 +35,10 @@ pub fn tables<K>(tool: &Tool<K>) -> String {
     text
 }
 
-/// A row for a command, and one for each of its options but those that others have, too. Words of which the
-/// tool knows all are explained by their name.
+/// Returns Markdown table rows for `command` and for each of its options that is not in `common`.
+///
+/// Positional arguments that the program completes dynamically get no description, because their names are
+/// self-explanatory.
 pub fn rows<K>(command: &Command<K>, common: &[Flag<K>]) -> String {
     let words = std::iter::once(command.name.to_string()).chain(command.positionals.iter().map(word));
     let words = code(&words.collect::<Vec<_>>().join(" "));
@@ -52,7 +54,7 @@ pub fn rows<K>(command: &Command<K>, common: &[Flag<K>]) -> String {
     format!("| **{words}** | {}{explained} |\n{options}", cell(command.about))
 }
 
-/// A row for an option.
+/// Returns the Markdown table row for an option.
 pub fn option<K>(flag: &Flag<K>) -> String {
     let spelled = flag.names.iter().map(|name| code(&with_value(name, flag)));
     let spelled: Vec<_> = spelled.collect();

@@ -1,8 +1,8 @@
-//! Tables for the tests of this room.
+//! Sample command-line definitions for the tests of the `cli` module.
 
 use super::{Arity, Command, Flag, Manual, Offer, Positional, Tool};
 
-/// Options of the samples.
+/// Option keys of the sample programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Sample {
@@ -14,7 +14,7 @@ const CONFIG: Flag<Sample> =
     Flag::new(Sample::Config, &["-C", "--config"], "Read this file's 'text'").takes("FILE");
 const QUIET: Flag<Sample> = Flag::new(Sample::Quiet, &["--quiet"], "Say nothing");
 
-/// A tool with positional arguments.
+/// A sample program with positional arguments.
 pub const ONE: Tool<Sample> = Tool {
     flags: &[CONFIG, QUIET],
     positionals: &[
@@ -42,7 +42,7 @@ pub const ONE: Tool<Sample> = Tool {
     ..Tool::new("sample_one", "shows the text of a sandbox")
 };
 
-/// A tool with commands.
+/// A sample program with subcommands.
 pub const MANY: Tool<Sample> = Tool {
     commands: &[
         Command {

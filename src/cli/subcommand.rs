@@ -1,4 +1,4 @@
-//! Runs the programs of a multi-call executable as subcommands: `lithos ps` for `lithos_ps`.
+//! Runs the programs of a multi-call executable as subcommands, such as `lithos ps` for `lithos_ps`.
 
 use std::ffi::{CString, OsString};
 use std::sync::OnceLock;
@@ -13,41 +13,42 @@ use crate::sys::process;
 pub(super) struct Invocation {
     /// The program name for usage lines, as the user typed it: `lithos ps`.
     pub typed_name: String,
-    /// The arguments after that name.
+    /// The arguments after the subcommand name.
     pub args: Vec<OsString>,
 }
 
-/// Unset when the program was started under its own name.
+/// The command line of the running subcommand. Unset if the program was started under its own name.
 pub(super) static INVOCATION: OnceLock<Invocation> = OnceLock::new();
 
-/// A program that is also available as a subcommand.
+/// A program of a multi-call executable that is also available as a subcommand.
 #[derive(Debug, Clone, Copy)]
 pub struct Subcommand {
-    /// The subcommand as typed: `ps`.
+    /// The subcommand name, such as `ps`.
     pub name: &'static str,
-    /// One line for the list of commands, without a full stop.
+    /// One-line description for the list of commands, without a final period.
     pub about: &'static str,
-    /// The program's command line, see [`Tool::untyped`].
+    /// Returns the program's command-line definition (see [`Tool::untyped`]).
     pub tool: fn() -> Tool<()>,
     /// The program's entry point, which returns the exit code.
     pub main: fn() -> i32,
 }
 
 impl Subcommand {
-    /// Runs the program in this process. `parent` is the command before the subcommand's name.
+    /// Runs the program in the current process. `parent` is the name of the parent command, such as `lithos`.
     pub fn run(&self, parent: &str, args: &[OsString]) -> i32 {
         let typed_name = format!("{parent} {}", self.name);
         run_as((self.tool)().name, &typed_name, args, self.main)
     }
 
-    /// Replaces this process with the program's own file, which is installed beside this executable.
+    /// Replaces the current process with the program's own executable, which is installed in the same
+    /// directory.
     ///
-    /// Daemons need this. They re-execute `/proc/self/exe` with their original arguments, and other
-    /// programs, older releases included, recognize them by their process name and command line.
+    /// Daemons must be started this way. They re-execute `/proc/self/exe` with their original arguments, and
+    /// other programs, including older releases, recognize them by their process name and command line.
     pub fn exec(&self, parent: &str, args: &[OsString]) -> i32 {
         let tool = (self.tool)();
         set_invocation(&format!("{parent} {}", self.name), args);
-        // Help and usage errors are printed here, while the typed name is still known.
+        // Print help and usage errors before `exec`, while the name that the user typed is still known.
         if let Err(exit) = tool.start() {
             return exit;
         }
@@ -70,8 +71,10 @@ impl Subcommand {
         127
     }
 
-    /// The entry for the parent's help, manual page and completion. Nested commands, as in
-    /// `lithos crypt encrypt`, become a positional argument with the options of all of them.
+    /// Returns this subcommand's entry for the parent's help, man page and completions.
+    ///
+    /// Nested commands, as in `lithos crypt encrypt`, become a positional argument, and their options are
+    /// merged.
     fn command(&self) -> Command<()> {
         let tool = (self.tool)();
         let mut flags = tool.flags.to_vec();
@@ -103,7 +106,8 @@ impl Subcommand {
 /// Calls `main` as if `program` had been started with `args`. Usage lines show `typed_name`.
 pub fn run_as(program: &str, typed_name: &str, args: &[OsString], main: fn() -> i32) -> i32 {
     set_invocation(typed_name, args);
-    // `lithos_ps` recognizes `lithos_cmd` by its process name, and a `verwalter deploy` must not look like the daemon.
+    // Set the process name: `lithos_ps` uses it to recognize `lithos_cmd`, and `verwalter deploy` must not
+    // look like the daemon.
     if let Ok(name) = CString::new(program) {
         let _ = nix::sys::prctl::set_name(&name);
     }
@@ -117,7 +121,7 @@ fn set_invocation(typed_name: &str, args: &[OsString]) {
     });
 }
 
-/// Whether the arguments ask for the help, the manual page or a completion script of the parent command.
+/// Returns whether `args` requests the help, the man page or a completion script of the parent command.
 pub fn asks_for_documentation(args: &[OsString]) -> bool {
     let options = ["-h", "--help", "--man-page", "--completion"];
     args.first()
@@ -126,7 +130,8 @@ pub fn asks_for_documentation(args: &[OsString]) -> bool {
 
 // The tables are `'static`, so combining them leaks a few kilobytes once per process.
 impl<K: Copy + PartialEq> Tool<K> {
-    /// This table without the meanings of its options, so that tables of different programs can be combined.
+    /// Returns this definition with its option keys erased, so that definitions of different programs can be
+    /// combined.
     pub fn untyped(&self) -> Tool<()> {
         let untyped_flags = |flags: &[_]| -> &'static [_] {
             let flags: Vec<_> = flags.iter().map(|flag| with_key::<K, ()>(flag, ())).collect();
@@ -154,7 +159,7 @@ impl<K: Copy + PartialEq> Tool<K> {
 }
 
 impl Tool<()> {
-    /// Adds subcommands to the help, manual page and completion. A subcommand replaces a command of the same
+    /// Adds `subcommands` to the help, man page and completions. A subcommand replaces a command of the same
     /// name and keeps that command's options.
     pub fn with_subcommands(self, subcommands: &[Subcommand]) -> Tool<()> {
         let mut commands = self.commands.to_vec();

@@ -1,37 +1,40 @@
-//! The rows of a tool's table: options and positional arguments. What options mean (`K`) is the tool's.
+//! Declarations of command-line options and positional arguments. Each program identifies its options with
+//! its own key type `K`.
 
-/// What follows an option.
+/// The number of values that a command-line option takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value {
-    /// Nothing.
+    /// The option takes no value.
     Flag,
-    /// Nothing, and what else the command line says or lacks does not matter.
+    /// The option takes no value and stops parsing, like `--version`. The rest of the command line is
+    /// ignored.
     Alone,
-    /// One word, by its name in the help.
+    /// The option takes one value. Contains the placeholder name for the help text.
     One(&'static str),
-    /// All words up to the next option.
+    /// The option takes all arguments up to the next option. Contains the placeholder name for the help text.
     Many(&'static str),
 }
 
-/// One option.
+/// The declaration of a command-line option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flag<K> {
-    /// Its meaning.
+    /// The key that identifies the option in the parsed arguments.
     pub key: K,
-    /// All spellings, as typed.
+    /// All names of the option, including the leading dashes.
     pub names: &'static [&'static str],
-    /// What follows it.
+    /// The number of values that the option takes.
     pub value: Value,
-    /// May be given several times.
+    /// Whether the option may be given more than once.
     pub repeat: bool,
-    /// Text of the help.
+    /// Description for the help text.
     pub help: &'static str,
-    /// How many of the spellings completion offers for a bare dash; the others follow once a letter is typed.
+    /// Number of leading `names` that completion suggests for a bare `-`. The other names are suggested once
+    /// a letter is typed.
     pub offered: usize,
 }
 
 impl<K: Copy> Flag<K> {
-    /// An option without value whose spellings are all offered.
+    /// Creates an option that takes no value. Completion suggests all of its names.
     pub const fn new(key: K, names: &'static [&'static str], help: &'static str) -> Flag<K> {
         Flag {
             key,
@@ -43,70 +46,72 @@ impl<K: Copy> Flag<K> {
         }
     }
 
-    /// With a value, repeatable.
+    /// Makes the option repeatable and take one value, shown as `name` in the help text.
     pub const fn takes(mut self, name: &'static str) -> Flag<K> {
         self.value = Value::One(name);
         self.repeat = true;
         self
     }
 
-    /// With all following words.
+    /// Makes the option repeatable and take all arguments up to the next option.
     pub const fn takes_many(mut self, name: &'static str) -> Flag<K> {
         self.value = Value::Many(name);
         self.repeat = true;
         self
     }
 
-    /// May be given only once.
+    /// Marks the option as not repeatable.
     pub const fn once(mut self) -> Flag<K> {
         self.repeat = false;
         self
     }
 
-    /// Only the first `n` spellings are offered for a bare dash.
+    /// Limits completion of a bare `-` to the first `n` names of the option.
     pub const fn offered(mut self, n: usize) -> Flag<K> {
         self.offered = n;
         self
     }
 }
 
-/// How many words a positional argument stands for.
+/// The number of values that a positional argument accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arity {
-    /// Exactly one.
+    /// Exactly one value.
     Required,
-    /// One or none.
+    /// Zero or one value.
     Optional,
-    /// All that remain.
+    /// All remaining arguments.
     Rest,
 }
 
-/// What completion offers for a word.
+/// The source of shell completions for a command-line argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Offer {
-    /// Nothing is known about it.
+    /// No completions.
     Nothing,
-    /// Names of files.
+    /// File names.
     Files,
-    /// Names of directories.
+    /// Directory names.
     Directories,
-    /// These words.
+    /// A fixed list of words.
     Words(&'static [&'static str]),
-    /// Names of files of this directory that end so, without that end.
+    /// The names of files in a directory (first field) that have a suffix (second field), with the suffix
+    /// removed.
     NamesIn(&'static str, &'static str),
-    /// Names of this kind, which only the tool can tell. It has a completion of its own.
+    /// Names of the given kind that only the program can list. The program provides its own completion for
+    /// them.
     Known(&'static str),
 }
 
-/// One positional argument.
+/// The declaration of a positional command-line argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Positional {
-    /// Name in the help.
+    /// Placeholder name in the help text.
     pub name: &'static str,
-    /// How many words.
+    /// The number of values that the argument accepts.
     pub arity: Arity,
-    /// Text of the help.
+    /// Description for the help text.
     pub help: &'static str,
-    /// What completion offers.
+    /// The source of shell completions for the argument.
     pub offer: Offer,
 }

@@ -1,5 +1,7 @@
-//! The table of one tool, and how its command line is read: what every tool has (`--help`, `--version`, the
-//! manual page and the completion scripts for those who install it) is answered here.
+//! The command-line definition of a program.
+//!
+//! This module also handles the options that every program has: `--help`, `--version`, and `--man-page` and
+//! `--completion` for installation.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -10,75 +12,77 @@ use super::{completion, manual, Arity, Flag, Grammar, Offer, Outcome, Parsed, Po
 use crate::config::suggest;
 use crate::sys::start;
 
-/// A command of a tool that has several, `lithos_crypt encrypt`.
+/// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]
 pub struct Command<K: 'static> {
-    /// Name as typed.
     pub name: &'static str,
-    /// What it does, a sentence without its full stop.
+    /// One-sentence description, without a final period.
     pub about: &'static str,
-    /// Options besides `--help`.
+    /// The accepted options, excluding `--help`.
     pub flags: &'static [Flag<K>],
-    /// Positional arguments.
     pub positionals: &'static [Positional],
 }
 
-/// What only the manual page says. Text without dots or quotes at the beginning of a line needs no roff.
+/// Content that appears only in a program's man page. It is plain text and needs no roff markup, provided
+/// that no line starts with a dot or a quote.
 #[derive(Debug, Clone, Copy)]
 pub struct Manual {
-    /// Section of the manual: 1 for the commands of all users, 8 for those of the operator.
+    /// Manual section: 1 for user commands, 8 for administration commands.
     pub section: u8,
-    /// Paragraphs of the description.
+    /// Paragraphs of the DESCRIPTION section.
     pub description: &'static [&'static str],
-    /// Lists of terms and meanings by title, e.g. `EXIT STATUS`, `FILES`, `SIGNALS`, `ENVIRONMENT`.
+    /// Additional sections, each with a title and a list of terms and definitions. Examples are `EXIT
+    /// STATUS`, `FILES`, `SIGNALS` and `ENVIRONMENT`.
     pub lists: &'static [(&'static str, &'static [(&'static str, &'static str)])],
-    /// Pages to see also, `name(section)`.
+    /// Related man pages in the form `name(section)`.
     pub see_also: &'static [&'static str],
 }
 
-/// Everything about the command line of one tool.
+/// The complete command-line definition of a program.
 #[derive(Debug, Clone, Copy)]
 pub struct Tool<K: 'static> {
     /// Name of the executable.
     pub name: &'static str,
-    /// What it does, in the third person, a sentence without its full stop: `shows what runs`.
+    /// Description that follows the program name in a sentence, without a final period, such as `lists the
+    /// running containers`.
     pub about: &'static str,
-    /// Options besides `--help` and `--version`.
+    /// The accepted options, excluding `--help` and `--version`.
     pub flags: &'static [Flag<K>],
-    /// Positional arguments. Empty when there are commands.
+    /// The positional arguments. Empty if the program has subcommands.
     pub positionals: &'static [Positional],
-    /// Commands, if it has several.
+    /// The subcommands, if any.
     pub commands: &'static [Command<K>],
-    /// Options end at the first positional argument.
+    /// Whether option parsing stops at the first positional argument.
     pub stops: bool,
-    /// Spellings of the option that shows the version.
+    /// Names of the option that prints the version.
     pub version_names: &'static [&'static str],
-    /// The version is shown with the name before it.
+    /// Whether the version output starts with the program name.
     pub names_version: bool,
-    /// What completion offers for values of options, by their names in the help; other values: nothing.
+    /// Shell completions for option values, by placeholder name. Values that are not listed have no
+    /// completions.
     pub values: &'static [(&'static str, Offer)],
-    /// Exit code of a wrong command line.
+    /// Exit code for an invalid command line.
     pub usage_exit: i32,
-    /// What only the manual page says.
+    /// Content that appears only in the man page.
     pub manual: Manual,
 }
 
-/// An option of the tool, or one that every tool has.
+/// Identifies either the built-in `--version` option or an option declared by the program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Opt<K> {
     Version,
     Own(K),
 }
 
-/// What is said about the option that shows the version.
+/// The description of `--version`.
 pub(super) const VERSION_HELP: &str = "Show the version and exit";
 
 /// The description of `--help`.
 pub(super) const HELP_HELP: &str = "Show this help and exit";
 
-/// Column of explanations in the help.
+/// Column at which descriptions start in the help text.
 const COLUMN: usize = 24;
-/// Width of the help.
+/// Maximum line width of the help text.
 const WIDTH: usize = 79;
 
 const COMMAND: &[Positional] = &[
@@ -97,7 +101,8 @@ const COMMAND: &[Positional] = &[
 ];
 
 impl<K: Copy + PartialEq + 'static> Tool<K> {
-    /// A tool for the operator without options; the others are set by struct update.
+    /// Creates the definition of an administration command without options. Set the other fields with struct
+    /// update syntax.
     pub const fn new(name: &'static str, about: &'static str) -> Tool<K> {
         Tool {
             name,
@@ -119,8 +124,9 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         }
     }
 
-    /// The whole life of a short tool: prepares the process, reads the command line, does the work, says what
-    /// went wrong. The exit code is the work's, or 1 after an error.
+    /// Runs a short-lived program: initializes the process, parses the command line and calls `work`.
+    ///
+    /// Returns the exit code from `work`. If `work` fails, prints the error and returns 1.
     pub fn run<E: Display>(&self, work: impl FnOnce(Parsed<K>) -> Result<i32, E>) -> i32 {
         if let Err(e) = start::begin() {
             return self.fatal(&format!("cannot open /dev/null: {e}"));
@@ -131,17 +137,16 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         }
     }
 
-    /// Says that the tool cannot go on; the exit code is 1.
+    /// Prints a fatal error and returns exit code 1.
     pub fn fatal(&self, error: &dyn Display) -> i32 {
         complain(&format!("Fatal error: {error}\n"));
         1
     }
 
-    /// Reads the command line of this process. With [`commands`](Tool::commands) the first positional
-    /// argument of the result is the name of one of them.
+    /// Parses the command line of the current process. If the program has subcommands, the first positional
+    /// argument of the result is the subcommand name.
     ///
-    /// Errors: what there is to say has been said (help, version, manual page, wrong usage), exit with this
-    /// code.
+    /// Returns `Err` with the exit code after printing the help, the version, the man page or a usage error.
     pub fn start(&self) -> Result<Parsed<K>, i32> {
         match INVOCATION.get() {
             Some(invocation) => self.read(invocation.args.clone()),
@@ -149,7 +154,7 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         }
     }
 
-    /// The same for a command line that came another way, without the name of the program.
+    /// Parses `args`, which must not include the program name. Otherwise behaves like `parse_process_args`.
     pub fn read(&self, args: Vec<OsString>) -> Result<Parsed<K>, i32> {
         let args: Result<Vec<String>, OsString> = args.into_iter().map(OsString::into_string).collect();
         let args = args.map_err(|arg| self.wrong(&format!("Argument {arg:?} is not valid UTF-8")))?;
@@ -180,14 +185,14 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         }
     }
 
-    /// A usage error that only the tool can find: complains, gives the exit code.
+    /// Prints a usage error that the parser cannot detect, and returns the exit code.
     pub fn wrong(&self, message: &str) -> i32 {
         let flags = self.all_flags();
         complain(&self.grammar(&flags).wrong(message));
         self.usage_exit
     }
 
-    /// The program name for usage lines: `lithos ps` or `lithos_ps`, whichever the user typed.
+    /// Returns the program name for usage lines: `lithos ps` or `lithos_ps`, whichever the user typed.
     fn typed_name(&self) -> &'static str {
         INVOCATION
             .get()
@@ -252,17 +257,18 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         }
     }
 
-    /// Every help ends with the exit codes.
+    /// Appends the list of exit codes to `help`.
     fn completed(&self, help: String) -> String {
         help + &self.exit_help()
     }
 
-    /// The first sentence of the help: `lithos ps shows the containers that lithos runs.`
+    /// Returns the first sentence of the help text, such as `lithos ps shows the containers that lithos
+    /// runs.`
     fn summary(&self) -> String {
         format!("{} {}.", self.typed_name(), self.about)
     }
 
-    /// The help of a tool that has commands. The commands come before the options.
+    /// Returns the help text of a program with subcommands. The subcommands are listed before the options.
     fn overview_help(&self) -> String {
         let name = self.typed_name();
         let mut text = format!("Usage:\n  {name} COMMAND [OPTIONS]\n");
@@ -286,18 +292,18 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
         text + &self.commands_help() + &help_section("Options without a command", options)
     }
 
-    /// A line for each command, as the end of a help.
+    /// Returns the help section that lists the subcommands.
     fn commands_help(&self) -> String {
         let commands = self.commands.iter().map(|c| (c.name, c.about));
         help_section("Commands (run COMMAND --help for details)", commands)
     }
 
-    /// The exit codes of the manual page, as the end of a help.
+    /// Returns the help section that lists the exit codes from the man page.
     pub fn exit_help(&self) -> String {
         help_section("Exit codes", self.exit_codes().iter().copied())
     }
 
-    /// Exit codes and their meanings, of the manual page.
+    /// Returns the exit codes and their descriptions from the man page's `EXIT STATUS` section.
     fn exit_codes(&self) -> &'static [(&'static str, &'static str)] {
         let list = self
             .manual
@@ -314,7 +320,8 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
             .to_string()
     }
 
-    /// What `make install` asks for: `--man-page`, or `--completion` with the name of a shell.
+    /// Returns the output of `--man-page` or `--completion SHELL`, which `make install` uses. Returns `None`
+    /// for other arguments.
     fn installed_text(&self, args: &[String]) -> Option<String> {
         match args {
             [option] if option == "--man-page" => Some(manual::page(self)),
@@ -334,7 +341,8 @@ impl<K: Copy + PartialEq + 'static> Tool<K> {
     }
 }
 
-/// Terms and their meanings under a title, in the layout of the options; nothing without any.
+/// Formats a titled help section of terms and descriptions, in the same layout as the options. Returns an
+/// empty string if there are no rows.
 pub fn help_section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let mut text = String::new();
     for (term, meaning) in rows {
@@ -352,7 +360,7 @@ pub fn help_section<'a>(title: &str, rows: impl Iterator<Item = (&'a str, &'a st
     text
 }
 
-/// Appends `words` to `line`, and continues on lines that are indented by `indent` columns.
+/// Appends `words` to `line`, wrapping onto new lines that are indented by `indent` columns.
 fn wrapped(mut line: String, indent: usize, words: &str) -> String {
     let mut text = String::new();
     for word in words.split(' ') {

@@ -1,5 +1,7 @@
-//! What a daemon gives those who want to change something, for their code to cover: so their request is good for this process only, for a
-//! minute, and once, whatever the clocks of the machines say.
+//! Single-use challenges that protect state-changing requests against replay.
+//!
+//! The daemon issues a challenge, and the client includes it in the request's MAC. The request is then valid
+//! only once, for one minute and for this daemon process, even if the clocks of client and daemon differ.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,26 +11,26 @@ use rustc_serialize::hex::ToHex;
 use super::Now;
 use crate::sys::{monotonic, random};
 
-/// A challenge can be answered for so long, milliseconds.
 const VALID: u64 = 60_000;
-/// Requests that are remembered; only those who have the key add to them.
+/// Maximum number of used challenges to remember. Only clients that have the cluster key can add entries.
 const MOST: usize = 10_000;
 
-/// The challenges of this process, `NUMBER-PROCESS`.
+/// Issues and redeems the authentication challenges of this process. A challenge has the form `NUMBER-NONCE`.
 #[derive(Debug)]
 pub struct Challenges {
-    /// Other machines, and this one after a restart, have another.
+    /// A random value that distinguishes this process from other nodes and from earlier runs on this node.
     process: String,
-    /// Number of the last one: the moment when it was given, or one more than the one before.
+    /// Number of the latest challenge: its monotonic issue time in milliseconds, or the previous number plus
+    /// one if that is larger.
     last: u64,
-    /// Numbers that were answered.
+    /// Numbers of the challenges that have already been redeemed.
     answered: BTreeSet<u64>,
-    /// Up to this number no answer counts.
+    /// Challenges up to and including this number are rejected.
     over: u64,
 }
 
 impl Challenges {
-    /// Errors: the system has no random numbers.
+    /// Creates a challenge issuer with a new nonce. Fails if the system cannot provide random bytes.
     pub fn new() -> io::Result<Challenges> {
         let last = monotonic::millis();
         Ok(Challenges {
@@ -39,13 +41,16 @@ impl Challenges {
         })
     }
 
-    /// A challenge that no other client gets.
+    /// Returns a new, unique challenge.
     pub fn next(&mut self, now: Now) -> String {
         self.last = now.steady.max(self.last + 1);
         format!("{}-{}", self.last, self.process)
     }
 
-    /// Takes an answer, which does not count a second time. To be asked after its code was found to be right. Errors: what to do.
+    /// Marks `challenge` as used. Call this only after verifying the request's MAC.
+    ///
+    /// Returns a message for the user if the challenge has expired, was already used or was issued by another
+    /// process.
     pub fn answer(&mut self, challenge: &str, now: Now) -> Result<(), &'static str> {
         let (number, process) = challenge.split_once('-').unwrap_or_default();
         let number: u64 = number.parse().unwrap_or_default();

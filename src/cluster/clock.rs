@@ -1,25 +1,27 @@
-//! The two clocks of the machine, tied together: moments are kept by the one that never goes back, and shown
-//! as dates of the other as it is set now. So a clock that is corrected moves no sample away from its
-//! neighbours, and makes no report look old.
+//! Relates the monotonic clock to the wall clock.
+//!
+//! Timestamps are stored as monotonic time and converted with the current wall clock for display. A
+//! correction of the system time therefore neither creates gaps between samples nor makes reports look stale.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::sys::monotonic;
 
-/// Changes of less than this are the rounding of two readings, milliseconds.
+/// A change in the offset between the two clocks that is smaller than this value is treated as rounding
+/// error.
 const NOISE: u64 = 5;
 
-/// A moment on both clocks, milliseconds.
+/// A simultaneous reading of the wall clock and the monotonic clock, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
-    /// Since the epoch; may jump.
+    /// Milliseconds since the Unix epoch. The value jumps when the system time is set.
     pub wall: u64,
-    /// Never goes back.
+    /// Monotonic time in milliseconds.
     pub steady: u64,
 }
 
 impl Now {
-    /// A moment of the steady clock as the date that it was, by the clock as it is set now.
+    /// Converts a monotonic timestamp to Unix time in milliseconds, using the clock offset of this reading.
     pub fn date(&self, moment: u64) -> u64 {
         match moment <= self.steady {
             true => self.wall.saturating_sub(self.steady - moment),
@@ -27,28 +29,30 @@ impl Now {
         }
     }
 
-    /// The same for a moment that may lie before the start of the machine, where the steady clock is below 0.
+    /// Converts a signed monotonic timestamp to Unix time in milliseconds. Timestamps from before the last
+    /// boot are negative.
     pub fn past(&self, moment: i64) -> u64 {
         self.wall
             .saturating_add_signed(moment.saturating_sub_unsigned(self.steady))
     }
 
-    /// The first moment after this one, on the steady clock, when the date is a whole multiple of `interval`:
-    /// machines with clocks that are right measure together.
+    /// Returns the next monotonic time at which the wall clock is a multiple of `interval`. Nodes with
+    /// synchronized clocks use this to take their samples at the same time.
     pub fn next_multiple(&self, interval: u64) -> u64 {
         let interval = interval.max(1);
         self.steady + (interval - self.wall % interval)
     }
 }
 
-/// Keeps the distance between the clocks, which only changes when the time is set.
+/// Reads the wall clock and the monotonic clock, and keeps their offset constant until the system time is
+/// set.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Clock {
     last: Now,
 }
 
 impl Clock {
-    /// Reads both clocks at one moment: again if this program was interrupted in between.
+    /// Reads both clocks. Retries if the process was preempted between the two reads.
     pub fn read(&mut self) -> Now {
         let mut readings = std::iter::repeat_with(|| {
             let before = monotonic::millis();
@@ -60,7 +64,8 @@ impl Clock {
         self.moment(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX), steady)
     }
 
-    /// Makes a moment of two readings.
+    /// Combines raw values of the two clocks into a `ClockReading`, removing rounding jitter from their
+    /// offset.
     pub fn moment(&mut self, wall: u64, steady: u64) -> Now {
         let expected = self.last.date(steady);
         let wall = if expected.abs_diff(wall) < NOISE {

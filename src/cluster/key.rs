@@ -1,4 +1,5 @@
-//! The secret that machines of one cluster share, and the code by which they know each other's packets.
+//! The shared secret of a cluster, and the MAC (keyed BLAKE2b-128) with which nodes authenticate each other's
+//! packets.
 
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
@@ -8,30 +9,31 @@ use blake2::digest::consts::U16;
 use blake2::digest::{Digest, Mac};
 use blake2::{Blake2b512, Blake2bMac};
 
-/// Bytes that [`Key::seal`] appends.
+/// Length of the MAC that [`ClusterKey::append_mac`] appends, in bytes.
 pub const CODE: usize = 16;
-/// A shorter secret can be guessed.
+/// Minimum length of a secret. A shorter secret could be guessed.
 const SHORTEST: usize = 16;
-/// What is read of a key file at most.
 const LONGEST: u64 = 4096;
 
-/// Where daemons and tools find the key of their cluster, if nothing else is said.
+/// Default path of the cluster key, for both daemons and command-line tools.
 pub const FILE: &str = "/etc/orchestration.key";
 
-/// A shared secret. Packets sealed with it cannot be invented or changed by others, but they can be read and
-/// repeated.
+/// The shared secret that authenticates messages within a cluster.
+///
+/// The MAC prevents forgery and tampering. It does not prevent eavesdropping or replay.
 #[derive(Clone)]
 pub struct Key([u8; 64]);
 
 impl Key {
-    /// Any text or bytes; only its hash is kept.
+    /// Derives a key from arbitrary bytes. Only the hash of `secret` is stored.
     pub fn new(secret: &[u8]) -> Key {
         Key(Blake2b512::digest(secret).into())
     }
 
-    /// Reads a key file of 16 to 4096 bytes; blanks and newlines around the secret do not count.
+    /// Reads a key file of 16 to 4096 bytes. Whitespace around the secret is ignored.
     ///
-    /// Errors name the file: unreadable, too short, too long, or open to every user of the machine.
+    /// Fails if the file is unreadable, too short, too long or accessible to all users. The error includes
+    /// the path.
     pub fn read(path: &Path) -> Result<Key, String> {
         let wrong = |why: &str| format!("{}: {why}", path.display());
         let file = std::fs::File::open(path).map_err(|e| wrong(&e.to_string()))?;
@@ -60,9 +62,10 @@ impl Key {
         Ok(Key::new(secret))
     }
 
-    /// The key for a tool: in the file that it was given, or in [`FILE`] if its user may read that.
+    /// Loads the key for a command-line tool from `file`, or else from [`DEFAULT_KEY_PATH`].
     ///
-    /// Errors: those of [`Key::read`].
+    /// Returns `None` if no file is given and the default file cannot be opened. Otherwise fails like
+    /// [`ClusterKey::read`].
     pub fn find(file: Option<&str>) -> Result<Option<Key>, String> {
         match file {
             Some(file) => Key::read(file.as_ref()).map(Some),
@@ -71,19 +74,22 @@ impl Key {
         }
     }
 
-    /// The code of a message. Different purposes (at most 16 bytes, such as `verwalter`) give different
-    /// codes, so that what is said to one daemon cannot be repeated to another.
+    /// Computes the MAC of `message`.
+    ///
+    /// `purpose` (at most 16 bytes, such as `verwalter`) provides domain separation, so that a message for
+    /// one daemon cannot be replayed to another.
     pub fn code(&self, purpose: &str, message: &[u8]) -> [u8; CODE] {
         self.mac(purpose, message).finalize().into_bytes().into()
     }
 
-    /// Appends the code of what `packet` holds so far.
+    /// Appends the MAC of the current contents of `packet`.
     pub fn seal(&self, purpose: &str, packet: &mut Vec<u8>) {
         let code = self.code(purpose, packet);
         packet.extend_from_slice(&code);
     }
 
-    /// The message of a sealed packet; `None` when the code is not right.
+    /// Verifies the trailing MAC of `packet` and returns the message without it. Returns `None` if the MAC is
+    /// invalid.
     pub fn open<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
         let (message, code) = packet.split_at_checked(packet.len().checked_sub(CODE)?)?;
         self.mac(purpose, message).verify_slice(code).ok()?;
@@ -95,8 +101,8 @@ impl Key {
         for (to, from) in person.iter_mut().zip(purpose.bytes()) {
             *to = from;
         }
-        // 64 bytes of key, no salt and 16 bytes of person are what the function takes at most, so it cannot
-        // fail.
+        // This cannot fail: a 64-byte key, an empty salt and a 16-byte personalization are all within
+        // BLAKE2b's limits.
         let mut mac = match Blake2bMac::<U16>::new_with_salt_and_personal(&self.0, &[], &person) {
             Ok(mac) => mac,
             Err(_) => unreachable!("the lengths are constants"),

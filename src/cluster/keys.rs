@@ -1,8 +1,13 @@
-//! The keys that a cluster accepts while it changes from one to another.
+//! The set of cluster keys that a daemon accepts, with support for key rotation.
 //!
-//! Beside the file of the key there may be `FILE.new` and `FILE.old`, which open packets but seal none. So a
-//! key is changed without a pause: write `FILE.new` on all machines; link `FILE` to `FILE.old` and rename `FILE.new` to `FILE` on each;
-//! remove `FILE.old`. `verwalter_ctl rotate-key` prints the commands.
+//! The key file `FILE` may have the siblings `FILE.new` and `FILE.old`. Those keys verify packets but never
+//! sign them, which allows rotation without downtime:
+//!
+//! 1. Write `FILE.new` on all nodes.
+//! 2. On each node, link `FILE` to `FILE.old` and rename `FILE.new` to `FILE`.
+//! 3. Remove `FILE.old`.
+//!
+//! `verwalter_ctl rotate-key` prints the commands.
 
 use std::os::unix::fs::{chown, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -14,24 +19,24 @@ use super::{Key, KEY_FILE};
 use crate::sys::fs::replace;
 use crate::sys::random;
 
-/// Endings of the files that open only.
+/// File name suffixes of the keys that are used only for verification.
 const OTHERS: [&str; 2] = [".new", ".old"];
 
-/// Keys from files that are read again when they change.
+/// The cluster keys that a daemon accepts. The key files are reloaded when they change.
 #[derive(Debug, Clone, Default)]
 pub struct Keys {
     file: Option<PathBuf>,
-    /// Until it has been there.
+    /// True if the key file is optional until it has been loaded for the first time.
     may_be_missing: bool,
-    /// The first one seals.
+    /// The accepted keys. The first key is the signing key.
     keys: Vec<Key>,
     seen: [Option<SystemTime>; 3],
 }
 
 impl Keys {
-    /// The keys of a daemon: from the file that it was given, or from that of the machine, which may come later.
+    /// Loads the keys of a daemon from `file`, or else from the default key file, which may be created later.
     ///
-    /// Errors: those of [`Key::read`] for a file that is there.
+    /// Fails like `ClusterKey::read`, except that a missing default file is not an error.
     pub fn find(file: Option<&str>) -> Result<Keys, String> {
         match file {
             Some(file) => Keys::read(file.as_ref()),
@@ -49,7 +54,8 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Reads a file and those beside it. Errors: those of [`Key::read`] for the file itself.
+    /// Reads the key in `file` and its `.new` and `.old` siblings, if they exist. Fails like
+    /// `ClusterKey::read`.
     pub fn read(file: &Path) -> Result<Keys, String> {
         let mut keys = Keys {
             file: Some(file.into()),
@@ -59,7 +65,7 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Keys from elsewhere, the one that seals first.
+    /// Creates a keyring that is not backed by files. The first key is the signing key.
     #[cfg(any(test, feature = "internals"))]
     pub fn fixed(keys: Vec<Key>) -> Keys {
         Keys {
@@ -68,14 +74,15 @@ impl Keys {
         }
     }
 
-    /// All of them, the one that seals first. Empty: the cluster has no key.
+    /// Returns all accepted keys, with the signing key first. The slice is empty if the cluster has no key.
     pub fn all(&self) -> &[Key] {
         &self.keys
     }
 
-    /// Reads again what has changed. `true`: there are other keys now.
+    /// Reloads the key files if they have changed. Returns true if the keys were reloaded.
     ///
-    /// Errors: a file is wrong or, in the moment of a change, missing. The former keys stay.
+    /// Fails if a file is invalid, or is missing in the middle of a rotation. The previous keys then stay in
+    /// use.
     pub fn renew(&mut self) -> Result<bool, String> {
         let Some(file) = &self.file else {
             return Ok(false);
@@ -98,14 +105,15 @@ impl Keys {
         Ok(true)
     }
 
-    /// Appends the code of what `packet` holds so far, if there is a key.
+    /// Appends the MAC of the current contents of `packet`. Does nothing if the cluster has no key.
     pub fn seal(&self, purpose: &str, packet: &mut Vec<u8>) {
         if let Some(key) = self.keys.first() {
             key.seal(purpose, packet);
         }
     }
 
-    /// The message of a packet that was sealed with one of the keys; without any key, the packet.
+    /// Verifies `packet` against each key and returns the message without its MAC. If the cluster has no key,
+    /// returns `packet` unchanged.
     pub fn open<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
         match self.keys.is_empty() {
             true => Some(packet),
@@ -114,9 +122,10 @@ impl Keys {
     }
 }
 
-/// Makes `FILE.new`, complete or not at all, for those who may read `FILE`.
+/// Starts a key rotation by atomically writing a random key to `FILE.new`, with the owner and permissions of
+/// `FILE`.
 ///
-/// Errors: those of [`Key::read`] for `FILE`, or a change of the key has begun already.
+/// Fails if `FILE` is not a valid key file or a rotation is already in progress.
 pub fn next_key(file: &Path) -> Result<(), String> {
     Key::read(file)?;
     let [new, old] = beside(file);
@@ -139,7 +148,7 @@ pub fn next_key(file: &Path) -> Result<(), String> {
     make().map_err(|e: std::io::Error| format!("cannot create {}: {e}", new.display()))
 }
 
-/// `FILE.new` and `FILE.old`
+/// Returns the paths `FILE.new` and `FILE.old` for the key file `FILE`.
 fn beside(file: &Path) -> [PathBuf; 2] {
     OTHERS.map(|end| PathBuf::from([file.as_os_str(), end.as_ref()].join("".as_ref())))
 }

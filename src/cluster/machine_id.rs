@@ -1,32 +1,30 @@
-//! The identity of a machine, by which all others know it (machine-id(5)).
+//! The unique identifier of a node, as described in machine-id(5).
 
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-/// Where the distribution keeps it.
+/// Standard location of the machine ID file.
 pub const PATH: &str = "/etc/machine-id";
-/// Bytes of an identity.
 const SIZE: usize = 16;
 
-/// 16 bytes, written as 32 hexadecimal digits in lower case.
+/// The 16-byte identifier of a node, formatted as 32 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MachineId([u8; SIZE]);
 
 impl MachineId {
-    /// From its bytes, as packets carry them. `None`: another length.
+    /// Creates an ID from the raw bytes used in packets. Returns `None` unless `bytes` is 16 bytes long.
     pub fn from_bytes(bytes: &[u8]) -> Option<MachineId> {
         bytes.try_into().ok().map(MachineId)
     }
 
-    /// Its bytes.
     pub fn as_bytes(&self) -> &[u8; SIZE] {
         &self.0
     }
 
-    /// Reads the identity of this machine from a file such as [`PATH`].
+    /// Reads the ID of this node from a file such as [`MACHINE_ID_PATH`].
     ///
-    /// Errors name the file and the remedy.
+    /// An error includes the path and explains how to create the file.
     pub fn read(path: &Path) -> Result<MachineId, String> {
         let text = std::fs::read_to_string(path).map_err(|e| e.to_string());
         let id = text.and_then(|text| text.trim_end().parse());

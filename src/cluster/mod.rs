@@ -1,5 +1,6 @@
-//! What cantal and verwalter share about the machines of a cluster: who they are, which packets and requests
-//! to believe ([`Keys`], [`pass`]), and how the programs of the command line ask a daemon ([`remote`]).
+//! Cluster building blocks shared by cantal and verwalter: node identity, clocks, authentication of packets
+//! and requests ([`ClusterKeyring`], [`auth`]), and the API client of the command-line tools
+//! ([`api_client`]).
 
 mod challenge;
 mod clock;

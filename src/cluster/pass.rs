@@ -1,14 +1,15 @@
-//! Proof that a request comes from a client that has the key of the cluster.
+//! Authenticates HTTP requests with the cluster key.
 //!
-//! | header | who has it | good for |
+//! | header | sent by | valid for |
 //! |---|---|---|
-//! | `Authorization: Cluster CHALLENGE.CODE` | programs | one request, once; the answer to the same request without it has the challenge ([`Challenges`]) |
-//! | `Authorization: Cluster SECONDS.CODE` | programs | requests with this method, path and body: to read, and for programs and daemons of 0.9 to change something |
-//! | `Cluster-Login: SECONDS.CODE` | the pages of a daemon | all requests, for some hours |
-//! | `Cluster-Schedule: CODE` | the other daemons | one schedule |
+//! | `Authorization: Cluster CHALLENGE.MAC` | command-line tools | one request, once; the 401 response to the unsigned request supplies the challenge ([`AuthChallenges`]) |
+//! | `Authorization: Cluster SECONDS.MAC` | command-line tools | requests with the same method, path and body; used for reads, and for writes if the client or daemon is release 0.9 |
+//! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests, for several hours |
+//! | `Cluster-Schedule: MAC` | other daemons | one schedule |
 //!
-//! SECONDS since the epoch are the end of its validity. A login is no cookie: browsers send those to all ports of
-//! a machine, and so to every other site there. `/live.js` keeps it where only pages of the same port find it.
+//! `SECONDS` is the expiry as Unix time. The login token is not a cookie, because browsers send cookies to
+//! every port of a host and so to every other site on it. `/live.js` stores the token where only pages served
+//! from the same port can read it.
 
 use std::net::SocketAddr;
 
@@ -17,31 +18,32 @@ use rustc_serialize::hex::ToHex;
 use super::{Challenges, Key, Now, CODE};
 use crate::http::{Request, Response};
 
-/// Separates these codes from those of packets, and from one another.
+/// MAC domain of HTTP requests and logins. Packets and schedule fetches use different domains.
 const PURPOSE: &str = "verwalter-http";
 const SCHEDULE: &str = "verwalter-fetch";
-/// Name of the scheme of `Authorization`.
+/// The scheme prefix in the `Authorization` and `WWW-Authenticate` headers.
 const SCHEME: &str = "Cluster ";
-/// The header of a browser.
+/// The header in which the web UI sends its login token.
 const LOGIN: &str = "Cluster-Login";
-/// The header with which a daemon fetches a schedule.
+/// The header that authenticates a daemon's request to fetch a schedule.
 pub const FETCH: &str = "Cluster-Schedule";
 
-/// A browser may change things for so long, seconds.
+/// Lifetime of a web UI login token.
 const SESSION: u64 = 12 * 3600;
 
-/// What a pass is good for.
+/// The parts of an HTTP request that its signature covers.
 #[derive(Debug, Clone, Copy)]
 pub struct Asked<'a> {
-    /// `POST`
+    /// The HTTP method, such as `POST`.
     pub method: &'a str,
-    /// Without percent signs.
+    /// The request path, without percent-encoding.
     pub path: &'a str,
-    /// All of it.
+    /// The complete request body.
     pub body: &'a [u8],
 }
 
-/// The value of the header `Authorization` for one request. `terms`: a challenge, or the seconds of its end.
+/// Returns the `Authorization` header value for one request. `validity` is either a challenge or an expiry as
+/// Unix time in seconds.
 pub fn for_request(key: &Key, asked: Asked<'_>, terms: &str) -> String {
     format!(
         "{SCHEME}{terms}.{}",
@@ -49,8 +51,10 @@ pub fn for_request(key: &Key, asked: Asked<'_>, terms: &str) -> String {
     )
 }
 
-/// The challenge in the value of `WWW-Authenticate`. What looks like other terms is none: a server that is not to be trusted would have
-/// a pass for as long as it likes.
+/// Extracts the challenge from a `WWW-Authenticate` header value.
+///
+/// Rejects any value that is not shaped like a challenge. Otherwise an untrusted server could send an expiry
+/// time and obtain a signature with a lifetime of its choice.
 pub fn challenge(value: &str) -> Option<&str> {
     let is_plain = |text: &&str| {
         text.bytes()
@@ -62,34 +66,36 @@ pub fn challenge(value: &str) -> Option<&str> {
         .filter(|text| text.contains('-'))
 }
 
-/// The value of [`FETCH`] for the schedule with this hash. No clock has to be right for it, and repeating it only
-/// returns what was sent already.
+/// Returns the [`SCHEDULE_HEADER`] value for the schedule with the given hash.
+///
+/// The token has no expiry, so it does not depend on synchronized clocks. A replay only returns a schedule
+/// that was already sent.
 pub fn for_schedule(key: &Key, hash: &str) -> String {
     key.code(SCHEDULE, hash.as_bytes()).to_hex()
 }
 
-/// Whether a machine of the cluster asks for the schedule with this hash.
+/// Returns true if `request` has a valid token for the schedule with the given hash.
 pub fn fetches(keys: &[Key], request: &Request, hash: &str) -> bool {
     let code = request.headers.get(FETCH).map(unhex).unwrap_or_default();
     let sealed = [hash.as_bytes(), &code].concat();
     keys.iter().any(|key| key.open(SCHEDULE, &sealed).is_some())
 }
 
-/// The address at which a browser gets its pass; `/live.js` keeps it. `now`: seconds since the
-/// epoch.
+/// Returns the URL that logs a browser in to the web UI. `/live.js` stores the token from the URL fragment.
+/// `now` is Unix time in seconds.
 pub fn login(key: &Key, address: SocketAddr, now: u64) -> String {
     format!("http://{address}/#pass={}", for_browser(key, now + SESSION))
 }
 
-/// The value of [`LOGIN`].
+/// Returns a [`LOGIN_HEADER`] value that is valid until `expiry`, a Unix time in seconds.
 fn for_browser(key: &Key, until: u64) -> String {
     let until = until.to_string();
     format!("{until}.{}", key.code(PURPOSE, until.as_bytes()).to_hex())
 }
 
-/// To be asked before a request that reads secrets: a cluster with keys wants a pass.
+/// Authenticates a request that reads secrets. Every request is allowed if the cluster has no key.
 ///
-/// Errors: the answer, 401 with what to do.
+/// The error is a 401 response that explains how to authenticate.
 pub fn authenticate(keys: &[Key], request: &Request, now: Now) -> Result<(), Response> {
     if keys.is_empty() {
         return Ok(());
@@ -98,9 +104,10 @@ pub fn authenticate(keys: &[Key], request: &Request, now: Now) -> Result<(), Res
     passed.map_err(|why| Response::error(401, why).header("WWW-Authenticate", SCHEME.trim_end()))
 }
 
-/// To be asked once before a request that changes something: a cluster with keys wants a pass, and an answered challenge counts once.
+/// Authenticates a request that changes state. Every request is allowed if the cluster has no key.
 ///
-/// Errors: the answer, 401 with what to do and a new challenge.
+/// Call this only once per request, because it consumes the request's challenge. The error is a 401 response
+/// with an explanation and a new challenge.
 pub fn admit(keys: &[Key], challenges: &mut Challenges, request: &Request, now: Now) -> Result<(), Response> {
     if keys.is_empty() {
         return Ok(());
@@ -115,7 +122,8 @@ pub fn admit(keys: &[Key], challenges: &mut Challenges, request: &Request, now: 
     })
 }
 
-/// The terms of the pass that a request has, made with one of the keys. Errors: what to do.
+/// Verifies the signature of `request` against `keys` and returns the challenge or expiry that was signed.
+/// The error is a message for the user.
 fn check<'a>(keys: &[Key], request: &'a Request) -> Result<&'a str, &'static str> {
     let authorization = request.headers.get("authorization");
     let header = authorization.and_then(|value| value.strip_prefix(SCHEME));
@@ -160,7 +168,7 @@ impl Asked<'_> {
     }
 }
 
-/// Of a code; nothing if it is none.
+/// Decodes a hexadecimal MAC. Returns an empty vector if `text` is malformed or has the wrong length.
 fn unhex(text: &str) -> Vec<u8> {
     let digits = text.as_bytes().chunks(2).map(|pair| {
         let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
@@ -242,7 +250,7 @@ mod tests {
             )
             .is_ok()
         };
-        // A program of 0.9 takes no notice of challenges.
+        // A release 0.9 client ignores challenges and signs an expiry time.
         let older = for_request(&keys[0], ASKED, "100");
         assert!(may(&mut here, &older) && may(&mut here, &older));
         let challenge = here.next(second(100));
@@ -250,7 +258,7 @@ mod tests {
         there.next(second(100));
         assert!(!may(&mut there, &pass));
         assert!(may(&mut here, &pass) && !may(&mut here, &pass));
-        // What is left out of a pass makes it worthless.
+        // Removing any part of the challenge invalidates the signature.
         let (number, process) = challenge.split_once('-').unwrap();
         for shorter in [number, process, &challenge[1..]] {
             assert!(!may(&mut here, &pass.replace(&challenge, shorter)), "{shorter}");

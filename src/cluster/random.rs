@@ -1,16 +1,18 @@
-//! Random numbers for delays and choices: from a seed, so that a simulation repeats. Not for secrets.
+//! A seeded random number generator for delays and choices, which makes simulations reproducible. It is not
+//! suitable for secrets.
 
 /// SplitMix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// Equal seeds give equal numbers. A daemon takes its seed from `sys::random::bytes`.
+    /// Creates a generator. The same seed always gives the same sequence. Daemons get their seed from
+    /// `sys::random::bytes`.
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
 
-    /// Any number.
+    /// Returns a uniformly distributed `u64`.
     pub fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,7 +21,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number of `low..high`; `low` when the range is empty.
+    /// Returns a random number in `low..high`, or `low` if the range is empty.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         let width = high.saturating_sub(low).max(1);
         low + self.number() % width

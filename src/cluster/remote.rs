@@ -1,5 +1,5 @@
-//! Asking daemons, for the programs of the command line: they wait for the answers, to many questions at a
-//! time.
+//! A blocking HTTP client with which the command-line tools call the daemons. It can run many requests
+//! concurrently.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,14 +14,13 @@ use super::Key;
 use crate::http::{Answer, Call, CallId, Client, Method};
 use crate::sys::poller::{Events, Poller};
 
-/// A pass without a challenge is valid so long, seconds; clocks differ.
+/// Lifetime of a signature that has no challenge. It allows for clock skew.
 const VALID: u64 = 60;
-/// A daemon that is only asked for what it has says something within so long, milliseconds.
+/// Idle timeout for GET requests, which a daemon can serve without lengthy work.
 const SOON: u64 = 5000;
-/// Largest answer, bytes.
 const LARGEST: usize = 256 << 20;
 
-/// A question for `path`, with a pass if there is a key.
+/// Adds an `Authorization` header to a GET request for `path`, if there is a key.
 pub fn with_pass(call: Call, key: Option<&Key>, path: &str) -> Call {
     let Some(key) = key else {
         return call;
@@ -34,7 +33,7 @@ pub fn with_pass(call: Call, key: Option<&Key>, path: &str) -> Call {
     call.header("Authorization", &pass::for_request(key, asked, &end()))
 }
 
-/// The connections of a program.
+/// A blocking client for the HTTP APIs of cantal and verwalter.
 pub struct Remote {
     poller: Poller,
     client: Client,
@@ -43,8 +42,10 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// `key`: that of the cluster, for what changes something or has secrets in it. `time`: what is done there is done within so
-    /// many milliseconds. Errors: the system has no descriptors left.
+    /// Creates a client. `key` signs requests that change state or read secrets. `post_timeout_ms` is the
+    /// idle timeout of POST requests.
+    ///
+    /// Fails if no file descriptor is available.
     pub fn new(key: Option<Key>, time: u64) -> Result<Remote, String> {
         let poller = Poller::new().map_err(|e| e.to_string())?;
         Ok(Remote {
@@ -55,7 +56,7 @@ impl Remote {
         })
     }
 
-    /// Asks all at the same time; the answers are in the order of the questions.
+    /// Sends all requests concurrently and returns the responses in request order.
     pub fn ask(&mut self, calls: Vec<Call>) -> Vec<Result<Answer, String>> {
         let ids: Vec<_> = calls.into_iter().map(|call| self.send(call)).collect();
         let mut answers = BTreeMap::new();
@@ -69,12 +70,12 @@ impl Remote {
         ids.iter().map(answer).collect()
     }
 
-    /// Asks, without waiting.
+    /// Starts a request without waiting for the response.
     pub fn send(&mut self, call: Call) -> CallId {
         self.client.send(call)
     }
 
-    /// Waits for the next answer to what was sent, which has to be something. Errors: the system does not let it wait.
+    /// Waits for the next response. At least one request must be in flight. Fails if polling fails.
     pub fn receive(&mut self) -> Result<(CallId, Result<Answer, String>), String> {
         let mut events = Events::new();
         loop {
@@ -88,18 +89,22 @@ impl Remote {
         }
     }
 
-    /// A question for a path without percent signs, with a pass: there may be secrets in the answer. An eavesdropper
-    /// who repeats it has seen that already.
+    /// Builds a signed GET request for `path`, which must not be percent-encoded.
+    ///
+    /// The request is signed because the response may contain secrets. Replay is harmless, because an
+    /// eavesdropper has already seen the response.
     pub fn question(&self, address: SocketAddr, path: &str) -> Call {
         with_pass(get(address, path), self.key.as_ref(), path)
     }
 
-    /// What is at a path of the API. Errors: the sentence of the daemon, or why it does not answer.
+    /// Fetches `path` and returns the JSON response. The error is the daemon's error message or the
+    /// connection error.
     pub fn get(&mut self, address: SocketAddr, path: &str) -> Result<Value, String> {
         value(self.one(self.question(address, path))?)
     }
 
-    /// Has something done. `path`: without percent signs. Errors: as for [`Remote::get`].
+    /// Posts `body` to `path`, which must not be percent-encoded, and returns the JSON response. Fails like
+    /// [`DaemonApiClient::get`].
     pub fn post(&mut self, address: SocketAddr, path: &str, body: &Value) -> Result<Value, String> {
         let body = body.to_string().into_bytes();
         let call = Call::new(Method::Post, address, &escaped(path))
@@ -108,7 +113,7 @@ impl Remote {
         let mut answer = self.one(call.clone().body("application/json", body.clone()))?;
         if let (401, Some(key)) = (answer.status, &self.key) {
             let challenge = answer.headers.get("www-authenticate").and_then(pass::challenge);
-            // A daemon of 0.9 has none.
+            // A release 0.9 daemon sends no challenge, so sign an expiry time instead.
             let terms = challenge.map_or_else(end, String::from);
             let method = "POST";
             let asked = Asked {
@@ -128,20 +133,21 @@ impl Remote {
     }
 }
 
-/// The second until which a request is good that is signed now.
+/// Returns the expiry of a request that is signed now, as Unix time in seconds.
 fn end() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (now.as_secs() + VALID).to_string()
 }
 
-/// A question for a path without percent signs.
+/// Builds an unsigned GET request for `path`, which must not be percent-encoded.
 pub fn get(address: SocketAddr, path: &str) -> Call {
     Call::new(Method::Get, address, &escaped(path))
         .silence(SOON)
         .limit(LARGEST)
 }
 
-/// The JSON of an answer, null if there is none. Errors: it is a refusal, or no JSON.
+/// Parses the JSON body of a response, or returns null for status 204. Fails on an error status or invalid
+/// JSON.
 pub fn value(mut answer: Answer) -> Result<Value, String> {
     if answer.headers.get("content-encoding") == Some("gzip") {
         let mut text = Vec::new();
@@ -166,7 +172,7 @@ pub fn value(mut answer: Answer) -> Result<Value, String> {
     }
 }
 
-/// Why something is not answered: the sentence of the daemon, if it has one.
+/// Returns the daemon's error message from a failed response, or a generic message with the HTTP status.
 pub fn refusal(answer: &Answer) -> String {
     let value: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match value.get("error").and_then(Value::as_str) {
@@ -179,7 +185,7 @@ pub fn refusal(answer: &Answer) -> String {
     }
 }
 
-/// With percent signs for what is not a plain part of a path.
+/// Percent-encodes every byte of `path` except `/` and unreserved characters.
 fn escaped(path: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {

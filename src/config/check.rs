@@ -1,5 +1,4 @@
-//! Walks a tree beside a table of keys: reports what does not fit, fills in defaults, gives values their
-//! types.
+//! Validates a YAML tree against a schema, fills in defaults and converts scalars to typed values.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,19 +17,20 @@ use super::source::{Place, Sources};
 use super::suggest::closest;
 use super::value::Value;
 
-/// Most problems that one walk collects: more are of no use, and each costs a look at the text.
+/// Maximum number of errors to collect from one document. More would not help the user, and locating each one
+/// scans the source text.
 const MAX_PROBLEMS: usize = 100;
 
-/// One walk over a document.
+/// Validates a YAML document against a schema and collects the errors.
 #[derive(Debug)]
 pub struct Checker<'a> {
     sources: &'a Sources,
     problems: Vec<Problem>,
-    /// Names of the keys above, for `Decode error at .commands.test`.
+    /// Path to the current value, for messages such as `Decode error at .commands.test`.
     path: Vec<Step>,
 }
 
-/// A step of the path to a value.
+/// One component of the path to a value in a YAML document.
 #[derive(Debug)]
 enum Step {
     Key(&'static str),
@@ -39,7 +39,7 @@ enum Step {
 }
 
 impl<'a> Checker<'a> {
-    /// A checker for documents of these sources.
+    /// Creates a validator for a document that was parsed from `sources`.
     pub fn new(sources: &'a Sources) -> Checker<'a> {
         Checker {
             sources,
@@ -48,12 +48,13 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// The problems found.
+    /// Returns the errors found so far.
     pub fn finish(self) -> Vec<Problem> {
         self.problems
     }
 
-    /// The typed value of a node; null stands in for what is wrong and has been reported.
+    /// Validates `ast` against `kind` and returns the typed value. An invalid value is reported and replaced
+    /// with null.
     pub fn check(&mut self, ast: Ast, kind: &Kind) -> Value {
         match kind {
             Kind::List(element) => self.list(ast, element, false),
@@ -74,7 +75,7 @@ impl<'a> Checker<'a> {
                 other => {
                     let text = match scalar {
                         Kind::Path(_) => "expected a path",
-                        // `run: echo "Error: none"` is a mapping to YAML.
+                        // YAML parses `run: echo "Error: none"` as a mapping.
                         _ if matches!(other, Ast::Map(..)) => {
                             "expected a single value, not a mapping; if the value contains \": \", put \
                              all of it in quotes"
@@ -99,7 +100,7 @@ impl<'a> Checker<'a> {
         self.problem(Stage::Validation, self.sources.place(pos), text.into())
     }
 
-    /// Where a node is; where a missing value should be.
+    /// Returns the location of a node. For an empty value, returns the location where the value is expected.
     fn place_of(&self, ast: &Ast) -> Place {
         let place = self.sources.place(&ast.pos());
         match ast {
@@ -224,7 +225,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// A word where the id of a user or a group belongs.
+    /// Returns whether `text` looks like a user or group name given for a key that requires a numeric ID.
     fn is_name_of_somebody(&self, text: &str) -> bool {
         let is_id = |name: &&str| {
             ["user", "group", "uid", "gid"]
@@ -318,7 +319,7 @@ impl<'a> Checker<'a> {
         Value::Map(values)
     }
 
-    /// Checks a key; gives its value if it is not text.
+    /// Validates a mapping key against `rule`. Returns the typed key if it is not a string.
     fn map_key(&mut self, key: &str, rule: KeyRule, map: &Pos, item: &Ast) -> Option<Value> {
         let fault = match rule {
             KeyRule::Any => None,
@@ -389,7 +390,8 @@ impl<'a> Checker<'a> {
         self.check(item, &key.kind)
     }
 
-    /// One problem in two lines: the missing key, and the path of the structure in place of an excerpt.
+    /// Reports a missing required key as two lines. The second line gives the path of the mapping instead of
+    /// a source excerpt.
     fn missing(&mut self, key: &Key, place: Place) {
         let place = self.sources.settle(place);
         let lines = [
@@ -452,7 +454,7 @@ impl<'a> Checker<'a> {
             return self.invalid_at(place, text);
         };
         if matches!((&ast, &variant.kind), (Ast::Null(..), Kind::Text | Kind::Path(_))) {
-            // The place of a missing value is wherever the text goes on.
+            // The parser locates an empty value at the next token, so point at the tag instead.
             let place = self.sources.tag_place(tag, self.sources.place(&ast.pos()));
             return self.invalid_at(place, format!("!{tag} needs a value: {}", variant.doc));
         }
@@ -464,8 +466,10 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Null in any of its spellings: nothing, `~`, `null`, `Null`, `NULL`. The last two are null only where null
-/// is allowed; elsewhere they stay the text that they are in older configurations.
+/// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `NULL`.
+///
+/// `Null` and `NULL` only count where null is allowed. Elsewhere they remain strings, for compatibility with
+/// older configurations.
 fn is_null(ast: &Ast) -> bool {
     match ast {
         Ast::Null(..) => true,
@@ -474,7 +478,8 @@ fn is_null(ast: &Ast) -> bool {
     }
 }
 
-/// Manuals of lithos write `nil` for a flag that is neither on nor off. As a text it would be a text.
+/// Returns whether `ast` is `nil` where a boolean is expected. The lithos documentation uses `nil` for an
+/// unset boolean.
 fn is_nil(ast: &Ast, kind: &Kind) -> bool {
     matches!((ast, kind), (Ast::Scalar(_, _, ScalarKind::Plain, text), Kind::Bool) if text == "nil")
 }

@@ -1,8 +1,9 @@
-//! Hints for keys and tags of Docker Compose and Dockerfiles that users write in `vagga.yaml`.
+//! Hints for Docker Compose keys and Dockerfile instructions that users mistakenly write in `vagga.yaml`.
 
 use super::schema::{Structure, Variant};
 
-/// The unknown key, a key that identifies the mapping it appears in, and the hint. The first match wins.
+/// Hints for unknown keys. Each entry has the unknown key, a valid key that identifies the enclosing mapping,
+/// and the hint. The first match wins.
 #[rustfmt::skip]
 const KEYS: &[(&str, &str, &str)] = &[
     ("services", "containers", "vagga.yaml has `containers` and `commands`; `vagga _import` converts a Compose file"),
@@ -31,7 +32,8 @@ const HOST_NETWORK: &str =
     "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \
      can map ports with `network`";
 
-/// The unknown tag, a tag that is valid in its place, and the hint.
+/// Hints for unknown tags. Each entry has the unknown tag, a tag that is valid in the same position, and the
+/// hint.
 const TAGS: &[(&str, &str, &str)] = &[
     (
         "Run",
@@ -50,7 +52,7 @@ const TAGS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// The hint for an unknown key of `structure`.
+/// Returns the hint for the unknown key `name` in `structure`, if there is one.
 pub fn for_key(name: &str, structure: &Structure) -> Option<&'static str> {
     let name = name.replace('-', "_");
     let found = KEYS
@@ -59,7 +61,7 @@ pub fn for_key(name: &str, structure: &Structure) -> Option<&'static str> {
     found.map(|(_, _, hint)| *hint)
 }
 
-/// The hint for a tag that is not among `variants`.
+/// Returns the hint for the tag `name`, which is not among `variants`, if there is one.
 pub fn for_tag(name: &str, variants: &[Variant]) -> Option<&'static str> {
     let is_valid = |tag: &str| variants.iter().any(|variant| variant.tag == tag);
     let found = TAGS

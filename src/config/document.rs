@@ -1,4 +1,4 @@
-//! One configuration file with everything it includes, parsed by quire into a tree.
+//! Parses a YAML configuration file and its includes into a tree, using the quire parser.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -22,14 +22,14 @@ use super::tree;
 use super::value::Value;
 use crate::sys::path::{leads_out, Root};
 
-/// Most files that one document may include, counting repetitions.
+/// Maximum number of includes in one document. Repeated includes of a file count separately.
 const MAX_INCLUDES: usize = 500;
-/// Most nodes of all files of one document together, aliases expanded.
+/// Maximum total number of nodes in a document and its includes, with aliases expanded.
 const MAX_NODES: usize = 1_000_000;
-/// Most levels of all files on a chain of includes together.
+/// Maximum total nesting depth along a chain of includes.
 const MAX_DEPTH: usize = 200;
 
-/// A parsed document, not yet compared with a table of keys.
+/// A parsed YAML document that has not yet been validated against a schema.
 #[derive(Debug)]
 pub struct Document {
     tree: Option<Ast>,
@@ -37,14 +37,14 @@ pub struct Document {
 }
 
 impl Document {
-    /// Reads a file and everything that it includes.
+    /// Reads and parses the file at `path` and its includes.
     pub fn read(path: &Path) -> Document {
         let reader = Reader::default();
         let tree = reader.read_file(path, read_limited(path), None, 0);
         reader.finish(tree)
     }
 
-    /// The same for a file whose bytes are there already, and whose includes have to be in `top`.
+    /// Parses `bytes`, the contents of the file at `path`. All includes must be inside `include_root`.
     pub fn read_within(top: &Path, path: &Path, bytes: io::Result<Vec<u8>>) -> Document {
         let reader = Reader {
             top: Some(top.to_path_buf()),
@@ -54,19 +54,19 @@ impl Document {
         reader.finish(tree)
     }
 
-    /// Parses a text; includes are refused. `name` stands for the file in messages.
+    /// Parses `text` without allowing includes. `name` is used as the file name in error messages.
     pub fn parse(name: &str, text: &str) -> Document {
         Document::parse_bytes(name, text.as_bytes())
     }
 
-    /// The same for bytes that may not be text at all.
+    /// Parses `bytes`, which may be invalid UTF-8, without allowing includes.
     pub fn parse_bytes(name: &str, bytes: &[u8]) -> Document {
         let reader = Reader::default();
         let tree = reader.read_text(name.to_string(), None, bytes, 0);
         reader.finish(tree)
     }
 
-    /// A scalar of the top level: its text and place. `name` is spelt with underscores.
+    /// Returns the text and location of the top-level scalar `name`, which must be spelled with underscores.
     pub fn scalar(&self, name: &str) -> Option<(String, Place)> {
         let Some(Ast::Map(_, _, map)) = &self.tree else {
             return None;
@@ -77,7 +77,7 @@ impl Document {
         }
     }
 
-    /// A top-level value by itself, if it is there and fits.
+    /// Validates only the top-level key `name` and returns its value, or `None` if it is missing or invalid.
     pub fn part(&self, name: &str, kind: &Kind) -> Option<Value> {
         let Some(Ast::Map(_, _, map)) = &self.tree else {
             return None;
@@ -85,10 +85,11 @@ impl Document {
         self.sound(map.get(name)?, kind)
     }
 
-    /// A top-level value of a file that another tool has the table for; `name` is spelt with underscores. None: it is not
-    /// there.
+    /// Validates one top-level key of a file whose full schema belongs to another tool. `name` must be
+    /// spelled with underscores.
     ///
-    /// Errors: it does not fit, or the text is no sound mapping.
+    /// Returns `None` if the key is missing. Fails if the value is invalid or the file is not a valid YAML
+    /// mapping.
     #[cfg(feature = "verwalter")]
     pub fn foreign(&self, name: &str, kind: &Kind) -> Result<Option<Value>, &'static str> {
         let map = match &self.tree {
@@ -101,7 +102,8 @@ impl Document {
             .transpose()
     }
 
-    /// The entries of a top-level mapping, each by itself; nothing for those that do not fit.
+    /// Validates each entry of the top-level mapping `name` separately. Invalid entries have the value
+    /// `None`.
     pub fn parts(&self, name: &str, kind: &Kind) -> Vec<(String, Option<Value>)> {
         let section = match &self.tree {
             Some(Ast::Map(_, _, map)) => map.get(name),
@@ -120,8 +122,9 @@ impl Document {
         checker.finish().is_empty().then_some(value)
     }
 
-    /// The place of a value by the keys that lead to it (dashes and underscores alike, elements by number),
-    /// or of the innermost value on the way that is there.
+    /// Returns the location of the value at `path`, or of its closest existing ancestor.
+    ///
+    /// `path` consists of keys and list indices. Dashes and underscores in keys are interchangeable.
     pub fn place_of(&self, path: &[String]) -> Option<Place> {
         let sources = &self.problems.sources;
         let mut here = self.tree.as_ref()?;
@@ -141,7 +144,8 @@ impl Document {
             };
             let at = sources.place(&value.pos());
             place = match (here, value) {
-                // Of what has further lines the key says more than the first of them.
+                // For a collection or an empty value, the key is a more useful location than the value's
+                // first line.
                 (Ast::Map(..), Ast::Map(..) | Ast::Seq(..) | Ast::Null(..)) => {
                     sources.key_place(key, place, at)
                 }
@@ -152,44 +156,44 @@ impl Document {
         Some(sources.settle(place))
     }
 
-    /// The document as JSON, without its tags; null when it could not be parsed.
+    /// Returns the document as JSON without its tags, or null if it could not be parsed.
     #[cfg(any(test, feature = "internals"))]
     pub fn json_view(&self) -> serde_json::Value {
         self.tree.as_ref().map_or(serde_json::Value::Null, json_view)
     }
 
-    /// A number that tells this document from others by what it says, without these keys of its top level
-    /// (spelt with dashes); see [`mod@super::mark`].
+    /// Returns a fingerprint of the document's content, ignoring the top-level keys in `ignored_keys`
+    /// (spelled with dashes).
     pub fn mark(&self, without: &[&str]) -> u64 {
         self.tree.as_ref().map_or(0, |ast| mark(ast, without))
     }
 
-    /// True when the text itself is sound, so that the document can be compared with a table.
+    /// Returns whether the document was parsed without errors.
     #[cfg(any(test, feature = "internals"))]
     pub fn is_parsed(&self) -> bool {
         self.problems.list.is_empty()
     }
 
-    /// The tree, and what is wrong with the text.
+    /// Returns the parsed tree and the errors found so far.
     #[cfg(feature = "vagga")]
     pub(super) fn into_parts(self) -> (Option<Ast>, Problems) {
         (self.tree, self.problems)
     }
 
-    /// The texts that were read.
+    /// Returns the source texts of the document and its includes.
     pub fn sources(&self) -> &Sources {
         &self.problems.sources
     }
 
-    /// Adds a problem that the tool found by itself.
+    /// Adds an error that the caller detected.
     pub fn add_problem(&mut self, problem: Problem) {
         self.problems.list.push(problem);
     }
 
-    /// Compares the document with a table. The value has the keys of the table, with underscores and
-    /// defaults, except for those that are not set.
+    /// Validates the document against the schema `kind` and returns the typed value.
     ///
-    /// Errors: all problems. The table is consulted only if the text is sound.
+    /// In the result, keys are spelled with underscores, defaults are filled in and unset keys are omitted.
+    /// On failure, returns all errors. Validation is skipped if the document has syntax errors.
     pub fn check(self, kind: &Kind) -> Result<Value, Problems> {
         self.check_sources(kind).map(|(value, _)| value)
     }
@@ -211,11 +215,12 @@ impl Document {
         Err(problems)
     }
 
-    /// Checks the document and decodes it into the tool's own type.
+    /// Validates the document against the schema `kind` and deserializes it into `T`.
     pub fn decode<T: DeserializeOwned>(self, kind: &Kind) -> Result<T, Problems> {
         let (value, sources) = self.check_sources(kind)?;
         value.decode().map_err(|e| {
-            // The table lets something through that the type cannot hold: a bug, but not a reason to abort.
+            // The schema accepted a value that `T` cannot represent. This is a bug, but it is reported
+            // instead of causing a panic.
             let place = Place {
                 source: 0,
                 line: 1,
@@ -227,16 +232,16 @@ impl Document {
     }
 }
 
-/// State shared by a file and its includes.
+/// Parser state that is shared between a YAML file and its includes.
 #[derive(Default)]
 struct Reader {
-    /// Where all that is included has to be.
+    /// If set, the directory that must contain all included files.
     top: Option<PathBuf>,
     sources: RefCell<Sources>,
-    /// Values that stand in the texts for quire as placeholders.
+    /// The values that were replaced with placeholders in the text passed to quire.
     scalars: RefCell<Scalars>,
     problems: RefCell<Vec<Problem>>,
-    /// Files being read, outermost first.
+    /// The chain of files currently being read, outermost first.
     open: RefCell<Vec<PathBuf>>,
     includes: Cell<usize>,
     nodes: Cell<usize>,
@@ -262,8 +267,8 @@ impl Reader {
         Document { tree, problems }
     }
 
-    /// Parses the bytes of a file. `from` is the directive that included it, `depth` the depth already used
-    /// up.
+    /// Parses the contents of a file. `from` is the location of the include directive, and `depth` is the
+    /// nesting depth of the including files.
     fn read_file(
         &self,
         path: &Path,
@@ -345,7 +350,7 @@ impl Reader {
         }
     }
 
-    /// Takes a message of quire apart: `INDEX:LINE:COLUMN: KIND Error: TEXT`.
+    /// Records an error from quire, whose message has the form `INDEX:LINE:COLUMN: KIND Error: TEXT`.
     fn report_quire(&self, message: &str) {
         let mut parts = message.splitn(4, ':');
         let mut number = || parts.next().and_then(|p| p.trim().parse::<usize>().ok());
@@ -368,7 +373,7 @@ impl Reader {
             .into_iter()
             .find_map(|(prefix, stage)| Some((stage, rest.strip_prefix(prefix)?)));
         let (stage, text) = known.unwrap_or((Stage::Parse, rest));
-        // It is told of whatever comes next.
+        // quire reports a missing colon at the next token, so move the location back to the incomplete line.
         let place = match text.starts_with("Expected colon") {
             true => self.sources.borrow().empty_place(place),
             false => place,
@@ -442,12 +447,13 @@ impl Reader {
     }
 }
 
-/// Keys of structures may be written with dashes or underscores.
+/// Returns whether two keys are equal, treating dashes and underscores as the same.
 fn same_key(written: &str, wanted: &str) -> bool {
     written == wanted || written.replace('-', "_") == wanted.replace('-', "_")
 }
 
-/// A relative path without `..` with every `.` dropped, or nothing. Also the rule for mixins.
+/// Returns `path` without `.` components, or `None` if it is empty, is absolute or contains `..`. Used for
+/// both includes and mixins.
 pub fn plain_relative(path: &Path) -> Option<PathBuf> {
     let mut plain = PathBuf::new();
     for component in path.components() {
@@ -460,21 +466,22 @@ pub fn plain_relative(path: &Path) -> Option<PathBuf> {
     (!plain.as_os_str().is_empty()).then_some(plain)
 }
 
-/// The bytes of a regular file of at most [`guard::MAX_SIZE`], one more if it is longer.
+/// Reads a regular file, stopping one byte past the size limit so that the caller can detect an oversized
+/// file.
 pub fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
     use std::os::unix::fs::OpenOptionsExt;
-    // Without blocking, in case that it is a pipe.
+    // Use `O_NONBLOCK` so that opening a FIFO does not block.
     let mut options = std::fs::OpenOptions::new();
     limited(options.read(true).custom_flags(libc::O_NONBLOCK).open(path)?)
 }
 
-/// The same for a file that has to be in the directory `top`, whatever links there are on the way. For the
-/// error of one that is not there see [`leads_out`].
+/// Like `read_limited`, but the file must be inside `include_root` after resolving symlinks. Use
+/// [`leads_out`] to recognize the error for a file outside it.
 pub fn read_inside(top: &Path, path: &Path) -> io::Result<Vec<u8>> {
     limited(Root::open(top)?.read_inside(std::path::absolute(path)?)?)
 }
 
-/// What to say of such a file.
+/// Returns the error message for a symlink that points outside `include_root`.
 pub fn outside(name: impl fmt::Debug, top: &Path) -> String {
     format!("{name:?} is a symlink that points outside {top:?}; replace it with a copy of its target")
 }
@@ -484,7 +491,8 @@ fn limited(file: File) -> io::Result<Vec<u8>> {
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    // Room for all of it and for noticing the end: two reads.
+    // Reserve extra capacity so that two reads suffice: one for the data and one to detect the end of the
+    // file.
     let mut bytes = Vec::with_capacity(metadata.len().min(guard::MAX_SIZE as u64) as usize + 64);
     file.take(guard::MAX_SIZE as u64 + 1).read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -1,8 +1,8 @@
-//! Durations as people write them: `10days`, `2h 30m`, `250ms`, `0s`.
+//! Parses human-readable durations such as `10days`, `2h 30m`, `250ms` and `0s`.
 
 use std::time::Duration;
 
-/// Seconds of a unit. A month is a twelfth of a year of 365.25 days.
+/// Returns the length of `unit` in seconds. A year is 365.25 days and a month is a twelfth of a year.
 fn seconds(unit: &str) -> Option<f64> {
     const DAY: f64 = 86400.0;
     Some(match unit {
@@ -18,8 +18,8 @@ fn seconds(unit: &str) -> Option<f64> {
     })
 }
 
-/// Reads a duration: numbers with units, spaces allowed between and within. Errors name the part that is
-/// wrong.
+/// Parses a duration that consists of numbers with units, optionally separated by spaces. An error names the
+/// invalid part.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let bad =
         |why: String| format!("invalid duration {text:?}: {why}; use a value such as 10days or \"2h 30m\"");
@@ -47,7 +47,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     Ok(total)
 }
 
-/// The longest prefix of such characters, and what follows.
+/// Splits `text` after the longest prefix whose characters all satisfy `predicate`.
 fn split(text: &str, wanted: impl Fn(char) -> bool) -> (&str, &str) {
     let end = text.find(|c| !wanted(c)).unwrap_or(text.len());
     text.split_at(end)

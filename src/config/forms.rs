@@ -1,4 +1,5 @@
-//! What the text of a scalar has to look like where it is not a plain number.
+//! Validation and parsing of scalars with a special format: paths, file names, durations, networks and ID
+//! ranges.
 
 use std::net::IpAddr;
 
@@ -7,7 +8,7 @@ use quire::ast::Tag;
 use super::duration;
 use super::schema::{PathRule, Variant};
 
-/// What is wrong with a path, if anything is.
+/// Returns an error message if the path `text` violates `rule`.
 pub fn path_fault(text: &str, rule: PathRule) -> Option<String> {
     let absolute = text.starts_with('/');
     match rule {
@@ -23,8 +24,8 @@ pub fn path_fault(text: &str, rule: PathRule) -> Option<String> {
     }
 }
 
-/// What is wrong with a name that becomes the name of a file, if anything is. Blanks, dots and letters of all
-/// languages are good.
+/// Returns an error message if `name` is not a valid file name or is in `reserved`. Spaces, dots and
+/// non-ASCII letters are allowed.
 pub fn name_fault(name: &str, taken: &[&str]) -> Option<String> {
     let why = match name {
         "" => "it is empty",
@@ -39,12 +40,12 @@ pub fn name_fault(name: &str, taken: &[&str]) -> Option<String> {
     ))
 }
 
-/// A duration in milliseconds.
+/// Parses a duration and returns it in milliseconds.
 pub fn length(text: &str) -> Option<i64> {
     i64::try_from(duration::parse(text).ok()?.as_millis()).ok()
 }
 
-/// An address, alone or with the length of a prefix.
+/// Returns whether `text` is an IP address with an optional CIDR prefix length.
 pub fn is_network(text: &str) -> bool {
     let (ip, prefix) = text.split_once('/').map_or((text, None), |(ip, p)| (ip, Some(p)));
     let longest = match ip.parse() {
@@ -56,7 +57,7 @@ pub fn is_network(text: &str) -> bool {
         .is_none_or(|p| p.bytes().all(|b| b.is_ascii_digit()) && p.parse::<u8>().is_ok_and(|p| p <= longest))
 }
 
-/// `N` or `N-M` as half-open range.
+/// Parses `N` or the inclusive range `N-M` into a half-open range.
 pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
     let number = |text: &str| {
         text.trim()
@@ -76,7 +77,7 @@ pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
     Ok((start, end))
 }
 
-/// Whether a value has one of these tags.
+/// Returns whether `tag` is the tag of one of `variants`.
 pub fn has_tag(tag: &Tag, variants: &[Variant]) -> bool {
     matches!(tag, Tag::LocalTag(tag) if variants.iter().any(|variant| variant.tag == tag))
 }

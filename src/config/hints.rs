@@ -1,10 +1,10 @@
-//! Parts of messages: what is there, and what to write instead.
+//! Helpers for validation messages that describe the invalid value and suggest a fix.
 
 use quire::ast::Ast;
 
 use super::schema::{Default, Key, Structure};
 
-/// The first keys, those that must be there before others.
+/// Returns up to five keys of `structure` as a comma-separated list, with required keys first.
 pub fn some_keys(structure: &Structure) -> String {
     const ENOUGH: usize = 5;
     let is_required = |key: &&Key| matches!(key.default, Default::Required);
@@ -14,7 +14,8 @@ pub fn some_keys(structure: &Structure) -> String {
     names.join(", ")
 }
 
-/// The words of a scalar as a list, where that is what was meant and nothing has to be quoted.
+/// Suggests a YAML list made of the words in `text`. Returns `None` if `text` is empty, is long or would need
+/// quoting.
 pub fn as_list(text: &str) -> Option<String> {
     let special = |c: char| "[]{},:#&*!|>'\"%@`".contains(c) || c.is_control();
     let words: Vec<&str> = text.split_whitespace().collect();
@@ -22,7 +23,7 @@ pub fn as_list(text: &str) -> Option<String> {
         .then(|| format!("[{}]", words.join(", ")))
 }
 
-/// What to write in place of `Alpine: v3.22` or `Alpine v3.22`, which have the name of a tag and no tag.
+/// Returns a hint for a tag that was written without its `!`, as in `Alpine: v3.22` or `Alpine v3.22`.
 pub fn without_mark(ast: &Ast, tags: &[&str]) -> Option<String> {
     let (word, colon) = match ast {
         Ast::Scalar(_, _, _, text) => (text.split_whitespace().next()?, ""),
@@ -33,7 +34,7 @@ pub fn without_mark(ast: &Ast, tags: &[&str]) -> Option<String> {
     Some(format!("; write !{tag}{colon}"))
 }
 
-/// What YAML calls it.
+/// Returns the YAML term for the kind of node, such as "mapping".
 pub fn kind_name(ast: &Ast) -> &'static str {
     match ast {
         Ast::Map(..) => "mapping",

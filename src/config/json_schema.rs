@@ -1,19 +1,20 @@
-//! A JSON schema (draft 2020-12) made of a table of keys, for editors and other checkers.
+//! Generates a JSON Schema (draft 2020-12) from a configuration schema, for editors and external validators.
 //!
-//! It describes the *JSON view* of a document: tags are gone, scalars have the types of YAML's core schema.
-//! JSON has no tags, so that a tagged value fits when it fits any of its tags. What the checker accepts fits
-//! the schema; the schema lets a little more pass, since it cannot see tags, nor which file is included.
+//! The schema describes the *JSON view* of a document, in which tags are removed and scalars have the types
+//! of the YAML core schema. A tagged value is therefore valid if it matches any of the allowed tags. The JSON
+//! Schema accepts everything that our validator accepts, and slightly more, because it cannot see tags or
+//! included files.
 
 use serde_json::{json, Map, Value as Json};
 
 use super::schema::{Default, Key, KeyRule, Kind, PathRule, Structure, Variant};
 
-/// Any scalar but null, for text that is read verbatim.
+/// JSON types of all non-null scalars, for values that are read verbatim as strings.
 const SCALAR: [&str; 3] = ["string", "number", "boolean"];
-/// What `!*Include` leaves in the view of an editor that does not follow it.
+/// Matches the file name that an editor sees in place of an `!*Include` that it does not resolve.
 const INCLUDED: &str = "\\.ya?ml$";
 
-/// The schema of documents of this kind. `id` is its address, `title` its name.
+/// Returns the JSON Schema for documents of type `kind`, with the URL `id` and the name `title`.
 pub fn json_schema(id: &str, title: &str, kind: &Kind) -> Json {
     let mut writer = Writer::default();
     let mut root = match writer.kind(kind) {
@@ -30,7 +31,8 @@ pub fn json_schema(id: &str, title: &str, kind: &Kind) -> Json {
     Json::Object(root)
 }
 
-/// Structures and sets of tags are defined once, by their place in memory, and referred to by name.
+/// Builds a JSON Schema. Each structure and tag set is identified by its memory address, defined once in
+/// `$defs` and referenced by name.
 #[derive(Default)]
 struct Writer {
     known: Vec<(*const (), String)>,
@@ -49,7 +51,7 @@ impl Writer {
                 let fraction = json!({ "type": "number", "minimum": 0, "maximum": max });
                 one_of(&[number(0, *max), fraction, text(DURATION)])
             }
-            // An editor that reads `0755` as a decimal number must not report it.
+            // An editor may read `0755` as a decimal number and must not flag it as too large.
             Kind::Mode { max } => number(0, format!("{max:o}").parse().unwrap_or(*max)),
             Kind::Digits => one_of(&[json!({"type": "integer", "minimum": 0}), text("^[0-9]+$")]),
             Kind::Duration { .. } => one_of(&[json!({"type": "integer", "minimum": 0}), text(DURATION)]),
@@ -77,7 +79,8 @@ impl Writer {
         }
     }
 
-    /// Elements may come in bundles that `!*Unpack` opens; an empty value is an empty sequence.
+    /// Returns the schema of a list. Items may be nested lists that `!*Unpack` flattens, and null counts as
+    /// an empty list.
     fn list(&mut self, element: &Kind, least: usize) -> Json {
         let element = self.kind(element);
         let items = one_of(&[element.clone(), json!({ "type": "array", "items": element })]);
@@ -158,7 +161,7 @@ impl Writer {
                         .collect::<Vec<_>>(),
                 ),
             };
-            // What a merge brings is not seen here.
+            // Required keys may come from a `<<` merge, which the JSON Schema cannot inspect.
             let here = json!({ "allOf": needed.iter().map(either).collect::<Vec<_>>() });
             object["anyOf"] = json!([here, { "required": ["<<"] }]);
         }
@@ -169,7 +172,7 @@ impl Writer {
         one_of(&forms)
     }
 
-    /// A key under both of its spellings; editors suggest the one with dashes.
+    /// Adds `key` to `properties` in both spellings. Editors only suggest the spelling with dashes.
     fn property(&mut self, key: &'static Key, properties: &mut Map<String, Json>) {
         let mut schema = self.kind(&key.kind);
         if matches!(key.default, Default::Null | Default::TextOrNull(_)) {
@@ -210,7 +213,7 @@ impl Writer {
     }
 }
 
-/// With dashes first, then with underscores if that differs.
+/// Returns the name of `key` with dashes, followed by the name with underscores if that differs.
 fn spellings(key: &Key) -> Vec<String> {
     let dashed = key.name.replace('_', "-");
     match dashed == key.name {
@@ -231,10 +234,11 @@ fn text(pattern: &str) -> Json {
     json!({ "type": "string", "pattern": pattern })
 }
 
-/// See [`super::duration`]; a number alone means seconds.
+/// Matches a duration (see [`super::duration`]) or a bare number of seconds.
 const DURATION: &str = "^\\s*([0-9]+\\s*[A-Za-z]+\\s*)+$|^[0-9]+$";
 
-/// A number as such, or as text with a base prefix, underscores or a unit.
+/// Returns the schema of an integer, which may also be written as a string with a base prefix, underscores or
+/// a unit.
 fn number(min: i64, max: i64) -> Json {
     one_of(&[
         json!({ "type": "integer", "minimum": min, "maximum": max }),

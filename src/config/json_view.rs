@@ -1,10 +1,12 @@
-//! A document as JSON: includes, merges and aliases carried out, tags left out, scalars with the types of
-//! YAML's core schema. What an editor shows to a JSON schema.
+//! Converts a YAML document to the JSON that an editor validates against a JSON Schema.
+//!
+//! Includes, merges and aliases are resolved, tags are removed, and scalars get the types of the YAML core
+//! schema.
 
 use quire::ast::{Ast, ScalarKind};
 use serde_json::{json, Map, Number, Value as Json};
 
-/// The view of a tree.
+/// Converts a YAML tree to JSON, dropping its tags.
 pub fn json_view(ast: &Ast) -> Json {
     match ast {
         Ast::Map(_, _, map) => {
@@ -18,7 +20,7 @@ pub fn json_view(ast: &Ast) -> Json {
     }
 }
 
-/// A plain scalar by the core schema: null, booleans, decimal, octal and hexadecimal numbers, else text.
+/// Converts a plain scalar to null, a boolean, a number or a string according to the YAML core schema.
 fn plain(text: &str) -> Json {
     match text {
         "null" | "Null" | "NULL" | "~" | "" => return Json::Null,

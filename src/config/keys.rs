@@ -1,18 +1,18 @@
-//! Keys are declared once: `keys!` makes a structure and its table from names, types, defaults and a sentence
-//! each.
+//! The `keys!` macro, which generates a configuration struct and its schema from one declaration of names,
+//! types, defaults and descriptions.
 //!
 //! ```text
 //! keys! {
-//!     /// Installs the gems of a Gemfile.                           the sentence for the whole
-//!     #[scalar(gemfile)]                                            a plain value stands for this key
+//!     /// Installs the gems of a Gemfile.              description of the struct
+//!     #[scalar(gemfile)]                               a bare scalar sets this key
 //!     pub struct GemBundle {
-//!         /// The Gemfile, relative to the project.                 the sentence for messages, schema and manual
-//!         gemfile: PathBuf as RELATIVE = "Gemfile",                 `as`: narrower than the type; `=`: the default
+//!         /// The Gemfile, relative to the project.    used in errors, the JSON Schema and the manual
+//!         gemfile: PathBuf as RELATIVE = "Gemfile",    `as` restricts the type, `=` sets the default
 //!         /// Groups of the Gemfile that are not installed.
-//!         without: Vec<String>,                                     empty when it is missing
+//!         without: Vec<String>,                        empty by default
 //!         /// The policy for signatures of gems.
-//!         trust_policy: Option<String>,                             may be missing
-//!         ..filter: Filter,                                         the keys of another structure
+//!         trust_policy: Option<String>,                optional
+//!         ..filter: Filter,                            includes the keys of another struct
 //!     }
 //! }
 //! ```
@@ -25,13 +25,13 @@ use serde::de::DeserializeOwned;
 use super::schema::{Default, Key, KeyRule, Kind, PathRule};
 use super::value::{self, Value};
 
-/// A type that values of a configuration have.
+/// A Rust type that has a configuration schema.
 pub trait Typed {
-    /// How such a value is written.
+    /// The schema of values of this type.
     const KIND: Kind;
-    /// What holds when a key of this type is missing and its declaration says nothing else.
+    /// The default for a key of this type whose declaration does not set one.
     const MISSING: Default = Default::Required;
-    /// A sentence about it.
+    /// One-sentence description of the type, for documentation.
     const ABOUT: &'static str = "";
 }
 
@@ -60,7 +60,7 @@ const fn number(max: i64) -> Kind {
     Kind::Number { min: 0, max }
 }
 
-/// A port.
+/// A port number.
 impl Typed for u16 {
     const KIND: Kind = Kind::Number { min: 1, max: 65535 };
 }
@@ -84,52 +84,50 @@ impl<T: Typed> Typed for BTreeMap<String, T> {
     const MISSING: Default = Default::Map;
 }
 
-/// Values by absolute path.
+/// A mapping whose keys are absolute paths.
 impl<T: Typed> Typed for BTreeMap<PathBuf, T> {
     const KIND: Kind = Kind::Map(KeyRule::Path(PathRule::Absolute), &T::KIND);
     const MISSING: Default = Default::Map;
 }
 
-/// Ports by port.
+/// A mapping from one port number to another.
 impl Typed for BTreeMap<u16, u16> {
     const KIND: Kind = Kind::Map(KeyRule::Port, &u16::KIND);
     const MISSING: Default = Default::Map;
 }
 
-/// A default as a declaration gives it: a literal, or a [`Default`](enum@Default).
+/// Converts the default in a `keys!` declaration, which is a literal or a `KeyDefault`, to a `KeyDefault`.
 pub struct Given<T>(pub T);
 
 impl Given<bool> {
-    /// The default.
+    /// Returns the boolean as a key default.
     pub const fn value(self) -> Default {
         Default::Bool(self.0)
     }
 }
 
 impl Given<i64> {
-    /// The default.
+    /// Returns the number as a key default.
     pub const fn value(self) -> Default {
         Default::Number(self.0)
     }
 }
 
 impl Given<&'static str> {
-    /// The default.
+    /// Returns the string as a key default.
     pub const fn value(self) -> Default {
         Default::Text(self.0)
     }
 }
 
 impl Given<Default> {
-    /// The default.
+    /// Returns the wrapped default unchanged.
     pub const fn value(self) -> Default {
         self.0
     }
 }
 
-/// A structure in which every key has its default.
-///
-/// Errors: a key has none.
+/// Returns a `T` in which every key has its default value. Fails if `T` has a required key.
 pub fn defaults<T: Typed + DeserializeOwned>() -> Result<T, value::Error> {
     let keys = match T::KIND {
         Kind::Structure(structure) => structure.iter().collect(),
@@ -139,7 +137,7 @@ pub fn defaults<T: Typed + DeserializeOwned>() -> Result<T, value::Error> {
     Value::Map(keys.iter().copied().filter_map(|key| value(&key)).collect()).decode()
 }
 
-/// The keys before the one of this name, and the others, where not every tag has all keys of a type.
+/// Splits `keys` just before the key `name`, for tags that accept only some of a type's keys.
 pub const fn split(keys: &'static [Key], name: &str) -> (&'static [Key], &'static [Key]) {
     let mut at = 0;
     while !is_same(keys[at].name.as_bytes(), name.as_bytes()) {
@@ -148,7 +146,8 @@ pub const fn split(keys: &'static [Key], name: &str) -> (&'static [Key], &'stati
     keys.split_at(at)
 }
 
-/// The same keys without defaults, for files that only add to others.
+/// Returns a copy of `keys` in which every key is optional and has no default, for files that only extend
+/// other files.
 pub const fn unset<const N: usize>(keys: &'static [Key]) -> [Key; N] {
     let mut all = [keys[0]; N];
     let mut at = 0;
@@ -162,7 +161,7 @@ pub const fn unset<const N: usize>(keys: &'static [Key]) -> [Key; N] {
     all
 }
 
-/// Comparison of texts for constants.
+/// Compares two byte strings in a `const` context.
 const fn is_same(a: &[u8], b: &[u8]) -> bool {
     match (a, b) {
         ([], []) => true,
@@ -171,8 +170,8 @@ const fn is_same(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-/// Declares a structure with its keys, a type around one value, a value by its tag, or a choice of words
-/// whose first one is the default. See the module.
+/// Declares a configuration type together with its schema: a struct, a newtype, a tagged enum, or an enum of
+/// keywords whose first variant is the default. See the module documentation for an example.
 macro_rules! keys {
     (
         $(#[doc = $about:literal])+
@@ -204,7 +203,7 @@ macro_rules! keys {
         }
 
         impl $name {
-            /// The keys of its own.
+            /// The keys declared directly in this struct, without the keys of flattened structs.
             pub const KEYS: &'static [$crate::config::Key] = &[
                 $($crate::config::Key {
                     name: stringify!($key),

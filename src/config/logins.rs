@@ -1,12 +1,14 @@
-//! Names and passwords in addresses: whoever reads an output must not learn them.
+//! Redacts user names and passwords in URLs, so that they do not leak into output or logs.
 
 use std::borrow::Cow;
 
-/// What ends the part of an address that may have a login (RFC 3986 §3.2), and what cannot be in one.
+/// Characters that end the authority part of a URL (RFC 3986 §3.2) or cannot appear in it.
 const ENDS: [char; 5] = ['/', '?', '#', '"', '\\'];
 
-/// The same text with stars for the login of every address in it, as in `https://***@example.org`. Names that are no
-/// secret stay: `ssh://git@example.org`. The text is as wide as before.
+/// Replaces the credentials of every URL in `text` with asterisks, as in `https://***@example.org`.
+///
+/// User names that are not secret, as in `ssh://git@example.org`, are kept. The number of characters does not
+/// change.
 pub fn without_logins(text: &str) -> Cow<'_, str> {
     if !text.contains("://") || !text.contains('@') {
         return text.into();
@@ -27,7 +29,8 @@ pub fn without_logins(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// On the web a name alone is often a token.
+/// Masks the secret part of `userinfo`. For HTTP and HTTPS the user name is also masked, because it is often
+/// a token.
 fn hidden(scheme: &str, login: &str) -> String {
     let stars = |text: &str| "*".repeat(text.chars().count());
     match login.split_once(':') {

@@ -1,15 +1,13 @@
-//! A number that tells one document from another by what it says: comments, the order of keys and the way in
-//! which texts are quoted do not count.
+//! Computes a fingerprint of a YAML document's content that ignores comments, key order and quoting style.
 //!
-//! It depends on the document alone, neither on a table of keys nor on the version of the program, so that it
-//! may be kept. It detects edits and is no proof of anything: it is easy to construct two documents with the
-//! same number.
+//! The fingerprint depends only on the document, not on a schema or the program version, so it can be stored.
+//! It detects edits but is not cryptographic: collisions are easy to construct.
 
 use std::collections::BTreeMap;
 
 use quire::ast::{Ast, Tag};
 
-/// FNV-1a with 64 bits: see draft-eastlake-fnv.
+/// The 64-bit FNV-1a hash function (see draft-eastlake-fnv).
 struct Fnv(u64);
 
 impl Fnv {
@@ -23,14 +21,14 @@ impl Fnv {
         self.bytes(&(number as u64).to_le_bytes());
     }
 
-    /// With its length, so that no text can continue in the next one.
+    /// Hashes `text` with a length prefix, so that adjacent strings cannot be confused.
     fn text(&mut self, text: &str) {
         self.number(text.len());
         self.bytes(text.as_bytes());
     }
 }
 
-/// The number of a tree without these keys of its top level (spelt with dashes).
+/// Returns the fingerprint of `ast`, ignoring the top-level keys in `ignored_keys` (spelled with dashes).
 pub fn mark(ast: &Ast, without: &[&str]) -> u64 {
     let mut state = Fnv(0xcbf2_9ce4_8422_2325);
     match ast {
@@ -43,7 +41,7 @@ pub fn mark(ast: &Ast, without: &[&str]) -> u64 {
     state.0
 }
 
-/// Depth is limited by the guard.
+/// Hashes `ast` recursively. The recursion is bounded by the depth limit of the YAML guard.
 fn node(state: &mut Fnv, ast: &Ast) {
     match ast {
         Ast::Map(_, t, map) => {
@@ -63,7 +61,7 @@ fn node(state: &mut Fnv, ast: &Ast) {
     }
 }
 
-/// Those that count, by their names.
+/// Hashes the entries of `map` for which `is_included` returns true, in key order.
 fn entries(state: &mut Fnv, map: &BTreeMap<String, Ast>, counts: impl Fn(&String) -> bool) {
     let counted = || map.iter().filter(|(key, _)| counts(key));
     state.number(counted().count());

@@ -1,12 +1,15 @@
-//! The one guarded way to read YAML, and value types shared by the tools.
+//! Loads and validates YAML configuration for all tools, and defines the value types that they share.
 //!
-//! A document goes through four stations. [`guard`] refuses what would hurt the parser (size, depth, alias
-//! bombs, broken quoting) and rewrites the standard syntax that quire lacks; [`document`] lets quire parse,
-//! include, merge and unpack; [`check`] compares the tree with a table of keys ([`schema`]) and fills in the
-//! defaults; serde turns the checked value into the tool's own types. Every [`problem`] along the way carries
-//! the position in the file that the user wrote.
+//! A document passes through four stages:
 //!
-//! Nothing in this room knows a tool: tables of keys belong to the tools.
+//! * [`guard`] rejects input that could exhaust or crash the parser (excessive size or depth, alias bombs,
+//!   broken quoting) and rewrites standard YAML syntax that the quire parser does not support.
+//! * [`document`] parses the text with quire and resolves includes, merges and unpacking.
+//! * [`check`] validates the tree against a [`schema`] and fills in the defaults.
+//! * serde deserializes the validated value into the tool's own types.
+//!
+//! Every [`problem`] carries its position in the user's original file. This module does not depend on any
+//! specific tool. Each tool defines its own schemas.
 
 pub mod check;
 mod compose_hints;
@@ -41,14 +44,14 @@ pub use problem::{Problem, Problems};
 pub use schema::{Default, Key, Kind, PathRule, Structure, Variant};
 pub use value::Value;
 
-/// Reads, checks and decodes the YAML file at `path`.
+/// Reads, validates and deserializes the YAML file at `path`.
 ///
-/// Errors: every problem of the file, in the order to be shown; see [`Problems`].
+/// On failure, returns all errors in the file, in display order.
 pub fn load<T: DeserializeOwned>(path: &Path, kind: &Kind) -> Result<T, Problems> {
     Document::read(path).decode(kind)
 }
 
-/// The same for text that does not come from a file; `name` stands for the file in messages.
+/// Validates and deserializes YAML from a string. `name` is used as the file name in error messages.
 #[cfg(any(test, feature = "internals"))]
 pub fn load_text<T: DeserializeOwned>(name: &str, text: &str, kind: &Kind) -> Result<T, Problems> {
     Document::parse(name, text).decode(kind)

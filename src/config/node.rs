@@ -1,5 +1,6 @@
-//! A document of other people's making as a tree: no table of keys says what may be in it, and every value
-//! knows where it stands. Aliases, merges and includes are carried out.
+//! A schema-less YAML tree for third-party file formats.
+//!
+//! Every value carries its source location. Aliases, merges and includes are already resolved.
 
 use quire::ast::{Ast, ScalarKind, Tag};
 
@@ -7,38 +8,36 @@ use super::problem::Problems;
 use super::source::{Place, Sources, START};
 use super::Document;
 
-/// A value.
+/// A YAML value with its tag and source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Where it stands; for the value of a key, where the key does.
+    /// Source location of the value. For a mapping entry, the location of its key.
     pub place: Place,
-    /// Its tag without the exclamation mark.
+    /// The YAML tag without the leading `!`.
     pub tag: Option<String>,
-    /// What it is.
     pub content: Content,
 }
 
-/// Kinds of values. Nothing is a number: texts are as they are written.
+/// The content of a YAML node. Scalars, including numbers, are kept as strings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
-    /// Nothing.
+    /// A null or empty value.
     Null,
     /// A scalar.
     Text {
-        /// The text.
         text: String,
-        /// It cannot be taken for a number or a flag.
+        /// Whether the scalar is quoted and therefore cannot be a number or a boolean.
         quoted: bool,
     },
     /// A sequence.
     List(Vec<Node>),
-    /// A mapping, in the order in which it is written.
+    /// A mapping, with its entries in source order.
     Map(Vec<(String, Node)>),
 }
 
 #[cfg(test)]
 impl Node {
-    /// The text of a scalar.
+    /// Returns the text of a scalar, or `None` for other nodes.
     pub fn text(&self) -> Option<&str> {
         match &self.content {
             Content::Text { text, .. } => Some(text),
@@ -46,7 +45,7 @@ impl Node {
         }
     }
 
-    /// The elements of a sequence; none of anything else.
+    /// Returns the items of a sequence, or an empty slice for other nodes.
     pub fn list(&self) -> &[Node] {
         match &self.content {
             Content::List(items) => items,
@@ -54,7 +53,7 @@ impl Node {
         }
     }
 
-    /// The entries of a mapping; none of anything else.
+    /// Returns the entries of a mapping, or an empty slice for other nodes.
     pub fn entries(&self) -> &[(String, Node)] {
         match &self.content {
             Content::Map(entries) => entries,
@@ -62,7 +61,7 @@ impl Node {
         }
     }
 
-    /// The value of a key.
+    /// Returns the value of `key` in a mapping.
     pub fn get(&self, key: &str) -> Option<&Node> {
         self.entries()
             .iter()
@@ -72,9 +71,8 @@ impl Node {
 }
 
 impl Document {
-    /// The whole document; an empty one is nothing.
-    ///
-    /// Errors: the text is not sound.
+    /// Converts the document into a schema-less tree. An empty document becomes null. Fails if the document
+    /// has syntax errors.
     pub fn into_node(self) -> Result<(Node, Sources), Problems> {
         let (tree, problems) = self.into_parts();
         match tree {
@@ -95,7 +93,7 @@ impl Document {
     }
 }
 
-/// Depth is limited by the guard.
+/// Converts `ast` recursively. The recursion is bounded by the depth limit of the YAML guard.
 fn node(ast: &Ast, place: Place, sources: &Sources) -> Node {
     let own = sources.place(&ast.pos());
     let content = match ast {

@@ -1,8 +1,8 @@
-//! Numbers as people write them: `0o755`, `1_000`, `64 Mi`.
+//! Parses human-readable numbers such as `0o755`, `1_000` and `64 Mi`.
 
 use super::duration;
 
-/// Units and their factors; the longer spellings come first because they are compared in order.
+/// Unit suffixes and their multipliers. The first match wins, so longer suffixes come first.
 const UNITS: [(&str, i64); 13] = [
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
@@ -19,16 +19,15 @@ const UNITS: [(&str, i64); 13] = [
     ("T", 1_000_000_000_000),
 ];
 
-/// What people write for chmod(1) and umask(1), where all numbers are octal.
+/// Common chmod(1) and umask(1) values, which are recognized as octal even without a leading zero.
 const MODES: [i64; 31] = [
     0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o666, 0o700, 0o710, 0o711,
     0o750, 0o751, 0o755, 0o770, 0o771, 0o775, 0o777, 0o1770, 0o1777, 0o2755, 0o2770, 0o2775, 0o4755, 0o22,
     0o27, 0o77,
 ];
 
-/// Reads an optional sign, digits with a `0x`, `0o` or `0b` prefix and underscores between them, and a unit.
-///
-/// Errors: what is wrong, in a few words.
+/// Parses an integer with an optional sign, base prefix (`0x`, `0o` or `0b`), underscores and unit suffix.
+/// The error is a short description.
 pub fn parse(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     let unit = UNITS.iter().find_map(|(unit, factor)| {
@@ -52,8 +51,10 @@ pub fn parse(text: &str) -> Result<i64, &'static str> {
         .ok_or("number is too large or too small")
 }
 
-/// Reads permission bits: `0o755`, `0755` and `755` are the same. Other decimal numbers are what they are,
-/// since programs write `493` for it; no usual mode in one reading is one in the other.
+/// Parses file permission bits. `0o755`, `0755` and `755` are equivalent.
+///
+/// Numbers without a leading zero that are not in `COMMON_FILE_MODES` are decimal, because generated files
+/// contain `493` for `0o755`. No common mode is ambiguous between the two interpretations.
 pub fn parse_mode(text: &str) -> Result<i64, &'static str> {
     let text = text.trim();
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
@@ -64,8 +65,8 @@ pub fn parse_mode(text: &str) -> Result<i64, &'static str> {
     }
 }
 
-/// How to write what is meant by a text that is not a number of at most `most`, as the end of a message;
-/// nothing if that is unclear.
+/// Returns a suffix for an error message that suggests how to write the invalid number `text`, or an empty
+/// string if there is no suggestion. `max` is the largest allowed value.
 pub fn advice(text: &str, most: i64) -> String {
     let text = text.trim();
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -88,7 +89,8 @@ pub fn advice(text: &str, most: i64) -> String {
     }
 }
 
-/// The same in thousandths, also of a decimal fraction like `0.25`; what is finer is cut off.
+/// Parses a number that may have a decimal fraction, such as `0.25`, and returns it in thousandths. Further
+/// digits are truncated.
 pub fn parse_thousandths(text: &str) -> Result<i64, &'static str> {
     let (whole, fraction) = text.trim().split_once('.').unwrap_or((text, "0"));
     let decimal = |digits: &str| !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
@@ -155,7 +157,7 @@ mod tests {
             ("002", 0o2),
             ("22", 0o22),
             ("0", 0),
-            // As programs write them that know no octal numbers: 0755, 0700, 0777, 0644, 0640.
+            // Decimal forms of 0755, 0700, 0777, 0644 and 0640, as written by programs without octal support.
             ("493", 0o755),
             ("448", 0o700),
             ("511", 0o777),

@@ -1,51 +1,51 @@
-//! What is wrong with a configuration: one or more lines for the user, in a fixed order.
+//! Configuration errors and warnings, and their formatting for the user.
 
 use std::fmt;
 
 use super::logins::without_logins;
 use super::source::{Place, Sources};
 
-/// The stage that found a problem; its name is part of the message.
+/// The processing stage that detected a configuration error. The stage is named in the error message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stage {
     /// The file could not be read.
     Reading,
-    /// Bad characters or quoting.
+    /// The file has invalid characters or quoting.
     Tokenizer,
-    /// Bad YAML.
+    /// The file has invalid YAML syntax.
     Parse,
-    /// Includes, merges, unpacking.
+    /// An include, merge or unpack operation failed.
     Preprocess,
-    /// The file demands a newer version of the tool.
+    /// The file requires a newer version of the tool.
     Version,
-    /// The table of keys is violated.
+    /// A value does not match the schema.
     Validation,
-    /// The parts of the configuration do not fit each other.
+    /// Parts of the configuration are inconsistent with each other.
     Finding {
-        /// Otherwise a warning.
+        /// `true` for an error, `false` for a warning.
         error: bool,
     },
-    /// A value cannot be converted; the path of the value, like `.commands.test.run`.
+    /// A value cannot be converted to its type. Contains the path of the value, such as `.commands.test.run`.
     Decode(String),
 }
 
-/// One problem of a configuration.
+/// An error or warning about a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    /// The stage that found it.
+    /// The processing stage that detected the problem.
     pub stage: Stage,
-    /// Where; for [`Stage::Reading`] only the source counts.
+    /// Source location of the problem. For an unreadable file, the line and column may be meaningless.
     pub place: Place,
-    /// What is wrong, one line.
+    /// The single-line message.
     pub text: String,
-    /// Show the source line and a caret below the message.
+    /// Whether to show the source line and a caret below the message.
     pub excerpt: bool,
-    /// What precisely was read, when the name of the source does not tell (a missing file).
+    /// Name of the file that could not be read. Such a file has no source entry to take the name from.
     pub subject: Option<String>,
 }
 
 impl Problem {
-    /// A problem at a place of a source.
+    /// Creates a diagnostic at `location` that is shown with a source excerpt.
     pub fn new(stage: Stage, place: Place, text: impl Into<String>) -> Problem {
         Problem {
             stage,
@@ -56,7 +56,7 @@ impl Problem {
         }
     }
 
-    /// A file that cannot be read.
+    /// Creates a diagnostic for a file that cannot be read.
     pub fn unreadable(name: impl Into<String>, place: Place, reason: impl fmt::Display) -> Problem {
         Problem {
             stage: Stage::Reading,
@@ -67,7 +67,8 @@ impl Problem {
         }
     }
 
-    /// Order of printing: what stopped the reading, then the version, then the table of keys.
+    /// Returns the sort key for display: version errors first, then read and syntax errors, then validation
+    /// errors.
     fn rank(&self) -> u8 {
         match self.stage {
             Stage::Version => 0,
@@ -77,21 +78,21 @@ impl Problem {
     }
 }
 
-/// All problems of one load together with the texts they refer to.
+/// All errors and warnings from loading a configuration, with the source texts that they refer to.
 ///
-/// Displays one problem after the other: `FILE:LINE:COLUMN: KIND: TEXT`, the source line and a caret line.
-/// The demand of a newer version has no excerpt, so that the next line is the next problem. A missing key has
-/// a second line with the path of the structure in place of the excerpt.
+/// Each diagnostic is displayed as `FILE:LINE:COLUMN: KIND: TEXT`, followed by the source line and a caret. A
+/// version error has no excerpt. A missing key has a second line with the path of its mapping instead of an
+/// excerpt.
 #[derive(Debug, Clone, Default)]
 pub struct Problems {
-    /// The texts.
+    /// The source texts that the diagnostics refer to.
     pub sources: Sources,
-    /// What is wrong with them.
     pub list: Vec<Problem>,
 }
 
 impl Problems {
-    /// Puts the problems into the order of printing and drops repetitions (an alias shows its node twice).
+    /// Sorts the diagnostics into display order and removes duplicates, which occur when an alias repeats an
+    /// invalid node.
     pub fn sort(&mut self) {
         self.list.sort_by_key(|p| (p.rank(), p.place));
         let mut seen: Vec<Problem> = Vec::with_capacity(self.list.len());
@@ -103,7 +104,8 @@ impl Problems {
         self.list = seen;
     }
 
-    /// The first of them on one line, as the beginning of a longer sentence.
+    /// Returns the first line of the first diagnostic without a final period, for use inside a longer
+    /// message.
     pub fn in_short(&self) -> String {
         let text = self.to_string();
         let line = text.lines().next().unwrap_or_default();
@@ -118,7 +120,7 @@ impl Problems {
             return Ok(());
         }
         let column = place.column.saturating_sub(1);
-        // Of a long line only the surroundings.
+        // For a long line, show only the part around the caret.
         let skip = if column < WIDTH { 0 } else { column - WIDTH / 2 };
         let line = shown(line);
         let visible: String = line.chars().skip(skip).take(WIDTH + WIDTH / 4).collect();
@@ -128,11 +130,11 @@ impl Problems {
     }
 }
 
-/// Most characters of a source line before the caret.
+/// Maximum number of characters of a source line to show before the caret.
 const WIDTH: usize = 160;
 
-/// Text of others for a terminal: of the control characters only line ends and tabs are left, and addresses have no
-/// logins.
+/// Makes untrusted text safe to print. Redacts URL credentials and replaces all control characters except
+/// newlines and tabs.
 pub fn shown(text: &str) -> String {
     let harmful = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
     without_logins(text).replace(harmful, "\u{fffd}")

@@ -1,15 +1,15 @@
-//! Keys as people read them: kinds and defaults in a few words, and the tables of the reference pages in
-//! Markdown.
+//! Describes configuration keys for users: short descriptions of types and defaults, and the Markdown tables
+//! of the reference pages.
 
 use super::schema::{Default, Key, Kind, PathRule};
 #[cfg(any(test, feature = "internals"))]
 use super::schema::{KeyRule, Variant};
 
-/// First lines of every table.
+/// Header rows of every Markdown table of keys.
 #[cfg(any(test, feature = "internals"))]
 pub const HEAD: &str = "| Key | Type | Default | Description |\n|---|---|---|---|\n";
 
-/// A kind in a few words.
+/// Returns a short description of the type `kind`, such as "list of string".
 pub fn value(kind: &Kind) -> String {
     match kind {
         Kind::Text => "string".into(),
@@ -46,7 +46,7 @@ pub fn value(kind: &Kind) -> String {
     }
 }
 
-/// What holds without the key, as it would be written; `None` if that is nothing.
+/// Returns the default of `key` as a user would write it, or `None` if the default is absent or empty.
 pub fn default(key: &Key) -> Option<String> {
     Some(match &key.default {
         Default::Number(number) => match key.kind {
@@ -58,7 +58,7 @@ pub fn default(key: &Key) -> Option<String> {
             _ => quantity(*number),
         },
         Default::Text("") => return None,
-        // On one line.
+        // Join the lines so that the default fits into a table cell.
         Default::Text(text) | Default::TextOrNull(text) => text.trim_end().replace('\n', "; "),
         Default::Tag(word) => match key.kind {
             Kind::Tagged { .. } => format!("!{word}"),
@@ -71,7 +71,7 @@ pub fn default(key: &Key) -> Option<String> {
     })
 }
 
-/// A number with a binary unit if it is one of many bytes.
+/// Formats `number` with a `Gi` or `Mi` suffix if it is an exact multiple of that unit.
 fn quantity(number: i64) -> String {
     match (number % (1 << 30), number % (1 << 20)) {
         _ if number == 0 => "0".into(),
@@ -81,12 +81,12 @@ fn quantity(number: i64) -> String {
     }
 }
 
-/// A name as the manual writes it.
+/// Returns `name` with dashes instead of underscores, as the manual spells it.
 pub fn dashed(name: &str) -> String {
     name.replace('_', "-")
 }
 
-/// The rows of a tag and of its keys.
+/// Returns the Markdown table rows for a tag and its keys.
 #[cfg(any(test, feature = "internals"))]
 pub fn tag_rows(variant: &Variant) -> String {
     let default = match variant.kind {
@@ -101,7 +101,8 @@ pub fn tag_rows(variant: &Variant) -> String {
     }
 }
 
-/// A row for each key, and for those within it. `above` is what stands before their names, as in `ready: `.
+/// Returns a Markdown table row for each key and its nested keys. `prefix` is prepended to the names, as in
+/// `ready: `.
 #[cfg(any(test, feature = "internals"))]
 pub fn key_rows(above: &str, keys: impl Iterator<Item = &'static Key>) -> String {
     keys.map(|key| {
@@ -120,7 +121,7 @@ pub fn key_rows(above: &str, keys: impl Iterator<Item = &'static Key>) -> String
     .collect()
 }
 
-/// What a key holds and no other table explains.
+/// Returns the rows for the nested keys or tags of the key `name` that no other table documents.
 #[cfg(any(test, feature = "internals"))]
 fn inner_rows(name: &str, kind: &Kind) -> String {
     match kind {

@@ -1,222 +1,209 @@
-//! The table of keys: what may stand where in a configuration, with defaults and one line of documentation.
+//! Configuration schemas: the allowed keys and values, with their defaults and one-line descriptions.
 //!
-//! The tables are data. The checker walks them beside the document; a JSON schema and the manual can be made
-//! from them too.
+//! Schemas are plain data. They are used to validate documents and to generate the JSON Schema and the
+//! reference manual.
 
-/// What a path has to look like. Nothing is looked up in the file system.
+/// A syntactic constraint on a path in a configuration file. The file system is not accessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathRule {
-    /// Any text.
+    /// Any string is accepted.
     Any,
-    /// Must start with `/`.
+    /// The path must start with `/`.
     Absolute,
-    /// Must start with `/`, or be `~` or begin with `~/`, which the program that reads the file replaces.
+    /// The path must be absolute, be `~` or start with `~/`. The program that reads the file expands the `~`.
     Home,
-    /// Must not start with `/` nor contain `..`.
+    /// The path must not start with `/` or contain `..`.
     Relative,
 }
 
-/// What the keys of a free mapping have to look like.
+/// A constraint on the keys of a mapping with user-defined keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyRule {
-    /// Any text.
+    /// Any string is accepted.
     Any,
-    /// A path.
+    /// The key must be a path that satisfies the constraint.
     Path(PathRule),
-    /// A name that a file or directory can have, but none of these: they are taken there.
+    /// The key must be a valid file name and must not be one of the listed reserved names.
     FileName(&'static [&'static str]),
-    /// A number from 1 to 65535.
+    /// The key must be a port number from 1 to 65535.
     Port,
 }
 
-/// A kind of value.
+/// The expected type and constraints of a configuration value.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// Any scalar, verbatim.
+    /// Any scalar, read verbatim as a string.
     Text,
     /// Exactly `true` or `false`.
     Bool,
-    /// A number with optional base prefix and unit, within the limits.
-    Number {
-        /// Smallest value.
-        min: i64,
-        /// Largest value.
-        max: i64,
-    },
-    /// The same without the units of 10¹² and 2⁴⁰.
-    Integer {
-        /// Smallest value.
-        min: i64,
-        /// Largest value.
-        max: i64,
-    },
-    /// Seconds from 0 up to this many, written like [`Kind::Integer`], with a decimal fraction, or as a
-    /// duration (`5s`, `2m`). Read as milliseconds.
+    /// An integer from `min` to `max`, with an optional base prefix and unit suffix.
+    Number { min: i64, max: i64 },
+    /// Like `Number`, but without the units `T` and `Ti`.
+    Integer { min: i64, max: i64 },
+    /// A number of seconds from 0 to `max`, written as an integer, a decimal fraction or a duration (`5s`,
+    /// `2m`). Decoded as milliseconds.
     Seconds {
-        /// Most seconds.
+        /// Largest allowed value, in seconds.
         max: i64,
     },
-    /// Permission bits up to these, see [`super::number::parse_mode`].
+    /// File permission bits (see [`super::number::parse_mode`]).
     Mode {
-        /// All that may be set.
+        /// Largest allowed mode.
         max: i64,
     },
-    /// Decimal digits only.
+    /// An unsigned integer written with decimal digits only.
     Digits,
     /// An IPv4 or IPv6 address.
     IpAddress,
-    /// An address and the length of a prefix, `10.0.0.0/8`; an address alone is a network of one host.
+    /// An IP network in CIDR notation, such as `10.0.0.0/8`. A bare address is a network of one host.
     IpNetwork,
-    /// Anything, which is not looked at and read as null.
+    /// Any value. It is not validated and is decoded as null.
     Anything,
-    /// A duration within these limits, see [`super::duration`]; a bare number means seconds. Read as
+    /// A duration from `min` to `max` (see [`super::duration`]). A bare number means seconds. Decoded as
     /// milliseconds.
     Duration {
-        /// Shortest, milliseconds.
+        /// Shortest allowed duration, in milliseconds.
         min: i64,
-        /// Longest, milliseconds.
+        /// Longest allowed duration, in milliseconds.
         max: i64,
     },
-    /// A path.
+    /// A path that satisfies the constraint.
     Path(PathRule),
-    /// A path without rules; null means this one.
+    /// An unconstrained path. A null value is replaced with the given default path.
     PathDefault(&'static str),
-    /// A range of ids, `N` or `N-M`; read as half-open `start` and `end`.
+    /// An ID or an inclusive ID range, `N` or `N-M`. Decoded as a half-open range with `start` and `end`.
     IdRange,
-    /// One of these words; dashes and underscores are interchangeable.
+    /// One of the given keywords. Dashes and underscores are interchangeable.
     Choice(&'static [&'static str]),
-    /// A sequence of one kind.
+    /// A list whose items have the given schema.
     List(&'static Kind),
-    /// The same with at least one element.
+    /// A list with at least one item.
     FilledList(&'static Kind),
-    /// A mapping whose keys are free.
+    /// A mapping with user-defined keys.
     Map(KeyRule, &'static Kind),
-    /// The kind or null.
+    /// A value of the given schema, or null.
     Nullable(&'static Kind),
-    /// Text (read as `Shell`) or a sequence of strings with at least one element (read as `Command`).
+    /// A string (decoded as `Shell`) or a non-empty list of strings (decoded as `Command`).
     ShellOrCommand,
-    /// The kind, or a value with one of these tags.
+    /// A value of the given schema, or a value with one of the given tags.
     Or(&'static Kind, &'static [Variant]),
-    /// A mapping with known keys.
+    /// A mapping with a fixed set of keys.
     Structure(&'static Structure),
-    /// A value with one of these tags; a value without any has the first tag if `default` says so.
+    /// A value with one of the tags in `variants`.
     Tagged {
-        /// The tags.
+        /// The allowed tags.
         variants: &'static [Variant],
-        /// A missing tag means this one.
+        /// The tag to assume for an untagged value. If `None`, a tag is required.
         default: Option<&'static str>,
     },
-    /// No value.
+    /// No value is allowed, as for a tag that stands alone.
     Nothing,
 }
 
-/// A path that begins with `/`.
+/// Schema of an absolute path.
 pub const ABSOLUTE: Kind = Kind::Path(PathRule::Absolute);
-/// A path without `/` at the beginning, and without `..`.
+/// Schema of a relative path that does not contain `..`.
 pub const RELATIVE: Kind = Kind::Path(PathRule::Relative);
-/// Permission bits with the sticky bit.
+/// Schema of file permission bits, including the sticky bit.
 pub const MODE: Kind = Kind::Mode { max: 0o1777 };
 
-/// A mapping with known keys.
+/// The schema of a mapping with a fixed set of keys.
 #[derive(Debug)]
 pub struct Structure {
-    /// Groups of keys, so that structures can share some.
+    /// The keys, in groups so that several schemas can share a group.
     pub keys: &'static [&'static [Key]],
-    /// A plain scalar means a mapping with only this key.
+    /// If set, a bare scalar is shorthand for a mapping that contains only this key.
     pub scalar: Option<&'static str>,
 }
 
-/// A key of a structure.
+/// The name, type, default and description of a configuration key.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
-    /// Name with underscores; in files dashes are good too.
+    /// The key name with underscores. Configuration files may also use dashes.
     pub name: &'static str,
-    /// Another name that older manuals give it.
+    /// An alternative name for the key, as used in older documentation.
     pub other: Option<&'static str>,
-    /// Kind of the value.
+    /// Schema of the key's value.
     pub kind: Kind,
-    /// What holds when the key is missing.
+    /// The value to use if the key is missing.
     pub default: Default,
-    /// One line for the manual.
+    /// One-line description for the manual.
     pub doc: &'static str,
 }
 
-/// What holds when a key is missing.
+/// The default value of a configuration key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Default {
-    /// The key has to be there.
+    /// The key has no default and must be present.
     Required,
-    /// No value; null is accepted too.
+    /// The key is unset by default. An explicit null is also accepted.
     Null,
-    /// A flag.
     Bool(bool),
-    /// A number.
     Number(i64),
-    /// A scalar.
     Text(&'static str),
-    /// A path or text; null in the file switches it off.
+    /// A default string or path that an explicit null disables.
     TextOrNull(&'static str),
-    /// An empty sequence.
+    /// An empty list.
     List,
-    /// A sequence of these words.
+    /// A list of the given strings.
     Words(&'static [&'static str]),
     /// An empty mapping.
     Map,
-    /// The half-open range of ids from 0 up to this one.
+    /// The ID range from 0 up to, but excluding, the given ID.
     Ids(u32),
-    /// The tag without value.
+    /// The given keyword, or the given tag without a value.
     Tag(&'static str),
 }
 
-/// A tag and what it carries.
+/// An allowed YAML tag and the schema of its value.
 #[derive(Debug)]
 pub struct Variant {
-    /// Tag without the exclamation mark.
+    /// The tag name without the leading `!`.
     pub tag: &'static str,
-    /// Kind of the value.
+    /// Schema of the tagged value.
     pub kind: Kind,
-    /// One line for the manual.
+    /// One-line description for the manual.
     pub doc: &'static str,
 }
 
 impl Structure {
-    /// All keys in the order of the table.
+    /// Returns all keys in declaration order.
     pub fn iter(&self) -> impl Iterator<Item = &'static Key> {
         self.keys.iter().flat_map(|group| group.iter())
     }
 
-    /// The key that is written as `name`, with dashes or underscores.
+    /// Returns the key whose name or alias is `name`, spelled with dashes or underscores.
     pub fn find(&self, name: &str) -> Option<&'static Key> {
         self.iter()
             .find(|key| is_spelled(key.name, name) || key.other.is_some_and(|other| is_spelled(other, name)))
     }
 }
 
-/// Whether a name stands for a key, whose underscores may be dashes.
+/// Returns whether `name` matches `key`, allowing dashes in place of underscores.
 fn is_spelled(key: &str, name: &str) -> bool {
     let mut bytes = key.bytes().zip(name.bytes());
     key.len() == name.len() && bytes.all(|(k, n)| k == n || (k == b'_' && n == b'-'))
 }
 
 impl Key {
-    /// The same key with another name besides its own.
+    /// Returns this key with an alternative name.
     pub const fn also(mut self, other: &'static str) -> Key {
         self.other = Some(other);
         self
     }
 }
 
-/// A key that has to be there.
+/// Declares a required key.
 pub const fn required(name: &'static str, kind: Kind, doc: &'static str) -> Key {
     with(name, kind, Default::Required, doc)
 }
 
-/// A key whose absence, and null, means "not set".
+/// Declares an optional key. A missing key and a null value both mean "not set".
 pub const fn optional(name: &'static str, kind: Kind, doc: &'static str) -> Key {
     with(name, kind, Default::Null, doc)
 }
 
-/// A key with a default.
+/// Declares a key with a default value.
 pub const fn with(name: &'static str, kind: Kind, default: Default, doc: &'static str) -> Key {
     Key {
         name,
@@ -227,17 +214,17 @@ pub const fn with(name: &'static str, kind: Kind, default: Default, doc: &'stati
     }
 }
 
-/// A flag that is off by default.
+/// Declares a boolean key that is `false` by default.
 pub const fn flag(name: &'static str, doc: &'static str) -> Key {
     with(name, Kind::Bool, Default::Bool(false), doc)
 }
 
-/// A sequence of strings, by default empty.
+/// Declares a key with a list of strings that is empty by default.
 pub const fn strings(name: &'static str, doc: &'static str) -> Key {
     with(name, Kind::List(&Kind::Text), Default::List, doc)
 }
 
-/// A tag and its kind.
+/// Declares a YAML tag and the schema of its value.
 pub const fn variant(tag: &'static str, kind: Kind, doc: &'static str) -> Variant {
     Variant { tag, kind, doc }
 }

@@ -1,59 +1,60 @@
-//! Texts that were read, and the way from a position in the text given to quire back to the user's file.
+//! Stores the source texts of a configuration and maps parser positions back to locations in the user's
+//! files.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-/// A place in one of the [`Sources`]: the number of the source, line and column counted from 1, in
-/// characters.
+/// A file, line and column in the source text of a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    /// Index into [`Sources`].
+    /// Index of the file in [`Sources`].
     pub source: usize,
-    /// Line, the first is 1.
+    /// One-based line number.
     pub line: usize,
-    /// Column in characters, the first is 1.
+    /// One-based column, in characters.
     pub column: usize,
 }
 
-/// The beginning of the file.
+/// The location of the first character of the main configuration file.
 pub const START: Place = Place {
     source: 0,
     line: 1,
     column: 1,
 };
 
-/// Where the columns of a rewritten line depart from the original: from `rewritten` on, add the difference.
+/// Maps a column of a rewritten YAML line to the original column. The same offset applies to the columns that
+/// follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shift {
-    /// Line, the first is 1.
+    /// One-based line number.
     pub line: usize,
     /// Column in the rewritten line.
     pub rewritten: usize,
-    /// The same column in the original line.
+    /// The corresponding column in the original line.
     pub original: usize,
 }
 
-/// One text: a file, or something given in the environment.
+/// The text of one configuration source: a file, or a value from the environment.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// What messages call it.
+    /// The name shown in error messages.
     pub name: String,
-    /// Directory that its includes are relative to; `None` forbids includes.
+    /// The directory that includes are relative to. `None` forbids includes.
     pub base: Option<PathBuf>,
-    /// The text as the user wrote it, with line ends normalised to `\n`.
+    /// The user's original text, with line endings normalized to `\n`.
     pub text: String,
-    /// Column corrections in the order of lines and columns.
+    /// Column corrections, sorted by line and column.
     pub shifts: Vec<Shift>,
 }
 
 impl Source {
-    /// Line `number` (from 1) without its end, if there is one.
+    /// Returns the line with the one-based `number`, without its newline.
     pub fn line(&self, number: usize) -> Option<&str> {
         self.text.split('\n').nth(number.checked_sub(1)?)
     }
 
-    /// The original column for a column of the rewritten line.
+    /// Converts a column of the rewritten line to the column in the original text.
     fn original_column(&self, line: usize, column: usize) -> usize {
         let after = self
             .shifts
@@ -64,7 +65,8 @@ impl Source {
         }
     }
 
-    /// Byte offset of a place in [`Source::text`]; the end of the text for places behind it.
+    /// Converts a line and column to a byte offset in `text`. A position past the end yields the length of
+    /// the text.
     pub fn offset(&self, line: usize, column: usize) -> usize {
         let mut start = 0;
         for (number, text) in self.text.split('\n').enumerate() {
@@ -77,7 +79,7 @@ impl Source {
         self.text.len()
     }
 
-    /// Line and column of a byte offset in [`Source::text`].
+    /// Converts a byte offset in `text` to a one-based line and column.
     pub fn line_column(&self, offset: usize) -> (usize, usize) {
         let before = self.text.get(..offset).unwrap_or(&self.text);
         let line = before.matches('\n').count() + 1;
@@ -86,37 +88,38 @@ impl Source {
     }
 }
 
-/// All texts of one load. quire sees the index of a text in place of its file name, so that any name is
-/// possible.
+/// The source texts of a configuration file and its includes.
+///
+/// quire receives the index of a text instead of its file name, so that file names may contain any character.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     list: Vec<Source>,
 }
 
 impl Sources {
-    /// Adds a text and returns its index.
+    /// Adds `source` and returns its index.
     pub fn add(&mut self, source: Source) -> usize {
         self.list.push(source);
         self.list.len() - 1
     }
 
-    /// The text with this index.
+    /// Returns the source text at `index`.
     pub fn get(&self, index: usize) -> Option<&Source> {
         self.list.get(index)
     }
 
-    /// The name to give to quire.
+    /// Returns the file name to pass to quire for the source at `index`.
     pub fn key(index: usize) -> Rc<String> {
         Rc::new(index.to_string())
     }
 
-    /// A position of quire as a place in the original.
+    /// Converts a position reported by quire to a location in the original text.
     pub fn place(&self, pos: &quire::Pos) -> Place {
         let source = pos.filename.parse().unwrap_or(0);
         self.place_at(source, pos.line, pos.line_offset)
     }
 
-    /// Line and column of a rewritten text as a place in the original.
+    /// Converts a line and column of the rewritten text to a location in the original text.
     pub fn place_at(&self, source: usize, line: usize, column: usize) -> Place {
         let column = self
             .get(source)
@@ -124,8 +127,8 @@ impl Sources {
         Place { source, line, column }
     }
 
-    /// The same place, or the next one that is neither blank nor comment: quire marks collections by the
-    /// blank before them.
+    /// Advances `location` past whitespace and comments. quire locates a collection at the whitespace before
+    /// it.
     pub fn settle(&self, place: Place) -> Place {
         let Some(source) = self.get(place.source) else {
             return place;
@@ -144,8 +147,10 @@ impl Sources {
         }
     }
 
-    /// The place of a value that is missing: quire marks it by the end of its line, or by whatever comes
-    /// next. That is the beginning of the line that ends where the value should be.
+    /// Returns the start of the line on which a value is missing.
+    ///
+    /// quire reports a missing value at the end of its line or at the next token, which is the location
+    /// `reported`.
     pub fn empty_place(&self, mark: Place) -> Place {
         let Some(source) = self.get(mark.source) else {
             return mark;
@@ -164,7 +169,7 @@ impl Sources {
         }
     }
 
-    /// Whether this text is at a place.
+    /// Returns whether the source text at `location` starts with `text`.
     pub fn has(&self, text: &str, place: Place) -> bool {
         let source = self.get(place.source);
         let line = source.and_then(|source| source.text.split('\n').nth(place.line.checked_sub(1)?));
@@ -173,9 +178,11 @@ impl Sources {
         rest.is_some_and(|rest| rest.starts_with(text))
     }
 
-    /// The place of a blank that is none for YAML (U+00A0, as editors and web pages have it) behind a colon
-    /// or a dash or before the text of a line, here or on the line before: what comes after it is then no
-    /// longer understood.
+    /// Finds a non-ASCII space, such as U+00A0 pasted from a web page, that may have caused the syntax error
+    /// at `reported`.
+    ///
+    /// YAML does not treat such a character as whitespace. Searches the indentation and the characters after
+    /// `:` and `-`, on the reported line and the previous non-empty line.
     pub fn odd_blank(&self, mark: Place) -> Option<Place> {
         let source = self.get(mark.source)?;
         let is_odd = |c: char| c.is_whitespace() && !c.is_ascii();
@@ -197,8 +204,10 @@ impl Sources {
         Some(Place { line, column, ..mark })
     }
 
-    /// The place of a key of the mapping that starts at `map`, found in the text before its value. The place
-    /// of the mapping when the value comes from elsewhere (an alias, an include, a merge).
+    /// Returns the location of `key` by searching the text before its `value`.
+    ///
+    /// Falls back to `map`, the location of the mapping, if the value comes from an alias, an include or a
+    /// merge.
     pub fn key_place(&self, key: &str, map: Place, value: Place) -> Place {
         let Some(source) = self.get(value.source) else {
             return map;
@@ -224,7 +233,7 @@ impl Sources {
         }
     }
 
-    /// The place of a tag that belongs to the node at `value`.
+    /// Returns the location of the tag of the node at `value`.
     pub fn tag_place(&self, tag: &str, value: Place) -> Place {
         let Some(source) = self.get(value.source) else {
             return value;
@@ -250,13 +259,13 @@ impl Sources {
         }
     }
 
-    /// `FILE:LINE:COLUMN` for messages.
+    /// Returns a value that displays `location` as `FILE:LINE:COLUMN`.
     pub fn label(&self, place: Place) -> Label<'_> {
         Label { sources: self, place }
     }
 }
 
-/// Length of the blanks and comments at the start of `text`.
+/// Returns the length in bytes of the whitespace and comments at the start of `text`.
 fn blank_length(text: &str) -> usize {
     let mut rest = text;
     loop {
@@ -268,7 +277,7 @@ fn blank_length(text: &str) -> usize {
     }
 }
 
-/// What is left of `text` behind blanks, comments, tags and anchors.
+/// Returns `text` without its leading whitespace, comments, tags and anchors.
 fn strip_properties(text: &str) -> &str {
     let mut rest = text;
     loop {
@@ -280,7 +289,7 @@ fn strip_properties(text: &str) -> &str {
     }
 }
 
-/// Displays as `FILE:LINE:COLUMN`.
+/// Displays a source location as `FILE:LINE:COLUMN`.
 #[derive(Debug)]
 pub struct Label<'a> {
     sources: &'a Sources,

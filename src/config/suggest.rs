@@ -1,6 +1,6 @@
-//! The closest known word to a misspelt one.
+//! Suggests corrections for misspelled words.
 
-/// The word of `known` that is closest to `word`, if one is close enough to be meant.
+/// Returns the candidate that is most similar to `word`, if it is close enough for `word` to be a typo.
 pub fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let chars: Vec<char> = word.to_lowercase().chars().take(64).collect();
     let limit = 1 + chars.len() / 4;
@@ -11,7 +11,8 @@ pub fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&
         .map(|(_, k)| k)
 }
 
-/// Edits (insertion, deletion, replacement, swap of neighbours) between two words, case ignored.
+/// Returns the case-insensitive edit distance, counting insertions, deletions, substitutions and swaps of
+/// adjacent characters.
 fn distance(a: &[char], word: &str) -> usize {
     let b: Vec<char> = word.to_lowercase().chars().collect();
     let mut before: Vec<usize> = vec![0; b.len() + 1];

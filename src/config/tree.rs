@@ -1,10 +1,10 @@
-//! Copies of trees: quire's nodes cannot be cloned.
+//! Deep copies of quire's YAML trees, which do not implement `Clone`.
 
 use std::collections::BTreeMap;
 
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 
-/// A copy of a tree. Depth is limited by the guard.
+/// Returns a deep copy of `ast`. The recursion is bounded by the depth limit of the YAML guard.
 pub fn copy(ast: &Ast) -> Ast {
     match ast {
         Ast::Map(pos, t, map) => {

@@ -1,5 +1,5 @@
-//! A checked value on its way from the tree to the tool's own types. Names that come from a table are not
-//! copied.
+//! A validated configuration value that serde can deserialize into a tool's own types. Names from the schema
+//! are borrowed, not copied.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{
@@ -9,41 +9,37 @@ use serde::forward_to_deserialize_any;
 
 use super::schema::Default;
 
-/// Why a value does not fit a type; the table of keys should have prevented it.
+/// An error from deserializing a validated value. It indicates that the schema and the Rust type disagree.
 pub type Error = serde::de::value::Error;
 
-/// A value with its type.
+/// A configuration value that has been validated against its schema.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Not set.
+    /// An unset value.
     Null,
-    /// A flag.
     Bool(bool),
-    /// A number.
+    /// A signed integer.
     Number(i64),
-    /// A number that may not fit the other variant.
+    /// An unsigned integer that may exceed `i64::MAX`.
     Natural(u64),
-    /// Text of the document.
+    /// A string from the document.
     Text(String),
-    /// A word of the table: a name, a default, a tag without value.
+    /// A string from the schema: a key name, a default or a tag without a value.
     Word(&'static str),
-    /// A sequence.
     List(Vec<Value>),
-    /// A mapping; the names of structures are [`Value::Word`]s.
+    /// A mapping. The key names of a struct are stored as `Word` values.
     Map(Vec<(Value, Value)>),
-    /// A tag and what it carries.
+    /// A YAML tag and its value.
     Tagged(&'static str, Box<Value>),
 }
 
 impl Value {
-    /// Decodes the value.
-    ///
-    /// Errors: table and type do not agree.
+    /// Deserializes the value into `T`. Fails if the schema and `T` disagree.
     pub fn decode<T: DeserializeOwned>(self) -> Result<T, Error> {
         T::deserialize(self)
     }
 
-    /// What stands for a missing key; `None` when there has to be one.
+    /// Returns the value to use for a missing key, or `None` if the key is required.
     pub fn of_default(default: &Default) -> Option<Value> {
         Some(match default {
             Default::Required => return None,
@@ -58,13 +54,13 @@ impl Value {
         })
     }
 
-    /// A half-open range of ids.
+    /// Creates a half-open ID range as a mapping with the keys `start` and `end`.
     pub fn of_range(start: u32, end: u32) -> Value {
         let field = |name, number: u32| (Value::Word(name), Value::Number(number.into()));
         Value::Map(vec![field("start", start), field("end", end)])
     }
 
-    /// The text of a scalar.
+    /// Returns the value as a string, or `None` if it is not a string.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Value::Text(text) => Some(text),
@@ -73,7 +69,7 @@ impl Value {
         }
     }
 
-    /// The entries of a mapping, none for anything else.
+    /// Returns the entries of a mapping, or an empty vector for other values.
     pub fn into_entries(self) -> Vec<(Value, Value)> {
         match self {
             Value::Map(entries) => entries,
@@ -147,7 +143,7 @@ impl IntoDeserializer<'_, Error> for Value {
     }
 }
 
-/// A tag with a value, seen as a variant of an enumeration.
+/// Presents a YAML tag and its value to serde as an enum variant.
 struct Tagged {
     tag: &'static str,
     value: Value,

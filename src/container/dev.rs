@@ -1,18 +1,20 @@
-//! The minimal `/dev`: what programs rely on and nothing that reaches the host's hardware.
+//! A minimal `/dev` for containers, with the devices that programs rely on and no access to the host's
+//! hardware.
 
 use std::path::PathBuf;
 
 use super::plan::{Op, Owner};
 
-/// Directory for what is made for a container and belongs to none of its own: a place that every container
-/// has.
+/// Directory for files that vagga generates for a container. It is under `/dev` because every container has
+/// that directory.
 pub const MADE: &str = "/dev/.vagga";
 
-/// Devices without which ordinary programs fail.
+/// Devices that ordinary programs require.
 const NEEDED: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
-/// Devices that every user of the host may open and that tools of developers want: virtual machines, FUSE.
+/// Devices for virtual machines and FUSE, which development tools use and unprivileged host users may open.
 const OPTIONAL: [&str; 2] = ["kvm", "fuse"];
-/// Links into procfs, see proc(5), and the multiplexer of our own devpts.
+/// Symlinks in `/dev` and their targets: procfs entries (see proc(5)) and the multiplexer of the container's
+/// own devpts.
 const LINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
@@ -21,7 +23,7 @@ const LINKS: [(&str, &str); 5] = [
     ("ptmx", "pts/ptmx"),
 ];
 
-/// Operations that make `/dev`; the image must have the directory.
+/// Returns the operations that create a minimal `/dev`. The image must already contain the directory.
 pub fn minimal() -> Vec<Op> {
     let dev = PathBuf::from("/dev");
     let dir = |path: &str, mode| Op::Dir {
@@ -47,7 +49,7 @@ pub fn minimal() -> Vec<Op> {
         path: dev.join(name),
         to: to.into(),
     }));
-    // Entries of one directory come together: the interpreter then opens it once.
+    // Keep entries of the same directory adjacent, so that the directory is opened only once.
     ops.push(device("net/tun", true));
     ops.push(Op::Devpts {
         target: dev.join("pts"),

@@ -1,8 +1,8 @@
-//! A root file system as data: a [`plan::Plan`] of mounts, devices and files, and the one small interpreter
-//! that turns it into the root of a process ([`plan::Plan::enter`]).
+//! Declarative container root file systems. A [`plan::Plan`] lists mounts, devices and files, and
+//! [`plan::Plan::enter`] applies it and makes the result the root of the process.
 //!
-//! Nothing here knows about the tools that make plans. Every target is resolved beneath the new root by
-//! descriptor, so that links in an image cannot lead a mount outside of it.
+//! This module does not depend on the tools that create plans. Every target is resolved through file
+//! descriptors beneath the new root, so that symlinks in an image cannot redirect a mount outside it.
 
 pub mod dev;
 pub mod enter;

@@ -1,4 +1,4 @@
-//! What the root of a container consists of, as a value that can be printed and tested.
+//! Describes a container's root file system as data that can be printed and tested.
 
 use std::fmt;
 use std::os::fd::RawFd;
@@ -6,183 +6,176 @@ use std::path::{Path, PathBuf};
 
 use crate::sys::mount::Flags;
 
-/// A new root: what lies at the bottom and what is done to it, in order.
+/// A description of a container's root: a base file system and an ordered list of operations on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The file system at `/`.
+    /// The file system mounted at `/`.
     pub base: Base,
-    /// Operations on it; targets are paths of the new root, parents come before what lies below them.
+    /// The operations, in execution order. Targets are paths in the new root, and parents come before their
+    /// children.
     pub ops: Vec<Op>,
 }
 
-/// The file system at `/` of the new root.
+/// The file system mounted at `/` of the new root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Base {
-    /// A directory of the host, bound together with everything mounted below it.
+    /// A recursive bind mount of a host directory.
     Bind {
-        /// Which one.
         source: Source,
-        /// `false`: read-only (flags the mount already has, as `nodev`, are kept in both cases).
+        /// If false, the mount is read-only. Existing mount flags such as `nodev` are always preserved.
         write: bool,
     },
-    /// Writes go to `upper`, the rest is seen through from `lower`, which stays untouched.
+    /// An overlay file system. Writes go to `upper`, and `lower` is never modified.
     Overlay {
-        /// Directory of the host, never written to.
+        /// The read-only lower directory on the host.
         lower: Source,
-        /// Directory that receives all changes.
+        /// The directory that receives all changes.
         upper: Source,
-        /// Empty directory on the same file system as `upper`.
+        /// An empty directory on the same file system as `upper`.
         work: Source,
     },
-    /// An empty tmpfs, mode 755, of at most half of the memory.
+    /// An empty tmpfs with mode 755, limited to half of the host's memory.
     Tmpfs,
 }
 
-/// Where a bind mount takes its content from.
+/// The source of a bind mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A path of the host that is trusted: links in it are followed.
+    /// A trusted host path. Symlinks in the path are followed.
     Host(PathBuf),
-    /// `path` inside the host's directory `dir`: links in `path` cannot lead out of `dir`.
+    /// `path` inside the host directory `dir`. Symlinks in `path` cannot escape `dir`.
     Beneath {
-        /// Trusted directory of the host.
+        /// A trusted host directory.
         dir: PathBuf,
-        /// Untrusted path in it.
+        /// An untrusted path inside `dir`.
         path: PathBuf,
     },
-    /// A mount that is attached nowhere, by the number of a descriptor that the caller keeps open. Only where
-    /// a plan is prepared, and for volumes; their flags are said, not set: the mount has its own.
+    /// A detached mount, identified by a file descriptor that the caller keeps open.
+    ///
+    /// Only volumes of a prepared plan can use this source. The volume's flags are printed but not applied,
+    /// because the mount already has its own flags.
     Detached(RawFd),
-    /// A path of the new root as it is when the operation runs; without what is mounted below it.
+    /// A path in the new root, resolved when the operation runs. Submounts are not included.
     Root(PathBuf),
 }
 
-/// Ids that own a new file or everything in a copy; `None` keeps what the kernel or the original gives.
+/// The owner of a new file or of all files in a copy. `None` keeps the kernel's default or the ID of the
+/// original file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Owner {
-    /// User id inside the namespace.
+    /// User ID inside the user namespace.
     pub uid: Option<u32>,
-    /// Group id inside the namespace.
+    /// Group ID inside the user namespace.
     pub gid: Option<u32>,
 }
 
-/// One operation. Modes are permission bits, sizes are bytes, targets are paths of the new root. Where something is
-/// mounted and nothing is there, an empty file or directory is made, if the file system there can be written to.
+/// One operation of a mount plan. Modes are permission bits, sizes are in bytes, and targets are paths in the
+/// new root.
+///
+/// A missing mount point is created as an empty file or directory if its file system is writable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Bind a directory or a file, with everything mounted below it.
+    /// A recursive bind mount of a directory or file.
     Bind {
-        /// What.
         source: Source,
-        /// Where.
         target: PathBuf,
-        /// `false`: the whole tree read-only.
+        /// If false, the mount and all its submounts are read-only.
         write: bool,
     },
-    /// Bind a directory or a file, with everything mounted below it, under restrictions that hold for all of
-    /// it.
+    /// A recursive bind mount of a directory or file, with restrictive mount flags.
     Volume {
-        /// What.
         source: Source,
-        /// Where; must exist.
+        /// The mount point, which must exist.
         target: PathBuf,
-        /// Restrictions.
+        /// Restrictions that apply to the mount and all its submounts.
         flags: Flags,
     },
     /// A read-only sysfs.
     Sysfs {
-        /// Where.
         target: PathBuf,
-        /// Of the network namespace of the process that enters, rather than of the one that prepares.
+        /// If true, sysfs shows the network namespace of the process that enters the root. Otherwise it shows
+        /// the namespace of the process that prepares the plan.
         own_network: bool,
     },
-    /// Hides the content of a directory or a file from all processes, also those of root; a missing target is
-    /// fine.
-    Mask {
-        /// What.
-        target: PathBuf,
-    },
-    /// A fresh tmpfs.
+    /// Hides the contents of a directory or file from all processes, including root. A missing target is
+    /// ignored.
+    Mask { target: PathBuf },
+    /// A new tmpfs.
     Tmpfs {
-        /// Where.
         target: PathBuf,
-        /// Limit; `None` is the kernel's default.
+        /// The size limit in bytes, or `None` for the kernel's default.
         size: Option<u64>,
-        /// Mode of its root directory.
+        /// The mode of the root directory of the tmpfs.
         mode: u32,
-        /// Owner of its root directory.
+        /// The owner of the root directory of the tmpfs.
         owner: Owner,
     },
-    /// A procfs of the current PID namespace.
+    /// A procfs for the current PID namespace.
     Proc {
-        /// Where.
         target: PathBuf,
-        /// Make the parts read-only through which the real root could change the host.
+        /// If true, the `/proc` entries through which the host's root user could modify the host are made
+        /// read-only.
         guard: bool,
     },
     /// A new instance of devpts.
     Devpts {
-        /// Where.
         target: PathBuf,
-        /// Terminals belong to the group `tty`, if it exists inside.
+        /// If true, terminals belong to the `tty` group, provided that the group exists in the container.
         tty: bool,
     },
-    /// A new directory; an existing one gets the mode.
+    /// Creates a directory, or sets the mode of an existing directory.
     Dir {
-        /// Where; the parent must exist.
+        /// The path of the directory. Its parent must exist.
         path: PathBuf,
-        /// Exact mode, whatever the umask.
+        /// The exact mode. The umask is not applied.
         mode: u32,
-        /// Owner.
         owner: Owner,
     },
-    /// A new file; an existing regular file is replaced by it.
+    /// Creates a file, replacing any existing regular file.
     File {
-        /// Where; the parent must exist.
+        /// The path of the file. Its parent must exist.
         path: PathBuf,
-        /// Exact mode, whatever the umask.
+        /// The exact mode. The umask is not applied.
         mode: u32,
-        /// Content.
         content: Vec<u8>,
     },
-    /// A new symbolic link.
+    /// Creates a symlink.
     Symlink {
-        /// Where; the parent must exist.
+        /// The path of the symlink. Its parent must exist.
         path: PathBuf,
-        /// Text of the link.
+        /// The path that the symlink points to.
         to: PathBuf,
     },
     /// An empty read-only directory.
     Empty {
-        /// Where.
         target: PathBuf,
-        /// Its mode: 000 closes it to all but root.
+        /// The mode of the directory. Mode 000 denies access to everyone except root.
         mode: u32,
     },
-    /// A tmpfs filled with a copy of what it hides, or of the same path of another root.
+    /// A tmpfs that contains a copy of the directory it covers, or of the same path in another root.
     Snapshot {
-        /// Where; its mode and owner are those of the copied directory.
+        /// The mount point. It gets the mode and owner of the copied directory.
         target: PathBuf,
-        /// Root to copy from; `None` is the new root itself.
+        /// The root to copy from, or `None` for the new root itself.
         from: Option<Source>,
-        /// Limit, the copy included.
+        /// The size limit in bytes, including the copied files.
         size: u64,
-        /// Given to every copied entry and to the root of the copy.
+        /// The owner of every copied entry and of the top directory of the copy.
         owner: Owner,
     },
-    /// A device of the host bound to a new file of the same name; see [`super::dev`].
+    /// A host device, bind-mounted on a new file with the same name. See [`super::dev`].
     Device {
-        /// Path of the new root, e.g. `/dev/null`.
+        /// The path in the new root, such as `/dev/null`.
         path: PathBuf,
-        /// Path of the host, if it is another one. It may be an ordinary file.
+        /// The host path, if it differs from `path`. It may be a regular file.
         source: Option<PathBuf>,
-        /// Nothing is done when the host has no such device.
+        /// If true, the operation is skipped when the host has no such device.
         optional: bool,
     },
 }
 
 impl Op {
-    /// The path of the new root that the operation is about.
+    /// Returns the path in the new root that the operation mounts on or creates.
     pub fn target(&self) -> &Path {
         match self {
             Op::Bind { target, .. }
@@ -201,7 +194,7 @@ impl Op {
         }
     }
 
-    /// A read-only bind of a host path.
+    /// Returns a read-only bind mount of a host path.
     pub fn read_only(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> Op {
         Op::Bind {
             source: Source::Host(source.into()),
@@ -210,7 +203,7 @@ impl Op {
         }
     }
 
-    /// A writable bind of a host path.
+    /// Returns a writable bind mount of a host path.
     pub fn writable(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> Op {
         Op::Bind {
             source: Source::Host(source.into()),
@@ -220,7 +213,7 @@ impl Op {
     }
 }
 
-/// One line per operation, in the order of execution.
+/// Prints one line per operation, in execution order.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.base)?;

@@ -1,6 +1,7 @@
-//! Becoming another copy of the program with the same process id: the state goes along as JSON in a memory
-//! file, everything open by number. A program that cannot read the state of another version starts without
-//! it, so nothing here is fatal.
+//! Re-executes a daemon under the same PID and hands its state over to the new program.
+//!
+//! The state is passed as JSON in a memfd, and open files are passed by descriptor number. A program that
+//! cannot read the state of another version starts without it, so no error in this module is fatal.
 
 use std::ffi::{CStr, OsString};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
@@ -11,12 +12,10 @@ use serde::Serialize;
 
 use crate::sys::{handover, process};
 
-/// Largest state that is read, bytes.
 const LARGEST: u64 = 256 << 20;
 
-/// Reads the state whose memory file the variable names. `None`: there is none.
-///
-/// Errors: why it cannot be read.
+/// Reads the handed-over state from the memfd whose descriptor number is in the environment variable
+/// `variable`. Returns `None` if no state was handed over, or an error message if the state cannot be read.
 pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String> {
     let Some(number) = std::env::var(variable).ok().and_then(|text| text.parse().ok()) else {
         return Ok(None);
@@ -28,8 +27,11 @@ pub fn receive<T: DeserializeOwned>(variable: &str) -> Result<Option<T>, String>
     })
 }
 
-/// Executes `program` in place of this one, with the same arguments and environment but for the variables in
-/// `without`. What has to stay open was marked with [`pass`]. Returns only if that failed, why.
+/// Replaces this process with `program` and hands `state` over to it. Returns an error message if that fails,
+/// and does not return otherwise.
+///
+/// The arguments and environment are preserved, except for the environment variables in `removed_vars`.
+/// Descriptors that must stay open have to be marked with [`set_inheritable`] first.
 pub fn replace(
     program: &Path,
     variable: &str,
@@ -49,12 +51,12 @@ pub fn replace(
     process::exec(program, &argv, &env).to_string()
 }
 
-/// Takes over a descriptor of the state.
+/// Takes ownership of an inherited file descriptor whose number was stored in the handed-over state.
 pub fn claim(number: Option<i32>) -> Option<OwnedFd> {
     handover::claim(number?).ok()
 }
 
-/// Number of a descriptor that goes through the exec; `on` false takes that back.
+/// Sets whether `fd` stays open across `exec`. Returns the descriptor number, or `None` on failure.
 pub fn pass(fd: BorrowedFd<'_>, on: bool) -> Option<i32> {
     handover::keep(fd, on).ok()?;
     Some(fd.as_raw_fd())

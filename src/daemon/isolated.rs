@@ -1,5 +1,5 @@
-//! Work done by a copy of this process: foreign files may be on a file system that does not answer, or crash
-//! the process that reads them, and the daemon has to go on.
+//! Runs work in a forked child process. Files of other programs may be on an unresponsive file system or may
+//! crash the process that reads them, and the daemon must survive both.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -14,28 +14,29 @@ use crate::sys::descriptors::close_all_but;
 use crate::sys::process::{self, Child, Fork, Namespaces, WaitOptions};
 use crate::sys::{pidfd, poll};
 
-/// Longest wait for the end of one that was killed.
+/// Maximum time to wait for a worker to exit after SIGKILL.
 const END: Duration = Duration::from_millis(100);
 
-/// A copy at work.
+/// A forked child process that runs a closure and sends its output through a pipe.
 #[derive(Debug)]
 pub struct Isolated {
     child: Child,
     output: File,
-    /// What it has written so far.
+    /// The output received from the worker so far.
     pub text: Vec<u8>,
 }
 
 impl Isolated {
-    /// Lets a copy of this process do the work, under a kernel name of its own, at most 15 bytes: it is not a
-    /// daemon. Of what is open it has the standard descriptors and what it writes its result to.
+    /// Forks a worker that runs `work`. The worker keeps only the standard descriptors and its output pipe
+    /// open.
     ///
-    /// Errors: no processes or descriptors left.
+    /// `name` becomes the worker's process name (at most 15 bytes), so that the worker is not mistaken for
+    /// the daemon. Fails if the process or file descriptor limit is reached.
     pub fn start(name: &CStr, work: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<Isolated> {
         Isolated::sharing(None, name, work)
     }
 
-    /// The same with one more descriptor.
+    /// Forks a worker like `start`, but also keeps `fd` open in the worker.
     pub fn sharing(
         fd: Option<BorrowedFd<'_>>,
         name: &CStr,
@@ -45,7 +46,8 @@ impl Isolated {
         let Fork::Parent(child) = process::fork(Namespaces::empty())? else {
             let _ = nix::sys::prctl::set_name(name);
             hold_signals();
-            // Above all the lock of the daemon: this process may outlive it.
+            // It is especially important to close the daemon's lock file, because the worker may outlive the
+            // daemon.
             let kept: Vec<_> = fd.into_iter().chain([write.as_fd()]).collect();
             let done = close_all_but(3, &kept).and_then(|()| work(&mut File::from(write)));
             process::exit_now(i32::from(done.is_err()));
@@ -58,17 +60,18 @@ impl Isolated {
         })
     }
 
-    /// Its process id.
+    /// Returns the worker's PID.
     pub fn pid(&self) -> i32 {
         self.child.pid
     }
 
-    /// Readable when it has written something, or ended.
+    /// Returns a descriptor that becomes readable when the worker writes output or exits.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.output.as_fd()
     }
 
-    /// Takes what it has written. `true`: that was all.
+    /// Appends the worker's available output to `received` without blocking. Returns `true` if the output is
+    /// complete.
     pub fn take(&mut self) -> bool {
         match self.output.read_to_end(&mut self.text) {
             Err(e) => e.kind() != io::ErrorKind::WouldBlock,
@@ -76,17 +79,17 @@ impl Isolated {
         }
     }
 
-    /// It has ended, and waits to be reaped.
+    /// Returns whether the worker has exited and is waiting to be reaped.
     #[cfg(test)]
     pub fn is_over(&self) -> bool {
         let fd = self.child.pidfd.as_ref().map(AsFd::as_fd);
         fd.is_none_or(|fd| poll::wait(&[fd], Some(Instant::now())).is_ok_and(|ready| ready == [true]))
     }
 
-    /// Ends it, whatever it is doing. One that the kernel does not let go is reaped later.
+    /// Kills the worker. A worker that is stuck in the kernel is reaped later.
     pub fn end(self) {
-        // Without a descriptor it may have been reaped already, and the number be another's. It ends when it
-        // wants to write.
+        // Without a pidfd, the worker may already have been reaped and its PID reused, so no signal is sent.
+        // The worker then exits on its next write to the closed pipe.
         if let Some(fd) = &self.child.pidfd {
             let _ = pidfd::send_signal(fd.as_fd(), libc::SIGKILL);
             let _ = poll::wait(&[fd.as_fd()], Some(Instant::now() + END));
@@ -99,8 +102,8 @@ impl Isolated {
     }
 }
 
-/// Handlers of the daemon write to descriptors that the copy does not have, or has for something else. Faults
-/// still end it.
+/// Blocks all signals except faults, which still terminate the worker. The daemon's signal handlers write to
+/// descriptors that the worker has closed or reused.
 fn hold_signals() {
     let mut held = SigSet::all();
     let faults = [
@@ -114,7 +117,7 @@ fn hold_signals() {
     let _ = held.thread_block();
 }
 
-/// Writes a value as a line of JSON.
+/// Writes `value` as one line of JSON.
 pub fn say(output: &mut File, value: &impl serde::Serialize) -> io::Result<()> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');

@@ -1,5 +1,5 @@
-//! What supervisors say: lines `[TIME][LEVEL] TEXT` appended to a file, or syslog. A log that cannot be
-//! written stops nothing.
+//! Logging for supervisors. Messages are appended to a file as `[TIME][LEVEL] TEXT` lines or are sent to
+//! syslog. Write errors are ignored.
 
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -14,24 +14,23 @@ use crate::cli::output::complain;
 use crate::sys::calendar::Date;
 use crate::sys::poll;
 
-/// What a pipe takes when it takes anything, bytes (pipe(7), `PIPE_BUF`).
+/// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF` in pipe(7)).
 const AT_ONCE: usize = 4096;
 
-/// Where messages go.
+/// A logger that writes to a file or to syslog, and optionally to stderr.
 #[derive(Debug)]
 pub struct Journal {
     file: Option<File>,
     level: LevelFilter,
     stderr: bool,
     syslog: Option<Syslog>,
-    /// The daemon did not take the last message.
+    /// True if the last message could not be sent to syslog.
     unheard: Cell<bool>,
 }
 
 impl Journal {
-    /// Opens the file for appending, makes a missing one. An unknown level means `warn`, as documented.
-    ///
-    /// Errors: it cannot be opened.
+    /// Opens the log file for appending and creates it if necessary. An unknown `level` is treated as `warn`,
+    /// as the user documentation specifies.
     pub fn open(path: &Path, level: &str, stderr: bool) -> io::Result<Journal> {
         let file = OpenOptions::new().append(true).create(true).open(path)?;
         Ok(Journal {
@@ -40,12 +39,12 @@ impl Journal {
         })
     }
 
-    /// The same with standard error in place of a file that cannot be opened.
+    /// Opens the log file like `open`, but falls back to stderr if the file cannot be opened.
     pub fn open_or_stderr(path: &Path, level: &str, stderr: bool) -> Journal {
         Journal::open(path, level, stderr).unwrap_or_else(|_| Journal::stderr(level, true))
     }
 
-    /// Without a file.
+    /// Creates a logger without a log file.
     pub fn stderr(level: &str, stderr: bool) -> Journal {
         Journal {
             file: None,
@@ -56,8 +55,8 @@ impl Journal {
         }
     }
 
-    /// Syslog in place of the file, which gets what syslog does not take. A text that says why there is none
-    /// is said here.
+    /// Logs to syslog instead of the file. The file still receives the messages that syslog does not accept.
+    /// If `syslog` is an error, it is logged as a warning.
     pub fn with_syslog(mut self, syslog: Result<Option<Syslog>, String>) -> Journal {
         match syslog {
             Ok(syslog) => self.syslog = syslog,
@@ -71,26 +70,26 @@ impl Journal {
         self
     }
 
-    /// Descriptors to keep.
+    /// Returns the file descriptors that must stay open for logging.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let syslog = self.syslog.iter().map(AsFd::as_fd);
         self.file.iter().map(AsFd::as_fd).chain(syslog)
     }
 
-    /// The file is another from here on.
+    /// Writes all further messages to `file`.
     pub fn replace(&mut self, file: File) {
         self.file = Some(file);
     }
 
-    /// The root of the host is left: a daemon that was not reached is not looked for any more, as its path
-    /// would lead into a container.
+    /// Disables syslog unless it is already connected. Call this when the process leaves the host's root,
+    /// because the path of the syslog socket would then resolve inside a container.
     pub fn leave_root(&mut self) {
         if let Some(lost) = self.syslog.take_if(|syslog| !syslog.is_connected()) {
             drop(lost);
         }
     }
 
-    /// Adds a line.
+    /// Logs `text` as a single line if `level` is enabled.
     pub fn say(&self, level: Level, text: &str) {
         if level > self.level {
             return;
@@ -104,7 +103,8 @@ impl Journal {
         }
     }
 
-    /// Whether syslog has taken it. That it does not is said once in the file, until it does again.
+    /// Sends `text` to syslog and returns whether that succeeded. The first of several consecutive failures
+    /// is logged to the file.
     fn heard(&self, level: Level, text: &str) -> bool {
         let sent = self.syslog.as_ref().map(|syslog| syslog.send(level, text));
         match sent {
@@ -126,24 +126,24 @@ impl Journal {
         }
     }
 
-    /// Something that needs the operator.
+    /// Logs a problem that needs an operator's attention.
     pub fn error(&self, text: &str) {
         self.say(Level::Error, text);
     }
 
-    /// Something odd.
+    /// Logs an unexpected condition.
     pub fn warn(&self, text: &str) {
         self.say(Level::Warn, text);
     }
 
-    /// Routine.
+    /// Logs a routine event.
     pub fn info(&self, text: &str) {
         self.say(Level::Info, text);
     }
 }
 
-/// On standard error, as far as that accepts it at once: its reader may have stopped, and the daemon must not
-/// wait for it.
+/// Writes as much of `line` to stderr as possible without blocking. The reader of stderr may have stalled,
+/// and the daemon must not wait for it.
 fn say_aloud(line: &str) {
     let mut stderr = io::stderr().lock();
     for part in line.as_bytes().chunks(AT_ONCE) {
@@ -153,7 +153,8 @@ fn say_aloud(line: &str) {
     }
 }
 
-/// What a line on standard error begins with so that journald knows its level (sd-daemon(3)); nothing where that is another file.
+/// Returns the line prefix from which journald reads the log level (see sd-daemon(3)). The prefix is empty if
+/// stderr is not connected to journald.
 pub fn priority(level: Level) -> &'static str {
     let is_journal = |named: String| {
         let stderr = crate::sys::at::fstat(io::stderr().as_fd());
@@ -172,7 +173,8 @@ fn line(level: Level, text: &str) -> String {
     format!("[{}][{level}] {text}\n", Date::now())
 }
 
-/// What comes from configurations and images must not begin lines of its own, nor move a terminal.
+/// Replaces newlines and control characters, so that text from configurations and images cannot forge log
+/// lines or control a terminal.
 fn one_line(text: &str) -> String {
     let clean = |c: char| if c.is_control() { ' ' } else { c };
     text.trim_end().replace('\n', "; ").chars().map(clean).collect()

@@ -1,5 +1,5 @@
-//! What was read last without error, kept as JSON: a daemon that starts where the files are broken goes by
-//! it.
+//! Stores the last valid configuration as JSON. A daemon falls back to it if its configuration files are
+//! invalid at startup.
 
 use std::io;
 use std::path::Path;
@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use crate::sys::fs::replace;
 
-/// Keeps a value if it differs from what is there. An older one that cannot be replaced is removed: the next
-/// start would go back to it.
+/// Writes `value` to `path` unless the file already contains it. If the write fails, the old file is removed
+/// so that the next start does not use an outdated value.
 ///
-/// Errors: the directory is missing or read-only, or the disk is full.
+/// Fails if the directory is missing or read-only, or if the disk is full.
 pub fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
     let text = serde_json::to_vec(value)?;
     match std::fs::read(path) {
@@ -21,7 +21,8 @@ pub fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
     }
 }
 
-/// `None` where there is none. Errors: it cannot be read, or is of another form.
+/// Reads the stored value, or returns `None` if the file does not exist. Fails if the file cannot be read or
+/// parsed.
 pub fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match std::fs::read(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),

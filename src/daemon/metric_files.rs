@@ -1,5 +1,5 @@
-//! Where a program's own metric files are, so that cantal finds them: it looks for `CANTAL_PATH` in
-//! `/proc/PID/environ`, which shows what a program was executed with.
+//! Makes a program's own metric files discoverable by cantal. cantal looks for `CANTAL_PATH` in
+//! `/proc/PID/environ`, which shows only the environment that the program was executed with.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 use crate::cli::output::complain;
 use crate::sys::process;
 
-/// Variable with the path of the files, without `.meta` and `.values`.
+/// The environment variable that holds the path of the metric files, without the `.meta` or `.values`
+/// extension.
 pub const CANTAL_PATH: &str = "CANTAL_PATH";
 
-/// The path in the environment; without an absolute one there, `default`, with which the program is executed
-/// again for all to see. To be called at the start, when nothing is lost by that: after a
-/// [handover](super::handover) `executes` is false.
+/// Returns the base path of the metric files: `CANTAL_PATH` if it is an absolute path, otherwise `default`.
+///
+/// In the second case, if `may_reexec` is true, `program` is re-executed with `CANTAL_PATH` set to `default`
+/// so that cantal can see it. Call this function at startup, while there is no state to lose. Pass
+/// `may_reexec = false` after a [handover](super::handover).
 pub fn place(program: &Path, default: &Path, executes: bool) -> PathBuf {
     if let Some(path) = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute()) {
         return path.into();

@@ -1,16 +1,16 @@
-//! What every long-lived program needs, whatever it does. Nothing here knows a tool.
+//! Building blocks for long-running programs. This module does not depend on any of the tools.
 //!
-//! | to | there is |
+//! | Task | Module |
 //! |---|---|
-//! | say something | [`journal`], [`syslog`] |
-//! | be the only one | [`pid_file`] |
-//! | hear of signals in the loop | [`signals`]; `sys::poll::Signals` for those who fork without exec |
-//! | read files that may hang or bring the reader down | [`isolated`] |
-//! | go on with the configuration that worked | [`last_good`] |
-//! | become a newer version of itself | [`handover`], [`program`] |
-//! | show figures about itself | [`metric_files`] with `metrics::Writer` |
-//! | tell what it itself takes | [`usage`] |
-//! | see whether a service is ready | [`ready`] |
+//! | Logging | [`journal`], [`syslog`] |
+//! | Running a single instance | [`pid_file`] |
+//! | Handling signals in a poll loop | [`signals`], or [`crate::sys::poll`] in programs that fork without `exec` |
+//! | Reading files that may hang or crash the reader | [`worker`] |
+//! | Falling back to the last valid configuration | [`last_good`] |
+//! | Re-executing a newer version | [`handover`], [`executable`] |
+//! | Publishing the daemon's own metrics | [`metric_files`], with [`crate::metrics`] |
+//! | Reporting the daemon's resource usage | [`usage`] |
+//! | Checking whether a service is ready | [`readiness`] |
 
 pub mod handover;
 pub mod isolated;

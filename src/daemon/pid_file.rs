@@ -1,5 +1,5 @@
-//! A pid file: one daemon of a kind for each. The lock on the file is what counts, the number is for those
-//! who send signals.
+//! PID files that ensure a single instance of a daemon. The lock on the file provides the exclusion. The PID
+//! in the file is for programs that send signals.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Seek, Write};
@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use crate::sys::fs::{lock, lock_file, Lock};
 use crate::sys::proc::running_name;
 
-/// How long the lock of a daemon that was killed may outlive it: a program that it was just starting has it
-/// until it is executed.
+/// Maximum time to wait for the lock of a killed daemon to be released. A child that the daemon had just
+/// forked holds the lock until it calls `exec`.
 const BEQUEST: Duration = Duration::from_secs(2);
 
-/// Held as long as the daemon lives; the lock goes through an exec with its descriptor.
+/// A locked PID file, held for the lifetime of the daemon. The lock survives `exec` if its descriptor is
+/// inherited.
 #[derive(Debug)]
 pub struct PidFile {
     lock: Lock,
@@ -23,10 +24,10 @@ pub struct PidFile {
 }
 
 impl PidFile {
-    /// Takes the lock and writes our number; `program`: the name of ours and of its older versions, which
-    /// hold no lock.
+    /// Locks the PID file and writes this process's PID to it. `program` is the daemon's process name, which
+    /// is used to detect older versions that hold no lock.
     ///
-    /// Errors: another one runs, which is named; the file cannot be made.
+    /// Fails if another instance is running or if the file cannot be created.
     pub fn take(path: &Path, program: &'static str) -> Result<PidFile, String> {
         match claim(path, program) {
             Ok(Ok(lock)) => Ok(PidFile { lock, program }),
@@ -39,10 +40,11 @@ impl PidFile {
         }
     }
 
-    /// Has the lock on the file at this path, where the next daemon looks: the one that is held may have been
-    /// removed, or the configuration names another one now. Where no file can be made the old lock has to do.
+    /// Ensures that the lock is on the file at `path`, which the next daemon will check. The locked file may
+    /// have been removed, or the configured path may have changed. Keeps the old lock if no file can be
+    /// created at `path`.
     ///
-    /// Errors: meanwhile another one runs, which is named.
+    /// Fails if another instance has started in the meantime.
     pub fn stay_at(self, path: &Path) -> Result<PidFile, String> {
         let identity = |about: Metadata| (about.dev(), about.ino());
         let there = std::fs::symlink_metadata(path).map(identity).ok();
@@ -56,19 +58,20 @@ impl PidFile {
         }
     }
 
-    /// Takes over the descriptor of the former program; `None` when it does not hold the lock.
+    /// Takes over the PID file descriptor inherited across `exec`. Returns `None` if the descriptor does not
+    /// hold the lock.
     pub fn inherit(fd: OwnedFd, program: &'static str) -> Option<PidFile> {
         let lock = lock_file(File::from(fd), true).ok()??;
         Some(PidFile { lock, program })
     }
 
-    /// For the next program.
+    /// Returns the locked descriptor, to be passed to the next program across `exec`.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.lock.as_fd()
     }
 }
 
-/// `pid`: 0 if the file does not tell it.
+/// Formats the "already running" error. `pid` is 0 if the file does not identify the other process.
 fn runs(program: &str, pid: i32, path: &Path) -> String {
     match pid {
         0 => format!("{program} is already running: it has locked {}", path.display()),
@@ -76,7 +79,8 @@ fn runs(program: &str, pid: i32, path: &Path) -> String {
     }
 }
 
-/// The lock with our number in the file, or the number of the process that runs.
+/// Locks the file and writes this process's PID to it. The inner error is the PID of an instance that is
+/// already running.
 fn claim(path: &Path, program: &str) -> io::Result<Result<Lock, i32>> {
     let former = read(path).filter(|pid| *pid != std::process::id() as i32);
     let deadline = Instant::now() + BEQUEST;
@@ -98,15 +102,15 @@ fn claim(path: &Path, program: &str) -> io::Result<Result<Lock, i32>> {
     Ok(Ok(lock))
 }
 
-/// The number in the file.
+/// Reads the PID from the file at `path`.
 pub fn read(path: &Path) -> Option<i32> {
     let mut text = String::new();
     File::open(path).ok()?.take(64).read_to_string(&mut text).ok()?;
     text.trim().parse().ok()
 }
 
-/// The number in the file, if a process of this name has it: a daemon leaves its number behind, which another
-/// process may get later.
+/// Returns the PID in the file if it belongs to a running process named `program`. The name is checked
+/// because the file outlives the daemon and the PID may be reused.
 pub fn running(path: &Path, program: &str) -> Option<i32> {
     read(path).filter(|pid| running_name(*pid).as_deref() == Some(program))
 }
@@ -143,7 +147,7 @@ mod tests {
             format!("{}\n", std::process::id())
         );
         let refused = || PidFile::take(&path, "a_daemon").unwrap_err();
-        // Our own number is no news.
+        // The error omits the PID if it belongs to this process.
         assert!(refused().starts_with("a_daemon is already running: it has locked "));
         let ours = std::fs::read(&path).unwrap();
         std::fs::write(&path, "1\n").unwrap();

@@ -1,10 +1,12 @@
-//! Which files the tools are: they find each other beside the running one, never through PATH.
+//! Locates the executables of the tools. Each tool finds the others in its own directory and never searches
+//! `PATH`.
 
 use std::path::PathBuf;
 
-/// The program of this process, by the path under which a newer version would be.
+/// Returns the path of this process's executable. If the file was replaced, the path refers to the newer
+/// version.
 ///
-/// Errors: /proc is not there, or the path is not text.
+/// Fails if `/proc` is not mounted or if the path is not valid UTF-8.
 pub fn own() -> Result<PathBuf, String> {
     let link = "/proc/self/exe";
     let path = std::fs::read_link(link).map_err(|e| {
@@ -16,13 +18,14 @@ pub fn own() -> Result<PathBuf, String> {
              another directory"
         )
     })?;
-    // So the kernel marks a file that was replaced.
+    // The kernel appends " (deleted)" if the executable was replaced.
     Ok(text.strip_suffix(" (deleted)").unwrap_or(text).into())
 }
 
-/// Another tool, beside this one.
+/// Returns the path of the executable `name` in the directory of the running executable.
 ///
-/// Errors name the missing file and the toolkit, by which the names of its tools begin: `lithos_knot`.
+/// If the file is missing, the error suggests reinstalling the tool that `name` starts with, such as `lithos`
+/// for `lithos_knot`.
 pub fn sibling(name: &str) -> Result<PathBuf, String> {
     let path = own()?.with_file_name(name);
     match path.is_file() {

@@ -1,4 +1,4 @@
-//! Whether a service has done what shows that it serves. One look; the caller decides how often.
+//! Readiness checks for services. Each function checks once, and the caller decides how often to poll.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -9,17 +9,18 @@ use crate::sys::listeners::{self, Holder};
 use crate::sys::path::Root;
 use crate::sys::proc::Proc;
 
-/// One of these addresses accepts a connection; each may take so long.
+/// Returns whether any of `addresses` accepts a TCP connection. `timeout` applies to each address.
 pub fn accepts(addresses: &[SocketAddr], patience: Duration) -> bool {
     let mut addresses = addresses.iter();
     addresses.any(|address| TcpStream::connect_timeout(address, patience).is_ok())
 }
 
-/// Whose the listening socket at an address is: all processes that are seen here belong to the container.
+/// Determines the owner of the socket that listens on `address`. All visible processes are assumed to belong
+/// to the container.
 pub fn holder(address: &SocketAddr) -> Holder {
     let look = || -> io::Result<Holder> {
         let mut proc = Proc::open(Path::new("/proc"))?;
-        // In a container that may not have a procfs of its own there are the processes of others, too.
+        // A container that cannot mount its own procfs also sees processes outside the container.
         let own = std::fs::read_link("/proc/self")? == Path::new(&std::process::id().to_string());
         let ours = proc.pids()?;
         match own {
@@ -30,19 +31,21 @@ pub fn holder(address: &SocketAddr) -> Holder {
     look().unwrap_or(Holder::Unknown)
 }
 
-/// The sockets that answer at an address, of all processes. Empty if they cannot be read.
+/// Returns the inodes of the sockets of any process that listen on `address`. The list is empty if they
+/// cannot be read.
 pub fn sockets(address: &SocketAddr) -> Vec<u64> {
     let sockets = Proc::open(Path::new("/proc")).and_then(|proc| listeners::sockets(&proc, address));
     sockets.unwrap_or_default()
 }
 
-/// The addresses at which a process listens on a port. Empty if they cannot be read.
+/// Returns the addresses on which any process listens on `port`. The list is empty if they cannot be read.
 pub fn places(port: u16) -> Vec<SocketAddr> {
     let places = Proc::open(Path::new("/proc")).and_then(|proc| listeners::places(&proc, port));
     places.unwrap_or_default()
 }
 
-/// Those that this process does not have open, and will not hand on.
+/// Returns the inodes of the sockets that listen on `address`, except for sockets that this process has open
+/// and may pass to the service.
 pub fn strangers(address: &SocketAddr) -> Vec<u64> {
     let mut sockets = sockets(address);
     let proc = Proc::open(Path::new("/proc"));
@@ -54,7 +57,7 @@ pub fn strangers(address: &SocketAddr) -> Vec<u64> {
     sockets
 }
 
-/// There is something at this path. No link leads out of the root of this process.
+/// Returns whether `path` exists. Symlinks cannot escape the root of this process.
 pub fn exists(path: &Path) -> bool {
     Root::open("/").and_then(|root| root.stat(path)).is_ok()
 }

@@ -1,5 +1,8 @@
-//! Signals in the poll loop of a daemon that forks only to execute: handlers set a flag and make a descriptor
-//! readable. Programs that fork and go on, as those of vagga and lithos, use [`crate::sys::poll::Signals`].
+//! Signal handling for the poll loop of a daemon that forks only to call `exec`. The handlers set a flag and
+//! make a descriptor readable.
+//!
+//! Programs that keep running after a fork, such as vagga and lithos, use [`crate::sys::poll::Signals`]
+//! instead.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -9,7 +12,7 @@ use std::sync::Arc;
 
 use signal_hook::{flag, low_level::pipe};
 
-/// The signals that a program hears about, for as long as it runs.
+/// Reports signals through a pollable socket. The handlers stay installed until the process exits.
 #[derive(Debug)]
 pub struct Signals {
     wakes: UnixStream,
@@ -17,17 +20,17 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From now on the only effect of these signals is that they are reported here. Panics for signals that
-    /// cannot be caught, as SIGKILL.
+    /// Installs handlers for `signals`. From then on, these signals have no effect other than being reported
+    /// by `drain`.
     ///
-    /// Errors: no descriptors left.
+    /// Fails if no file descriptors are available. Panics if a signal cannot be caught, such as SIGKILL.
     pub fn new(signals: &[i32]) -> io::Result<Signals> {
         let (wakes, handler) = UnixStream::pair()?;
         wakes.set_nonblocking(true)?;
         let mut seen = Vec::new();
         for signal in signals {
             let came = Arc::new(AtomicBool::new(false));
-            // In this order: the thread that wakes up finds the flag.
+            // Register the flag first, so that it is already set when the poll loop wakes up.
             flag::register(*signal, Arc::clone(&came))?;
             pipe::register(*signal, handler.try_clone()?)?;
             seen.push((*signal, came));
@@ -35,14 +38,16 @@ impl Signals {
         Ok(Signals { wakes, seen })
     }
 
-    /// Readable when a signal has come.
+    /// Returns a descriptor that becomes readable when a signal arrives.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.wakes.as_fd()
     }
 
-    /// Takes what has come, each signal once, in the order of [`new`](Signals::new).
+    /// Returns and clears the pending signals. Each signal appears at most once, in the order passed to
+    /// `new`.
     pub fn drain(&self) -> Vec<i32> {
-        // First the descriptor: a signal that comes in between wakes once more rather than never.
+        // Drain the socket before reading the flags. A signal that arrives in between then causes an extra
+        // wakeup instead of being lost.
         let mut bytes = [0; 64];
         while matches!((&self.wakes).read(&mut bytes), Ok(n) if n == bytes.len()) {}
         let came = self

@@ -1,6 +1,8 @@
-//! Messages to the syslog daemon of the machine: datagrams of the form of RFC 3164 to its local socket, as
-//! syslog(3) sends them, or the same on a stream where an old daemon has one. Nothing here waits or is
-//! repeated: what the daemon does not take at once is the caller's to keep.
+//! A client for the local syslog daemon.
+//!
+//! Messages use the RFC 3164 format and are sent as datagrams, like syslog(3) does, or over a stream socket
+//! for old daemons. Sending does not block or retry. The caller must handle messages that the daemon does not
+//! accept immediately.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,18 +14,18 @@ use log::Level;
 
 use crate::sys::clock;
 
-/// Where daemons listen.
 const SOCKETS: [&str; 2] = ["/dev/log", "/var/run/syslog"];
-/// Longest datagram, bytes: daemons take at least so much.
+/// Maximum datagram size. Syslog daemons accept at least this many bytes.
 const LONGEST: usize = 8192;
 
-/// Names of facilities, at the place of their number (`syslog.h`); the numbers between are not used.
+/// Facility names, indexed by their number in `syslog.h`. Unused numbers have an empty name.
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "",
     "", "", "", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 ];
 
-/// The number of a facility: any case, with or without `log_` in front.
+/// Returns the number of the syslog facility `name`. The name is case-insensitive and may have a `log_`
+/// prefix.
 pub fn facility(name: &str) -> Option<u8> {
     let name = name.to_ascii_lowercase();
     let name = name.strip_prefix("log_").unwrap_or(&name);
@@ -36,7 +38,7 @@ pub fn facility(name: &str) -> Option<u8> {
 #[derive(Debug)]
 enum Socket {
     Datagrams(UnixDatagram),
-    /// Connected.
+    /// A connected stream socket.
     Stream(UnixStream),
 }
 
@@ -47,7 +49,7 @@ impl Socket {
         Ok(Socket::Datagrams(socket))
     }
 
-    /// Of whichever kind listens there.
+    /// Connects to `path` with a datagram or stream socket, depending on the type of the listening socket.
     fn connect(path: &Path) -> io::Result<Socket> {
         let datagrams = Socket::datagrams()?;
         let Socket::Datagrams(socket) = &datagrams else {
@@ -63,30 +65,31 @@ impl Socket {
         }
     }
 
-    /// To whom it is connected.
+    /// Sends one message to the connected peer.
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Socket::Datagrams(socket) => socket.send(bytes).map(drop),
-            // In one piece; a NUL is the end of each message there.
+            // Messages on a stream are NUL-terminated. Send the message and its terminator in a single write.
             Socket::Stream(stream) => (&mut &*stream).write_all(&[bytes, b"\0"].concat()),
         }
     }
 }
 
-/// A way to the daemon.
+/// A client that sends messages to the local syslog daemon.
 #[derive(Debug)]
 pub struct Syslog {
     socket: Socket,
-    /// It is looked for at each message, so that a daemon that has started again is found.
+    /// If true, the socket path is resolved for every message, so that a restarted daemon is found.
     by_path: bool,
     facility: u8,
     tag: String,
 }
 
 impl Syslog {
-    /// Messages of the facility of this name begin with the tag: by custom `NAME[PID]`.
+    /// Creates a client that logs to the facility `name`. Each message starts with `tag`, conventionally
+    /// `NAME[PID]`.
     ///
-    /// Errors: a text that names the key `syslog-facility`.
+    /// If the facility is unknown, the error message refers to the `syslog-facility` key.
     pub fn new(name: &str, tag: String) -> Result<Syslog, String> {
         let facility = facility(name).ok_or_else(|| {
             format!("unknown syslog-facility {name:?}, expected a facility such as daemon, user or local0 to local7; \
@@ -101,8 +104,8 @@ impl Syslog {
         })
     }
 
-    /// For a process that leaves the root of the host, where the daemon can be found, and the time zone: now
-    /// or never.
+    /// Connects to the syslog daemon and loads the time zone. A process must call this before it leaves the
+    /// host's root, because neither is reachable afterwards.
     pub fn connected(mut self) -> Syslog {
         let found = SOCKETS
             .iter()
@@ -115,12 +118,12 @@ impl Syslog {
         self
     }
 
-    /// Nothing of the host may be looked for by path any more: this process is going to leave its root.
+    /// Returns whether the socket is connected, so that sending does not need to resolve a host path.
     pub fn is_connected(&self) -> bool {
         !self.by_path
     }
 
-    /// Sends one line. Errors: no daemon listens, or it has no room at the moment.
+    /// Sends one line. Fails if no daemon is listening or if its queue is full.
     pub fn send(&self, level: Level, line: &str) -> io::Result<()> {
         let bytes = packet(self.facility, level, &self.tag, line, SystemTime::now());
         let socket = match &self.socket {
@@ -130,7 +133,8 @@ impl Syslog {
         let mut last = io::Error::from_raw_os_error(libc::ENOENT);
         for path in SOCKETS {
             let sent = match socket.send_to(&bytes, path) {
-                // Each message on a stream of its own: the next daemon may be another.
+                // Open a new connection for each message, because the daemon may be restarted between
+                // messages.
                 Err(e) if e.raw_os_error() == Some(libc::EPROTOTYPE) => {
                     Socket::connect(Path::new(path)).and_then(|stream| stream.send(&bytes))
                 }
@@ -138,7 +142,7 @@ impl Syslog {
             };
             match sent {
                 Ok(()) => return Ok(()),
-                // The error of a socket that exists says more than the absence of another one.
+                // An error from an existing socket is more informative than `ENOENT` from another path.
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
                 Err(e) => last = e,
             }
@@ -156,7 +160,7 @@ impl AsFd for Syslog {
     }
 }
 
-/// `<PRIORITY>Mmm dd hh:mm:ss TAG: LINE`, in local time.
+/// Formats a message as `<PRIORITY>Mmm dd hh:mm:ss TAG: LINE`, in local time.
 fn packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemTime) -> Vec<u8> {
     const MONTHS: [&str; 12] = [
         "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",

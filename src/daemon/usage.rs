@@ -1,4 +1,4 @@
-//! What a daemon itself takes: processor, memory and disks. It is measured only on request.
+//! Measures a daemon's own CPU, memory and disk usage on request.
 
 use std::cell::{OnceCell, RefCell};
 use std::path::Path;
@@ -11,43 +11,45 @@ use serde_json::{json, Value};
 use crate::sys::monotonic;
 use crate::sys::proc::{field, kilobytes, number, numbers, Proc, Served, Stat};
 
-/// Rates over less time than this say little, ms: until then the last answer stays.
+/// Minimum time between samples. Rates over a shorter period are unreliable, so the previous report is
+/// reused.
 const PAUSE: u64 = 1000;
 
-/// Remembers the last question, so that the next answer has the rates since then. The first has those since the
-/// start of the program.
+/// Measures the resource usage of this process. Each report contains the rates since the previous report, or
+/// since the start of the process for the first report.
 #[derive(Debug, Default)]
 pub struct Usage {
     last: RefCell<Option<(Sample, Rc<Report>)>>,
     served: OnceCell<Served>,
 }
 
-/// Rates and sizes.
+/// The CPU, memory and I/O usage of this process.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Report {
-    /// Of the process. Times are in ms, sizes in bytes, rates a second, use of processors in percent of one, of
-    /// the whole machine in percent of all.
+    /// Metrics of the process. Times are in milliseconds, sizes are in bytes, and rates are per second. The
+    /// CPU usage of the process is a percentage of one CPU. The CPU usage of the system is a percentage of
+    /// all CPUs.
     pub process: Value,
-    /// Use of the processor by thread.
+    /// CPU usage per thread.
     pub threads: Value,
 }
 
-/// Counters at a moment.
+/// The values of the resource counters at one point in time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 struct Sample {
-    /// Since the start of the machine, ms; when the process started.
+    /// The time of the sample and the start time of the process, both in milliseconds since boot.
     uptime: u64,
     start: u64,
-    /// Of the process in programs and in the kernel, and of children that have ended, ms.
+    /// User and system CPU time of the process, and CPU time of its exited children, in milliseconds.
     own: [u64; 2],
     children: u64,
-    /// Of all processors: at work, and altogether, in one unit.
+    /// Busy and total time summed over all CPUs. Both values have the same unit.
     machine: [u64; 2],
-    /// Those of `/proc/self/io`, by [`IO`].
+    /// The counters from `/proc/self/io`, in the order of `IO_FIELDS`.
     io: [u64; 7],
 }
 
-/// Names in the report and in `/proc/self/io`.
+/// Pairs of a field name in the report and the matching name in `/proc/self/io`.
 const IO: [(&str, &str); 7] = [
     ("disk_read", "read_bytes"),
     ("disk_write", "write_bytes"),
@@ -57,7 +59,7 @@ const IO: [(&str, &str); 7] = [
     ("io_read_ops", "syscr"),
     ("io_write_ops", "syscw"),
 ];
-/// Names in the report and in `/proc/self/status`.
+/// Pairs of a field name in the report and the matching name in `/proc/self/status`.
 const MEMORY: [(&str, &str); 5] = [
     ("memory_rss", "VmRSS"),
     ("memory_rss_peak", "VmHWM"),
@@ -67,7 +69,8 @@ const MEMORY: [(&str, &str); 5] = [
 ];
 
 impl Usage {
-    /// `time`: now, ms since the epoch.
+    /// Returns the resource usage since the previous report. `time` is the current time in milliseconds since
+    /// the Unix epoch.
     pub fn report(&self, time: u64) -> Rc<Report> {
         let mut last = self.last.borrow_mut();
         if let Some((_, report)) = &*last {
@@ -95,7 +98,8 @@ impl Usage {
     }
 }
 
-/// `None`: there is no `/proc`. Without the right to read a file its numbers are 0.
+/// Samples the counters and the memory usage. Returns `None` if `/proc` is unavailable. Values from files
+/// that cannot be read are 0.
 fn measure(served: &OnceCell<Served>) -> Option<(Sample, Value)> {
     let mut proc = Proc::open(Path::new("/proc")).ok()?;
     let ticks = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK);
@@ -103,7 +107,8 @@ fn measure(served: &OnceCell<Served>) -> Option<(Sample, Value)> {
         .unwrap_or(100)
         .max(1);
     let mut sample = Sample {
-        // Not `/proc/uptime`: that of lxcfs may hang, and does not count from where processes do.
+        // Avoid `/proc/uptime`. Under lxcfs it may hang, and it has a different origin than process start
+        // times.
         uptime: monotonic::millis_with_sleep(),
         ..Sample::default()
     };
@@ -131,7 +136,7 @@ fn measure(served: &OnceCell<Served>) -> Option<(Sample, Value)> {
     Some((sample, Value::Object(memory.into_iter().collect())))
 }
 
-/// [`Sample::machine`] by `/proc/stat`.
+/// Returns the busy and total time of all CPUs, read from `/proc/stat`.
 fn of_machine(proc: &mut Proc) -> Option<[u64; 2]> {
     // user nice system idle iowait irq softirq steal
     let all: Vec<u64> = numbers(field(proc.read_all("stat").ok()?, "cpu")?)
@@ -142,7 +147,8 @@ fn of_machine(proc: &mut Proc) -> Option<[u64; 2]> {
     Some([sum - idle, sum])
 }
 
-/// The same by the control group of a container, whose `/proc/stat` may hang. `uptime`: ms.
+/// Returns the busy and total CPU time from the cgroup of a container, where reading `/proc/stat` may hang.
+/// `uptime` is in milliseconds.
 fn of_container(uptime: u64) -> Option<[u64; 2]> {
     let read = |name| std::fs::read(Path::new("/sys/fs/cgroup").join(name)).ok();
     let micros: u64 = match read("cpu.stat") {
@@ -161,7 +167,7 @@ fn compare(before: &Sample, after: &Sample, memory: Value, time: u64) -> Report 
     let children = after.children.saturating_sub(before.children);
     let [busy, all] = [0, 1].map(|which: usize| after.machine[which].saturating_sub(before.machine[which]));
     let mut process = memory;
-    // The kernel keeps no peak of it.
+    // The kernel does not track peak swap usage.
     process["memory_swap_peak"] = process["memory_swap"].clone();
     process["timestamp"] = time.into();
     process["duration"] = duration.into();

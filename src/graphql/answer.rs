@@ -1,4 +1,4 @@
-//! Answers as text: the parts that a plan asks for, in its order.
+//! Executes a query plan and serializes the selected fields as JSON, in query order.
 
 use std::fmt::Write;
 
@@ -8,10 +8,10 @@ use super::plan::{Asked, Plan};
 use super::schema::Schema;
 use super::{Problem, Source};
 
-/// Longest answer, bytes: all processes of a large machine, some times over.
+/// Maximum response size. This is several times the size of the process list of a large host.
 const LONGEST: usize = 32 << 20;
 
-/// The value of `data`. Errors: it is too long.
+/// Returns the JSON text of the response's `data` member. Fails if the response is too large.
 pub fn answer(schema: &Schema, plan: &Plan, source: &dyn Source) -> Result<String, Problem> {
     let mut writer = Writer {
         schema,
@@ -43,7 +43,7 @@ impl Writer<'_> {
         mut value: impl FnMut(&mut Self, &Asked) -> Result<(), Problem>,
     ) -> Result<(), Problem> {
         for (index, part) in parts.iter().enumerate() {
-            // Names of GraphQL need no escapes.
+            // GraphQL names never need JSON escaping.
             let before = if index == 0 { '{' } else { ',' };
             let _ = write!(self.out, "{before}\"{}\":", part.key);
             match &*part.name {
@@ -90,7 +90,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Types name one another, without end; each is looked up when it is reached.
+    /// Replaces a reference to a `__Type` with its full description. Types refer to each other cyclically, so
+    /// each type is looked up only when the query reaches it.
     fn whole<'b>(&self, asked: &Asked, value: &'b Json) -> &'b Json
     where
         Self: 'b,

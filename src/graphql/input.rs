@@ -1,4 +1,4 @@
-//! Arguments and variables: whether they are what the schema expects.
+//! Validates arguments and variables against the types in the schema.
 
 use graphql_parser::query::{Type, Value};
 use graphql_parser::schema::{InputValue, TypeDefinition};
@@ -6,10 +6,11 @@ use serde_json::{json, Map, Value as Json};
 
 use super::schema::Schema;
 
-/// Variables of an operation by name; those that are not given and have no default are null.
+/// The variables of an operation, by name. A variable with neither a value nor a default is null.
 pub type Variables = Map<String, Json>;
 
-/// What a value in a query is. Errors: a variable that the operation does not declare.
+/// Converts a value in a query to JSON and substitutes variables. Fails if a variable is not declared by the
+/// operation.
 pub fn literal<'a>(value: &Value<'a, &'a str>, variables: &Variables) -> Result<Json, String> {
     Ok(match value {
         Value::Variable(name) => variables.get(*name).cloned().ok_or_else(|| {
@@ -38,7 +39,7 @@ pub fn literal<'a>(value: &Value<'a, &'a str>, variables: &Variables) -> Result<
     })
 }
 
-/// Brings a value into the shape of a type. Errors: a sentence about `what`.
+/// Coerces `value` to `expected_type`. `subject` describes the value in error messages.
 pub fn coerce<'a>(
     schema: &Schema,
     kind: &Type<'a, &'a str>,
@@ -66,8 +67,8 @@ pub fn coerce<'a>(
     }
 }
 
-/// Arguments of a field, or fields of an input object: none that is unknown, all that are needed. Null if
-/// there is none at all.
+/// Coerces the arguments of a field, or the fields of an input object. Fails if an entry is unknown or a
+/// required entry is missing. Returns null if no entry has a value.
 pub fn inputs(
     schema: &Schema,
     known: &[InputValue<'static, &'static str>],

@@ -1,30 +1,32 @@
-//! GraphQL for programs that know their state as JSON: a query chooses parts of it. The parser is a crate; what
-//! may be asked is said by a schema in GraphQL's own language, which clients can ask for, too.
+//! A GraphQL server for programs that hold their state as JSON. A query selects parts of that state.
+//!
+//! Queries are parsed by the `graphql_parser` crate and validated against a schema in the GraphQL schema
+//! language. Clients can fetch the schema through introspection.
 //!
 //! ```
-//! use orchestration::graphql::{Asked, Schema, Source};
+//! use orchestration::graphql::{FieldResolver, GraphqlSchema, SelectedField};
 //! use serde_json::{json, Value};
 //!
 //! struct Clock;
-//! impl Source for Clock {
-//!     fn field(&self, asked: &Asked) -> Value {
-//!         match &*asked.name {
+//! impl FieldResolver for Clock {
+//!     fn resolve(&self, selected: &SelectedField) -> Value {
+//!         match &*selected.name {
 //!             "time" => json!({"hour": 12, "minute": 5}),
 //!             _ => Value::Null,
 //!         }
 //!     }
 //! }
-//! let schema = Schema::new("type Query { time: Time! } type Time { hour: Int! minute: Int! }");
-//! let answer = schema.answer(&json!({"query": "{ time { minute } }"}), &Clock);
-//! assert_eq!(answer, Ok(r#"{"data":{"time":{"minute":5}}}"#.into()));
+//! let schema = GraphqlSchema::new("type Query { time: Time! } type Time { hour: Int! minute: Int! }");
+//! let response = schema.execute(&json!({"query": "{ time { minute } }"}), &Clock);
+//! assert_eq!(response, Ok(r#"{"data":{"time":{"minute":5}}}"#.into()));
 //! ```
 //!
-//! | file | what |
+//! | Module | Contents |
 //! |---|---|
-//! | `schema` | what can be asked, and the answer to clients that want to know |
-//! | `plan`, `input` | what a query asks for, with its variables; all mistakes are found here |
-//! | `answer` | the text of the answer |
-//! | `subscriptions` | queries that are answered again and again over a WebSocket |
+//! | `schema` | The schema and its introspection data |
+//! | `plan`, `input` | Validation of queries and variables; all query errors are detected here |
+//! | `execution` | Execution of a query and serialization of the response |
+//! | `subscriptions` | Subscriptions over a WebSocket |
 
 mod answer;
 mod input;
@@ -43,18 +45,19 @@ pub use plan::Asked;
 pub use schema::Schema;
 pub use subscriptions::{News, Subscriptions};
 
-/// The source of the values.
+/// Provides the values of the top-level fields of a GraphQL schema.
 pub trait Source {
-    /// The value of a field at the top. Parts that the client does not [want](Asked::wants) may be left out.
+    /// Returns the value of a top-level field. Subfields that the client did not select may be omitted (see
+    /// `SelectedField::selects`).
     fn field(&self, asked: &Asked) -> Json;
 
-    /// Whether the arguments of a list let an item through.
+    /// Returns whether a list item matches the filter arguments of its field.
     fn keeps(&self, _item: &Json, _arguments: &Json) -> bool {
         true
     }
 }
 
-/// Why there is no answer, and where in the query.
+/// An error message and, if known, the position of the error in the query.
 #[derive(Debug)]
 struct Problem(String, Option<Pos>);
 
@@ -65,7 +68,7 @@ impl<T: Into<String>> From<T> for Problem {
 }
 
 impl Problem {
-    /// As clients expect it.
+    /// Returns the error object in the format of the GraphQL specification.
     fn json(&self) -> Json {
         let mut error = json!({ "message": self.0 });
         if let Some(at) = self.1 {
@@ -74,14 +77,15 @@ impl Problem {
         error
     }
 
-    /// Instead of data.
+    /// Returns a response body that contains this error and no data.
     fn errors(&self) -> String {
         json!({ "errors": [self.json()] }).to_string()
     }
 }
 
 impl Schema {
-    /// Answers `{"query": TEXT, "variables": …, "operationName": …}` with `{"data": …}`. Errors: `{"errors": […]}`.
+    /// Executes the request `{"query": TEXT, "variables": …, "operationName": …}`. Returns `{"data": …}` on
+    /// success and `{"errors": […]}` on failure.
     pub fn answer(&self, question: &Json, source: &dyn Source) -> Result<String, String> {
         let data = plan::plan(self, question).and_then(|plan| answer::answer(self, &plan, source));
         match data {
@@ -90,14 +94,15 @@ impl Schema {
         }
     }
 
-    /// Answers a POST request; with 400 if the query has mistakes, also where "GraphQL over HTTP" wants 200: scripts go by it.
+    /// Handles a POST request. An invalid query always gets status 400, even where the "GraphQL over HTTP"
+    /// specification asks for 200, because scripts rely on the status.
     pub fn respond(&self, request: &Request, source: &dyn Source) -> Response {
         let question = serde_json::from_slice(&request.body).unwrap_or_default();
         let (status, text) = match self.answer(&question, source) {
             Ok(text) => (200, text),
             Err(text) => (400, text),
         };
-        // Only with this type do clients read the mistakes in an answer of 400.
+        // Clients read the errors in a 400 response only if it has this media type.
         const OWN: &str = "application/graphql-response+json";
         let is_taken = request.headers.all("accept").any(|types| types.contains(OWN));
         Response::bytes(status, if is_taken { OWN } else { "application/json" }, text)

@@ -1,5 +1,5 @@
-//! From the text of a query to what it asks for: fields as the schema knows them, with fragments, variables and
-//! directives worked in.
+//! Parses a query and validates it against the schema. The result is a tree of selected fields in which
+//! fragments, variables and directives are resolved.
 
 use graphql_parser::query::{
     Definition, Directive, Document, Field, OperationDefinition, Selection, SelectionSet, TypeCondition,
@@ -13,47 +13,46 @@ use super::input::{coerce, inputs, literal, Variables};
 use super::schema::{named, Schema, ABOUT, MUTATION, QUERY, SUBSCRIPTION};
 use super::Problem;
 
-/// Deeper queries are refused, before the parser follows them, and fragments that contain themselves. Clients
-/// that ask for the schema go half as deep.
+/// Maximum nesting depth of a query. The limit is checked before parsing, and it also rejects recursive
+/// fragments. Introspection queries are about half as deep.
 const DEEPEST: usize = 30;
-/// Fields that a query may name, those of fragments each time; and those at the top, where each has its value
-/// computed.
+/// Limits on the number of fields in a query. The fields of a fragment count once per use. Top-level fields
+/// have a lower limit because each one calls the resolver.
 const MOST: usize = 5000;
 const MOST_AT_TOP: usize = 100;
 
-/// A field that is asked for.
+/// A field that a GraphQL query selects.
 #[derive(Debug)]
 pub struct Asked {
-    /// Its name in the answer.
+    /// The key in the response: the field's alias, or its name if there is no alias.
     pub key: String,
-    /// Its name in the schema.
+    /// The name of the field in the schema.
     pub name: String,
-    /// An object, or null.
+    /// The field's arguments as a JSON object, or null if there are none.
     pub arguments: Json,
-    /// The type that its value is made of.
+    /// The name of the field's type, without list and non-null wrappers.
     pub kind: &'static str,
-    /// Which parts of the value are wanted; all if there are none.
+    /// The selected subfields. An empty list selects the whole value.
     pub parts: Vec<Asked>,
 }
 
 impl Asked {
-    /// Whether a part is wanted.
+    /// Returns whether the subfield `subfield` is selected.
     pub fn wants(&self, part: &str) -> bool {
         self.parts.is_empty() || self.parts.iter().any(|one| one.name == part)
     }
 }
 
-/// An operation.
+/// A validated GraphQL operation that is ready to be executed.
 #[derive(Debug)]
 pub struct Plan {
-    /// The type where it begins.
+    /// The name of the root type: `Query`, `Mutation` or `Subscription`.
     pub root: &'static str,
-    /// What is asked for.
+    /// The selected top-level fields.
     pub fields: Vec<Asked>,
 }
 
 impl Plan {
-    /// Whether it is to be answered again and again.
     pub fn is_subscription(&self) -> bool {
         self.root == SUBSCRIPTION
     }
@@ -62,7 +61,7 @@ impl Plan {
 type Query<'a> = Document<'a, &'a str>;
 type Fields<'a> = SelectionSet<'a, &'a str>;
 
-/// Works out `{"query": TEXT, "variables": …, "operationName": …}`.
+/// Parses and validates the request `{"query": TEXT, "variables": …, "operationName": …}`.
 pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
     let text = question["query"]
         .as_str()
@@ -103,7 +102,8 @@ fn parse(text: &str) -> Result<Query<'_>, Problem> {
     if depth(text) > DEEPEST {
         return Err(too_deep());
     }
-    // The parser would cut such a character in two when it removes the indentation, and panic.
+    // The parser panics on multi-byte whitespace, because it splits the character when it strips the
+    // indentation of a block string.
     let blank = |c: char| c.is_whitespace() && !c.is_ascii();
     if text.contains("\"\"\"") && text.contains(blank) {
         return Err(
@@ -131,7 +131,8 @@ fn too_deep() -> Problem {
     format!("the query is nested deeper than {DEEPEST} levels").into()
 }
 
-/// How deep brackets are in one another. Those in texts count, too; no real query has so many.
+/// Returns the maximum nesting depth of brackets in `text`. Brackets inside strings are counted too, but no
+/// real query has enough of them to matter.
 fn depth(text: &str) -> usize {
     let (mut now, mut most) = (0usize, 0);
     for byte in text.bytes() {
@@ -152,7 +153,7 @@ type Parts<'a> = (
     &'a Fields<'a>,
 );
 
-/// Where an operation begins, its name, its variables and its fields.
+/// Returns the root type, name, variable definitions and selection set of `operation`.
 fn parts<'a>(operation: &'a OperationDefinition<'a, &'a str>) -> Parts<'a> {
     match operation {
         OperationDefinition::SelectionSet(fields) => (QUERY, None, &[], fields),
@@ -193,15 +194,16 @@ struct Planner<'a> {
     schema: &'a Schema,
     document: &'a Query<'a>,
     variables: Variables,
-    /// Fields and fragments seen so far.
+    /// The number of fields and fragments visited so far.
     steps: usize,
 }
 
-/// Fields with the same name in the answer.
+/// Fields grouped by their key in the response.
 type Groups<'a> = Vec<(&'a str, Vec<&'a Field<'a, &'a str>>)>;
 
 impl<'a> Planner<'a> {
-    /// What sets of fields ask of a type: where two name the same field, the parts of both.
+    /// Resolves the selection sets `sets` on the type `type_name`. Fields with the same response key are
+    /// merged.
     fn select(
         &mut self,
         kind: &'static str,
@@ -218,7 +220,7 @@ impl<'a> Planner<'a> {
         asked.collect()
     }
 
-    /// All fields, those of fragments, too.
+    /// Adds all fields of `set` to `groups`, including the fields of fragments.
     fn collect(
         &mut self,
         kind: &'static str,
@@ -273,7 +275,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// What `@skip` and `@include` say.
+    /// Evaluates the `@skip` and `@include` directives and returns whether the selection is included.
     fn includes(&self, directives: &[Directive<'a, &'a str>]) -> Result<bool, Problem> {
         let mut includes = true;
         for one in directives {

@@ -1,5 +1,4 @@
-//! What can be asked, read once from a text in the schema language of GraphQL, and the same as data for
-//! clients that ask for it.
+//! Parses a schema in the GraphQL schema language and builds its introspection data.
 
 use std::collections::BTreeMap;
 
@@ -8,29 +7,29 @@ use graphql_parser::schema::{
 };
 use serde_json::{json, Value as Json};
 
-/// Types of the language itself, and directives.
+/// Definitions of the built-in types and directives of GraphQL.
 const OWN: &str = include_str!("introspection.graphql");
 
 type Text = &'static str;
-/// Names of the types that operations begin at.
+/// Names of the root operation types.
 pub const QUERY: Text = "Query";
 pub const MUTATION: Text = "Mutation";
 pub const SUBSCRIPTION: Text = "Subscription";
-/// Fields of every query that are about the schema.
+/// The name of the type that holds the introspection fields available in every query.
 pub const ABOUT: Text = "__Query";
 
-/// A table of types.
+/// A parsed GraphQL schema with its introspection data.
 #[derive(Debug)]
 pub struct Schema {
     types: BTreeMap<Text, TypeDefinition<'static, Text>>,
-    /// What clients are told of each, and of all.
+    /// The introspection data of each type, by type name.
     described: BTreeMap<Text, Json>,
     description: Json,
 }
 
 impl Schema {
-    /// Reads a schema whose operations begin at `Query`, `Mutation` and `Subscription`. It is a part of the
-    /// program, so it has no errors; where it had any, nothing could be asked.
+    /// Parses a schema whose root types are `Query`, `Mutation` and `Subscription`. The text is compiled into
+    /// the program and is assumed to be valid. Invalid text results in a schema without fields.
     pub fn new(text: Text) -> Schema {
         let document = |text| graphql_parser::parse_schema::<Text>(text).unwrap_or_default();
         let (mut types, mut directives) = (BTreeMap::new(), Vec::new());
@@ -65,12 +64,12 @@ impl Schema {
         schema
     }
 
-    /// The definition of a type.
+    /// Returns the definition of the type `name`.
     pub fn find(&self, name: &str) -> Option<&TypeDefinition<'static, Text>> {
         self.types.get(name)
     }
 
-    /// A type with fields.
+    /// Returns the definition of `name` if it is an object type.
     pub fn object(&self, name: &str) -> Option<&ObjectType<'static, Text>> {
         match self.find(name)? {
             TypeDefinition::Object(object) => Some(object),
@@ -78,12 +77,13 @@ impl Schema {
         }
     }
 
-    /// The answer to `__schema`.
+    /// Returns the value of the `__schema` introspection field.
     pub fn description(&self) -> &Json {
         &self.description
     }
 
-    /// A `__Type` with everything that is known of it; others name it only.
+    /// Returns the full `__Type` introspection object of the type `name`. References to other types contain
+    /// only their name and kind.
     pub fn described(&self, name: &str) -> Option<&Json> {
         self.described.get(name)
     }
@@ -147,7 +147,7 @@ impl Schema {
         })
     }
 
-    /// A type as fields name it.
+    /// Returns the introspection object for a type reference, including its list and non-null wrappers.
     fn reference(&self, one: &Type<'static, Text>) -> Json {
         match one {
             Type::NamedType(name) => json!({ "kind": self.find(name).map(kind), "name": name }),
@@ -157,7 +157,7 @@ impl Schema {
     }
 }
 
-/// What a type is made of in the end.
+/// Returns the name of a type without its list and non-null wrappers.
 pub fn named(one: &Type<'static, Text>) -> Text {
     match one {
         Type::NamedType(name) => name,

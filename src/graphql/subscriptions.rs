@@ -1,13 +1,13 @@
-//! Queries over WebSockets, in the two protocols that clients speak: `graphql-ws` of 2018, and its successor
-//! `graphql-transport-ws`.
+//! GraphQL over WebSocket. Both common protocols are supported: the legacy `graphql-ws` protocol from 2018
+//! and its successor `graphql-transport-ws`.
 //!
-//! | client says (2018) | answer |
+//! | Client message (legacy name) | Server response (legacy name) |
 //! |---|---|
 //! | `connection_init` | `connection_ack` |
-//! | `subscribe` (`start`) | `next` (`data`), again and again for subscriptions, else `complete`; or `error` |
-//! | `complete` (`stop`) | nothing more for this id |
+//! | `subscribe` (`start`) | `next` (`data`), repeated for a subscription and followed by `complete` otherwise; or `error` |
+//! | `complete` (`stop`) | No further messages for this ID |
 //! | `ping` | `pong` |
-//! | (`connection_terminate`) | the end |
+//! | (`connection_terminate`) | The connection is closed |
 
 use std::collections::BTreeMap;
 
@@ -18,11 +18,11 @@ use super::plan::{plan, Plan};
 use super::{Problem, Schema, Source};
 use crate::http::{Id, Message, Request, Server};
 
-/// Subscriptions of one connection, and of all.
+/// Limits on the number of active subscriptions, per connection and in total.
 const MOST: usize = 100;
 const ALL: usize = 1000;
 
-/// Why a connection is closed: by WebSocket, and by `graphql-transport-ws`.
+/// Close codes defined by the WebSocket and `graphql-transport-ws` protocols.
 mod code {
     pub const NORMAL: u16 = 1000;
     pub const NO_DATA: u16 = 1003;
@@ -34,7 +34,7 @@ mod code {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Protocol {
-    /// Of 2018.
+    /// The `graphql-ws` protocol from 2018.
     Old,
     New,
 }
@@ -45,23 +45,23 @@ impl Protocol {
         ("graphql-ws", Protocol::Old),
     ];
 
-    /// The first that a client offers; that of 2018 if it says nothing.
+    /// Selects the first supported protocol that the client offers. Defaults to the legacy protocol.
     fn choose(offered: &str) -> (&'static str, Protocol) {
         let known = |offer: &str| Protocol::ALL.into_iter().find(|(name, _)| *name == offer.trim());
         offered.split(',').find_map(known).unwrap_or(Protocol::ALL[1])
     }
 }
 
-/// When a subscription is answered again.
+/// Determines when subscribers are sent an update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum News {
-    /// Always.
+    /// Send the result even if it is unchanged.
     All,
-    /// When the answer is another one.
+    /// Send the result only if it differs from the previous one.
     Changes,
 }
 
-/// The subscriptions of all clients.
+/// The GraphQL subscriptions of all WebSocket clients.
 #[derive(Debug)]
 pub struct Subscriptions {
     schema: &'static Schema,
@@ -69,7 +69,6 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// Without any client.
     pub fn new(schema: &'static Schema) -> Subscriptions {
         Subscriptions {
             schema,
@@ -77,12 +76,13 @@ impl Subscriptions {
         }
     }
 
-    /// True if no client waits for news.
+    /// Returns whether no client has an active subscription.
     pub fn is_empty(&self) -> bool {
         self.clients.values().all(|client| client.running.is_empty())
     }
 
-    /// Goes on with messages, as a client has asked. Ask [`crate::http::protect`] before.
+    /// Upgrades the connection to a WebSocket and registers the client. The caller must first check the
+    /// request with [`crate::http::protect`].
     pub fn welcome(&mut self, server: &mut Server, id: Id, request: &Request) {
         let offered = request.headers.list("sec-websocket-protocol").unwrap_or_default();
         let (name, protocol) = Protocol::choose(&offered);
@@ -91,12 +91,12 @@ impl Subscriptions {
         }
     }
 
-    /// A client is gone.
+    /// Removes a disconnected client and its subscriptions.
     pub fn forget(&mut self, id: Id) {
         self.clients.remove(&id);
     }
 
-    /// Answers a message.
+    /// Handles a WebSocket message from the client `id` and sends the replies.
     pub fn hear(&mut self, server: &mut Server, id: Id, message: &Message, source: &dyn Source) {
         let all: usize = self.clients.values().map(|client| client.running.len()).sum();
         let Some(client) = self.clients.get_mut(&id) else {
@@ -115,8 +115,8 @@ impl Subscriptions {
         }
     }
 
-    /// Tells what is new. A client that has not read the last news yet is left out: its next news have what
-    /// is true then.
+    /// Executes all subscriptions again and sends the results according to `policy`. A client that has not
+    /// read its previous update is skipped and gets the current state with a later update.
     pub fn tell(&mut self, server: &mut Server, which: News, source: &dyn Source) {
         for (id, client) in &mut self.clients {
             if !server.is_behind(*id) {
@@ -131,21 +131,20 @@ fn send(server: &mut Server, id: Id, text: String) {
     server.send(id, &Message::Text(text));
 }
 
-/// One connection: messages in, messages out.
+/// The protocol state of one WebSocket connection. It performs no I/O.
 #[derive(Debug)]
 struct Client {
     protocol: Protocol,
-    /// It has introduced itself.
+    /// True once the client has sent `connection_init`.
     is_ready: bool,
     running: Vec<Running>,
 }
 
-/// A subscription.
 #[derive(Debug)]
 struct Running {
     id: Json,
     plan: Plan,
-    /// The last answer, where only another one is news.
+    /// The most recently sent result, used to detect changes.
     last: String,
 }
 
@@ -158,8 +157,8 @@ impl Client {
         }
     }
 
-    /// What there is to say to a message. `room`: subscriptions that there may still be. Errors: the code to
-    /// close the connection with.
+    /// Handles a client message and returns the replies. `remaining_capacity` is the number of subscriptions
+    /// that the server still accepts. An error is the code with which the connection must be closed.
     fn hear(
         &mut self,
         text: &str,
@@ -176,7 +175,7 @@ impl Client {
                 Ok(vec![json!({"type": "connection_ack"}).to_string()])
             }
             (Protocol::Old, "start") => {
-                // The same name again means the new one.
+                // In the legacy protocol, reusing an ID replaces the earlier subscription.
                 self.stop(&message["id"]);
                 Ok(self.start(&message, schema, source, room))
             }
@@ -237,7 +236,7 @@ impl Client {
         let mut said = Vec::new();
         for mut one in std::mem::take(&mut self.running) {
             match answer(schema, &one.plan, source) {
-                // It has become too long.
+                // The response has grown beyond the size limit.
                 Err(problem) => {
                     said.extend(self.refuse(&one.id, &problem));
                     continue;

@@ -1,4 +1,4 @@
-//! Queries about a small cluster.
+//! Tests that run GraphQL queries against a small fake cluster.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use super::{Asked, News, Schema, Source, Subscriptions};
 use crate::http::{Event, Limits, Server};
 use crate::sys::poller::{Events, Poller};
 
-/// The cluster.
+/// A resolver that returns fixed data about a three-node cluster.
 pub struct Machine;
 
 const TEXT: &str = r#"
@@ -112,7 +112,7 @@ fn queries_choose_parts_in_their_order() {
     }
 }
 
-/// The specification refuses both; scripts have been written since with both.
+/// The GraphQL specification rejects both queries, but existing scripts rely on them.
 #[test]
 fn the_first_operation_is_taken_and_an_object_without_parts_is_whole() {
     let first = ask(json!({"query": "query a { status { name } } query b { peers { name } }"}));
@@ -189,7 +189,7 @@ fn mistakes_are_told_with_their_place() {
 #[test]
 fn hostile_queries_are_refused_at_once() {
     let round = "{ status { ...a } } fragment a on Status { ...a }";
-    // Thirty fragments, each with the next one twice.
+    // A chain of fragments that each include the next one twice, so the expansion is exponential.
     let fragment = |n: usize| format!("fragment f{n} on Status {{ ...f{0} ...f{0} }} ", n + 1);
     let double = format!(
         "{{ status {{ ...f0 }} }} {} fragment f28 on Status {{ name }}",
@@ -221,7 +221,7 @@ fn hostile_queries_are_refused_at_once() {
     }
 }
 
-/// What GraphiQL and generators of code ask first.
+/// The introspection query that GraphiQL and code generators send first.
 const INTROSPECTION: &str = include_str!("../../fuzz/corpus/graphql/introspection");
 
 #[test]
@@ -256,7 +256,7 @@ fn clients_learn_what_can_be_asked() {
     assert_eq!(find("Query")["description"], "What there is.");
     assert_eq!(find("__Type")["kind"], "OBJECT");
     assert!(types.iter().all(|one| one["name"] != "__Query"));
-    // Every type that is named is there.
+    // Check that the response contains a plausible number of names.
     let named = |text: &str| {
         text.split("\"name\":\"")
             .skip(1)
@@ -278,7 +278,7 @@ fn clients_learn_what_can_be_asked() {
     assert_eq!(one["data"]["none"], Json::Null);
 }
 
-/// Texts of the fuzzer, and some thousand that are like them.
+/// Runs the fuzzer corpus and a few thousand random mutations of it.
 #[test]
 fn no_text_is_too_strange() {
     const PIECES: [&str; 16] = [
@@ -324,7 +324,7 @@ fn no_text_is_too_strange() {
     }
 }
 
-/// News of 200 kB that the client does not read would fill any queue.
+/// Updates of 200 kB would overflow any queue if they were sent to a client that does not read them.
 #[test]
 fn who_does_not_read_is_left_out_until_then() {
     struct Large;

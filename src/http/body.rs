@@ -1,12 +1,13 @@
-//! Reading a body to its end: a known length, chunks (RFC 9112 §7.1), or until the other side closes.
+//! Decodes a message body that is delimited by `Content-Length`, by chunked encoding (RFC 9112 §7.1), or by
+//! the end of the connection.
 
 use super::headers::Framing;
 use super::Refusal;
 
-/// Bytes that may stand in extensions and trailers of all chunks together; they are dropped.
+/// Maximum total size of the chunk extensions and trailers of a body. Their contents are discarded.
 const EXTRA: usize = 16 << 10;
 
-/// Collects a body.
+/// An incremental decoder that collects an HTTP message body.
 #[derive(Debug)]
 pub(super) struct Body {
     place: Place,
@@ -15,38 +16,39 @@ pub(super) struct Body {
     extra: usize,
 }
 
-/// What comes next.
+/// The input that the body decoder expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// So many bytes, then the end.
+    /// The given number of remaining bytes of a body with a `Content-Length`.
     Plain(u64),
-    /// Bytes until the connection ends.
+    /// Body bytes until the connection is closed.
     Open,
-    /// Hexadecimal digits: value and number of those that were there.
+    /// The hexadecimal chunk size. Holds the value and the number of digits read so far.
     Size(u64, u8),
-    /// Blanks between the size and a `;`.
+    /// Whitespace between the chunk size and a `;`.
     Blank(u64),
-    /// After `;`, up to the end of the line.
+    /// A chunk extension, from the `;` to the end of the line.
     Extension(u64),
-    /// `\n` after the size.
+    /// The `\n` that ends the chunk size line.
     SizeEnd(u64),
-    /// So many bytes of the chunk.
+    /// The given number of remaining bytes of chunk data.
     Chunk(u64),
-    /// `\r` after them.
+    /// The `\r` after the chunk data.
     ChunkEnd,
-    /// `\n` after that.
+    /// The `\n` after the chunk data.
     ChunkNewline,
     /// The first byte of a line after the last chunk.
     Line,
-    /// The rest of such a line.
+    /// The rest of a trailer line.
     Trailer,
-    /// `\n` after a trailer, or (`true`) after everything.
+    /// The `\n` that ends a trailer line (`false`) or the whole body (`true`).
     Newline(bool),
     Done,
 }
 
 impl Body {
-    /// Errors: 413 for a length beyond the limit; nothing has been allocated then.
+    /// Creates a decoder for a body of at most `limit` bytes. A larger declared length is rejected with
+    /// status 413 before any memory is allocated.
     pub fn new(framing: Framing, limit: usize) -> Result<Body, Refusal> {
         let place = match framing {
             Framing::Length(0) => Place::Done,
@@ -63,12 +65,12 @@ impl Body {
         })
     }
 
-    /// True when all of it is there.
+    /// Returns whether the whole body has been received.
     pub fn is_complete(&self) -> bool {
         self.place == Place::Done
     }
 
-    /// The other side has closed: whether that was the end of the body.
+    /// Returns whether the body is complete if the peer closes the connection at this point.
     pub fn ends_here(&self) -> bool {
         matches!(self.place, Place::Done | Place::Open)
     }
@@ -77,9 +79,10 @@ impl Body {
         self.bytes
     }
 
-    /// Takes what belongs to the body, and tells how many bytes of the input that were.
+    /// Decodes the part of `input` that belongs to the body and returns the number of bytes consumed.
     ///
-    /// Errors: 413 beyond the limit, 400 for anything that is not exactly a chunk.
+    /// Fails with status 413 if the body exceeds the limit, and with status 400 if the chunked encoding is
+    /// malformed.
     pub fn take(&mut self, input: &[u8]) -> Result<usize, Refusal> {
         let mut rest = input;
         while let (Some((&byte, after)), false) = (rest.split_first(), self.is_complete()) {
@@ -96,7 +99,7 @@ impl Body {
         Ok(input.len() - rest.len())
     }
 
-    /// As much as belongs here; returns what is left of the input.
+    /// Appends up to `remaining` bytes of `input` to the body and returns the unused input.
     fn copy<'a>(
         &mut self,
         input: &'a [u8],
@@ -115,7 +118,7 @@ impl Body {
         Ok(rest)
     }
 
-    /// One byte of what stands between the chunks.
+    /// Processes one byte of chunk framing and returns the next state.
     fn step(&mut self, place: Place, byte: u8) -> Result<Place, Refusal> {
         Ok(match (place, byte) {
             (Place::Size(size, digits @ 0..=14), b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F') => {
@@ -166,7 +169,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// All of it in pieces of one size; the body and what was left.
+    /// Decodes `text` in pieces of `piece` bytes. Returns the body and the number of unused bytes.
     fn read(framing: Framing, text: &[u8], piece: usize) -> Result<(Vec<u8>, usize), u16> {
         let mut body = Body::new(framing, 100).map_err(|r| r.0)?;
         let mut used = 0;

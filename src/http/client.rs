@@ -1,4 +1,4 @@
-//! The sockets of a client: asks other daemons without waiting for them, over connections that stay.
+//! A non-blocking HTTP client that sends requests to other daemons over keep-alive connections.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -10,34 +10,33 @@ use super::Method;
 use crate::sys::poller::{self, Interest, Poller};
 use crate::sys::{connect, monotonic};
 
-/// Idle connections that are kept.
 const IDLE: usize = 64;
-/// Bytes read from one connection in one turn.
+/// Maximum number of bytes read from one connection per poll iteration.
 const READ: usize = 64 << 10;
-/// Where the number of a part of the program begins in a token.
+/// Bit position of the component ID within a poll token.
 const PART: u32 = 56;
 
-/// A question, from [`Client::send`] to its answer.
+/// Identifies a request from `HttpClient::send` until its result is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(u64);
 
-/// A request and its server.
+/// An outgoing HTTP request with its server address, size limit and timeout.
 #[derive(Debug, Clone)]
 pub struct Call {
     address: SocketAddr,
     method: Method,
-    /// Complete lines of the head; from [`Client::send`] on, all of the request.
+    /// The serialized request line and headers. `HttpClient::send` appends the blank line and the body.
     request: Vec<u8>,
     body: Vec<u8>,
     limit: usize,
     time: u64,
-    /// `time` begins anew with each piece of the answer.
+    /// If true, the timeout restarts whenever response data arrives.
     renews: bool,
 }
 
 impl Call {
-    /// `path` with its query, percent signs and all, as it stands in the request. The answer may have 10 MiB
-    /// and take 3 s.
+    /// Creates a request. `path` must already be percent-encoded and may include a query string. By default,
+    /// the response is limited to 10 MiB and the timeout is 3 s.
     pub fn new(method: Method, address: SocketAddr, path: &str) -> Call {
         let path: String = path.chars().filter(char::is_ascii_graphic).collect();
         Call {
@@ -51,14 +50,14 @@ impl Call {
         }
     }
 
-    /// One more header line. Control characters of the value become blanks.
+    /// Adds a header. Control characters in `value` are replaced with spaces.
     pub fn header(mut self, name: &str, value: &str) -> Call {
         let value = value.replace(|c: char| c.is_control(), " ");
         self.request.extend([name, ": ", &value, "\r\n"].concat().bytes());
         self
     }
 
-    /// Sends something along.
+    /// Sets the request body and its content type.
     pub fn body(self, kind: &str, body: impl Into<Vec<u8>>) -> Call {
         let body = body.into();
         let call = self.header("Content-Type", kind);
@@ -66,17 +65,18 @@ impl Call {
         Call { body, ..call }
     }
 
-    /// Bytes that the body of the answer may have.
+    /// Sets the maximum size of the response body.
     pub fn limit(self, limit: usize) -> Call {
         Call { limit, ..self }
     }
 
-    /// Milliseconds from [`Client::send`] to the complete answer.
+    /// Sets the maximum time from `HttpClient::send` until the response is complete.
     pub fn time(self, time: u64) -> Call {
         Call { time, ..self }
     }
 
-    /// Milliseconds that the server may say nothing: for answers that are long or come slowly.
+    /// Sets the maximum time without data from the server, instead of a total timeout. Use this for large or
+    /// slow responses.
     pub fn silence(self, time: u64) -> Call {
         let renews = true;
         Call { time, renews, ..self }
@@ -89,9 +89,9 @@ struct Question {
     written: usize,
     exchange: Exchange,
     deadline: u64,
-    /// The connection was used before: the server may have closed it in this very moment.
+    /// True if the request uses a keep-alive connection, which the server may have just closed.
     used: bool,
-    /// Something of the answer is there.
+    /// True once part of the response has arrived.
     begun: bool,
 }
 
@@ -100,12 +100,13 @@ struct Link {
     address: SocketAddr,
     stream: TcpStream,
     interest: Interest,
-    /// `None`: it is kept for the next one.
+    /// The request in progress, or `None` if the connection is idle.
     question: Option<Question>,
 }
 
-/// See the [module](crate::http). A connection carries one question at a time, and stays for the next to the
-/// same address.
+/// A non-blocking HTTP client that is driven by a poller. See [`crate::http`] for usage.
+///
+/// Each connection carries one request at a time and is reused for later requests to the same address.
 pub struct Client {
     poller: Poller,
     part: u64,
@@ -116,7 +117,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// `part`: a number from 1 on that no other server or client on this poller has.
+    /// Creates a client. `component_id` must be at least 1 and unique among the servers and clients on
+    /// `poller`.
     pub fn new(poller: &Poller, part: u8) -> Client {
         Client {
             poller: poller.clone(),
@@ -128,7 +130,7 @@ impl Client {
         }
     }
 
-    /// Asks, without waiting. What goes wrong is told by [`Client::result`], as answers are.
+    /// Starts a request without blocking. The response or error is returned later by `next_result`.
     pub fn send(&mut self, mut call: Call) -> CallId {
         call.request.extend(b"\r\n");
         call.request.append(&mut call.body);
@@ -147,16 +149,17 @@ impl Client {
         id
     }
 
-    /// When [`Client::turn`] is to be called though nothing happened; `None`: never.
+    /// Returns the time at which `process_events` must be called even without I/O events, or `None` if no
+    /// request is pending.
     pub fn deadline(&self) -> Option<u64> {
-        // A result that came at once does not wait for the poller.
+        // If a result is already available, the poller must not block.
         let waiting = self.results.front().map(|_| 0);
         let questions = self.links.iter().filter_map(|link| link.question.as_ref());
         questions.map(|q| q.deadline).chain(waiting).min()
     }
 
-    /// Deals with what the poller told, and with the time. Then ask for [`Client::result`] until it has
-    /// nothing.
+    /// Handles the poller's events and any expired timeouts. Afterwards, call `next_result` until it returns
+    /// `None`.
     pub fn turn(&mut self, events: &poller::Events) {
         let part = self.part;
         for event in events.iter().filter(|e| e.token >> PART == part >> PART) {
@@ -175,8 +178,10 @@ impl Client {
         }
     }
 
-    /// The next answer, whatever its status is. Errors name the address: ECONNREFUSED, TimedOut, InvalidData
-    /// (no HTTP, too long, cut off).
+    /// Returns the next completed request. Any HTTP response counts as `Ok`, regardless of its status code.
+    ///
+    /// An error includes the server address. Typical errors are `ECONNREFUSED`, `TimedOut`, and `InvalidData`
+    /// for a malformed, oversized or truncated response.
     pub fn result(&mut self) -> Option<(CallId, io::Result<Answer>)> {
         self.results.pop_front()
     }
@@ -209,9 +214,11 @@ impl Client {
         }
     }
 
-    /// Brings a connection as far as it gets without waiting, and keeps it if it is still of use.
+    /// Performs all I/O on `connection` that is possible without blocking. The connection is dropped unless
+    /// it is still in use or reusable.
     fn advance(&mut self, mut link: Link, readable: bool) {
-        // A server that says something unasked, or closes.
+        // An event on an idle connection means that the server closed it or sent unsolicited data, so drop
+        // it.
         let Some(mut question) = link.question.take() else {
             return;
         };
@@ -228,7 +235,8 @@ impl Client {
                     self.keep(link, false);
                 }
             }
-            // The connection was closed while it was idle; the server has not seen the request.
+            // The server closed the idle connection before it saw the request, so retry on another
+            // connection.
             Err(_) if question.used && !question.begun && question.call.method.is_safe() => {
                 drop(link);
                 question.written = 0;
@@ -242,7 +250,7 @@ impl Client {
     fn keep(&mut self, mut link: Link, writes: bool) {
         let interest = Interest::of(true, writes);
         if interest != link.interest {
-            // It is in the set, so this cannot fail.
+            // This cannot fail, because the socket is already registered with the poller.
             let _ = self.poller.change(&link.stream, link.token, interest);
             link.interest = interest;
         }
@@ -257,7 +265,8 @@ impl Client {
 }
 
 impl Question {
-    /// Writes what is left of the request; reads once if there is something.
+    /// Writes the rest of the request, then reads once if `buffer` is given. Returns the response when it is
+    /// complete.
     fn advance(
         &mut self,
         stream: &mut TcpStream,

@@ -1,30 +1,29 @@
-//! One answer as a client reads it: bytes in, the answer out.
+//! An incremental parser for the responses that the HTTP client receives.
 
 use super::body::Body;
 use super::headers::Framing;
 use super::input::Input;
 use super::Headers;
 
-/// Header lines, and bytes, of one head.
+/// Limits on the number of headers and on the size of a response head.
 const LINES: usize = 100;
 const HEAD: usize = 16 << 10;
 
-/// What a server answered.
+/// A complete response received by the HTTP client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// 200 to 599.
+    /// The status code, from 200 to 599.
     pub status: u16,
-    /// Header lines.
     pub headers: Headers,
-    /// All of it, without chunks; as it was packed, if it was.
+    /// The complete body. Chunked encoding is removed, but compressed content stays compressed.
     pub body: Vec<u8>,
 }
 
-/// Reads the answer to one request.
+/// Parses the response to a single request.
 #[derive(Debug)]
 pub struct Exchange {
     limit: usize,
-    /// HEAD was asked: there is no body, whatever the head says.
+    /// True for a response to a HEAD request, which has no body regardless of its headers.
     head_only: bool,
     input: Input,
     answer: Option<(Answer, Body)>,
@@ -32,7 +31,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// `limit`: bytes of the body.
+    /// Creates a parser that accepts a body of at most `limit` bytes.
     pub fn new(head_only: bool, limit: usize) -> Exchange {
         Exchange {
             limit,
@@ -43,8 +42,8 @@ impl Exchange {
         }
     }
 
-    /// Bytes of the server; the answer when it is complete. Errors say what is wrong with it; the connection
-    /// is of no use then.
+    /// Parses bytes received from the server and returns the response once it is complete. After an error,
+    /// the connection cannot be reused.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<Option<Answer>, &'static str> {
         self.input.push(bytes);
         while self.answer.is_none() {
@@ -62,7 +61,7 @@ impl Exchange {
         Ok(None)
     }
 
-    /// The server has closed, which may be the end of the answer.
+    /// Handles the server closing the connection. Returns the response if EOF marks the end of its body.
     pub fn end(&mut self) -> Result<Answer, &'static str> {
         match &self.answer {
             Some((_, body)) if body.ends_here() => self.finish().ok_or("no response was received"),
@@ -74,7 +73,8 @@ impl Exchange {
         }
     }
 
-    /// After the answer: the connection can be used for another request.
+    /// Returns whether the connection can be reused. The result is only meaningful once the response is
+    /// complete.
     pub fn keeps(&self) -> bool {
         self.keep && self.input.is_empty()
     }
@@ -85,7 +85,8 @@ impl Exchange {
         Some(Answer { body, ..answer })
     }
 
-    /// `false`: more is needed. An interim answer (1xx) is skipped.
+    /// Parses the response head, or returns `false` if more input is needed. Interim (1xx) responses are
+    /// skipped.
     fn head(&mut self) -> Result<bool, &'static str> {
         let mut lines = [httparse::EMPTY_HEADER; LINES];
         let mut parsed = httparse::Response::new(&mut lines);
@@ -137,7 +138,7 @@ impl Exchange {
 mod tests {
     use super::*;
 
-    /// The answer to bytes that come in pieces of one size, and whether the connection stays.
+    /// Parses `text` in pieces of `piece` bytes. Returns the response and whether the connection is reusable.
     fn read(text: &str, piece: usize, head_only: bool) -> Result<(Answer, bool), &'static str> {
         let mut exchange = Exchange::new(head_only, 100);
         for piece in text.as_bytes().chunks(piece) {

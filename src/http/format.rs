@@ -1,4 +1,5 @@
-//! The same answer for programs, for eyes and for grep: what the endings of API paths ask for.
+//! Renders an API response as compact JSON, indented JSON or greppable lines, depending on the extension of
+//! the request path.
 
 use std::fmt::Write;
 
@@ -8,9 +9,13 @@ use serde_json::Value;
 use super::Response;
 
 impl Response {
-    /// 200 with a value in the format of [`super::Found::ending`]: compact JSON (`json`, or no ending),
-    /// indented JSON (`pretty`), or a line for each value with its path (`gron`:
-    /// `json.peers[0].name = "beta"`). Any other is answered 406.
+    /// Returns a 200 response with `value` in the format that the path extension selects:
+    ///
+    /// * `json` or no extension: compact JSON.
+    /// * `pretty`: indented JSON.
+    /// * `gron`: one line per value with its path, such as `json.peers[0].name = "beta"`.
+    ///
+    /// Any other extension results in status 406.
     pub fn value(value: &impl Serialize, ending: &str) -> Response {
         let response = match ending {
             "" | "json" => return Response::json(value),
@@ -29,12 +34,13 @@ impl Response {
     }
 }
 
-/// For a map whose keys are no texts.
+/// Returns the 500 response for a value that cannot be serialized as JSON, such as a map with non-string
+/// keys.
 pub(super) fn unwritable(e: &serde_json::Error) -> Response {
     Response::error(500, &format!("cannot encode the response as JSON: {e}"))
 }
 
-/// A line for a value and one for each that it contains.
+/// Appends one gron line for `value` and one for each nested value to `text`.
 fn lines(value: &Value, path: &mut String, text: &mut String) {
     let own = match value {
         Value::Object(_) => "{}".to_owned(),
@@ -44,7 +50,7 @@ fn lines(value: &Value, path: &mut String, text: &mut String) {
     text.extend([path, " = ", &own, "\n"]);
     let length = path.len();
     let mut inner = |name: std::fmt::Arguments<'_>, value| {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = path.write_fmt(name);
         lines(value, path, text);
         path.truncate(length);

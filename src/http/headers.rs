@@ -1,19 +1,19 @@
-//! Header lines, and what they say about the length of a body (RFC 9112 §6).
+//! HTTP headers, and the rules that derive the length of a body from them (RFC 9112 §6).
 
 use super::Refusal;
 
-/// Header lines in their order. Names compare in any case.
+/// HTTP headers in their original order. Names are case-insensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Headers(Vec<(String, String)>);
 
-/// How the end of a body is found.
+/// The way in which the end of an HTTP message body is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// So many bytes.
+    /// The body has a `Content-Length` of this many bytes.
     Length(u64),
     /// `Transfer-Encoding: chunked`.
     Chunked,
-    /// Nothing is said.
+    /// Neither `Content-Length` nor `Transfer-Encoding` is present.
     Unsaid,
 }
 
@@ -28,40 +28,41 @@ impl Headers {
         )
     }
 
-    /// The value of the first line of that name.
+    /// Returns the value of the first header called `name`.
     pub fn get(&self, name: &str) -> Option<&str> {
         let mut lines = self.0.iter();
         let line = lines.find(|line| line.0.eq_ignore_ascii_case(name))?;
         Some(&line.1)
     }
 
-    /// The values of all lines of that name.
+    /// Returns the values of all headers called `name`.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let same = move |line: &&(String, String)| line.0.eq_ignore_ascii_case(name);
         self.0.iter().filter(same).map(|line| line.1.as_str())
     }
 
-    /// A list that may stand in several lines, as one (RFC 9110 §5.3).
+    /// Joins the values of all headers called `name` into one comma-separated list (RFC 9110 §5.3).
     pub fn list(&self, name: &str) -> Option<String> {
         let lines: Vec<&str> = self.all(name).collect();
         (!lines.is_empty()).then(|| lines.join(", "))
     }
 
-    /// In place of all lines of that name.
+    /// Replaces all headers called `name` with a single header.
     pub(super) fn set(&mut self, name: &str, value: &str) {
         self.0.retain(|line| !line.0.eq_ignore_ascii_case(name));
         self.0.push((name.into(), value.into()));
     }
 
-    /// True when a list such as `Connection: keep-alive, Upgrade` has that word, in any case.
+    /// Returns whether a comma-separated header such as `Connection: keep-alive, Upgrade` contains `token`,
+    /// ignoring case.
     pub fn has_word(&self, name: &str, word: &str) -> bool {
         self.all(name)
             .flat_map(|value| value.split(','))
             .any(|item| item.trim().eq_ignore_ascii_case(word))
     }
 
-    /// Whatever two readers could understand in two ways is refused: it is how requests are smuggled past a
-    /// proxy.
+    /// Determines the body framing. Ambiguous headers are rejected, because they allow request smuggling
+    /// through a proxy.
     pub(super) fn framing(&self, version: u8) -> Result<Framing, Refusal> {
         let (mut lengths, mut codings) = (self.all("content-length"), self.all("transfer-encoding"));
         match (lengths.next(), codings.next()) {
@@ -84,7 +85,7 @@ impl Headers {
     }
 }
 
-/// Decimal digits and nothing else; `parse` alone would take a sign.
+/// Parses a number that consists only of decimal digits. `str::parse` alone would also accept a sign.
 pub(super) fn number(text: &str) -> Option<u64> {
     text.bytes()
         .all(|b| b.is_ascii_digit())

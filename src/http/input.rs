@@ -1,6 +1,7 @@
-//! Bytes that came and have not been understood yet.
+//! A buffer for received bytes that have not been parsed yet.
 
-/// A buffer that is filled behind and emptied in front, without moving the rest each time.
+/// A byte queue that is appended to at the back and consumed from the front, without moving the remaining
+/// bytes on every read.
 #[derive(Debug, Default)]
 pub(super) struct Input {
     bytes: Vec<u8>,
@@ -14,12 +15,12 @@ impl Input {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// What waits.
+    /// Returns the bytes that have not been consumed yet.
     pub fn rest(&self) -> &[u8] {
         self.bytes.get(self.used..).unwrap_or_default()
     }
 
-    /// So many bytes are done with. An empty buffer holds no memory: most connections are idle.
+    /// Consumes `count` bytes. An empty buffer frees its memory, because most connections are idle.
     pub fn take(&mut self, count: usize) {
         self.used += count;
         if self.used >= self.bytes.len() {
@@ -31,7 +32,7 @@ impl Input {
         self.rest().is_empty()
     }
 
-    /// A request may follow a blank line (RFC 9112 §2.2). Whether there was one.
+    /// Skips the blank lines that may precede a request (RFC 9112 §2.2). Returns whether there were any.
     pub fn skip_blank_lines(&mut self) -> bool {
         let blank = self.rest().chunks(2).take_while(|pair| pair == b"\r\n").count();
         self.take(2 * blank);

@@ -1,32 +1,34 @@
-//! How much and how long a connection may ask for.
+//! Size limits and timeouts of the HTTP server.
 
-/// Sizes in bytes, times in milliseconds. The defaults suit the daemons;
-/// `Limits { body: 1 << 20, ..Limits::default() }` changes one.
+/// Size limits and timeouts for HTTP connections. The defaults suit the daemons. Override a single limit with
+/// `HttpLimits { max_body_bytes: 1 << 20, ..HttpLimits::default() }`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections at once. When all are taken, the one that has been idle for longest makes room.
+    /// Maximum number of open connections. At the limit, the connection that has been idle the longest is
+    /// closed to accept a new one.
     pub connections: usize,
-    /// Request line and header lines together (431).
+    /// Maximum total size of the request line and headers. Larger requests get status 431.
     pub head: usize,
-    /// Body of a request, or a message of a WebSocket (413; WebSocket: 1009).
+    /// Maximum size of a request body or WebSocket message. Larger ones get status 413 or close code 1009.
     pub body: usize,
-    /// What may wait for a WebSocket's client to read it, if that is more than one message; beyond that the
-    /// connection is closed.
+    /// Maximum size of the send queue of a WebSocket. The connection is closed if the queue overflows. A
+    /// single message may exceed the limit.
     pub queue: usize,
-    /// Answers that wait for their clients to read them, all together, if there is more than one; others are
-    /// answered 503.
+    /// Maximum total size of the responses that clients have not read yet. Beyond it, requests get status
+    /// 503. A single response may exceed the limit.
     pub waiting: usize,
-    /// From opening to the first byte, and from there to the end of the head.
+    /// Timeout from accepting a connection to its first byte, and from the first byte to the end of the
+    /// request head.
     pub head_time: u64,
-    /// From the end of the head to the end of the body.
+    /// Timeout from the end of the request head to the end of the body.
     pub body_time: u64,
-    /// For the program to answer (503).
+    /// Timeout for the application to respond. When it expires, the client gets status 503.
     pub answer_time: u64,
-    /// For the client to take the next 64 KiB of an answer.
+    /// Timeout for the client to read the next 64 KiB of a response.
     pub write_time: u64,
-    /// Between two requests.
+    /// Maximum idle time between two requests.
     pub idle_time: u64,
-    /// A WebSocket that is silent for so long is sent a ping, and closed after three times that.
+    /// A WebSocket is pinged after this much time without input, and closed after three times as long.
     pub ping_time: u64,
 }
 

@@ -1,42 +1,42 @@
-//! HTTP/1.1 and WebSocket for the daemons: pure state machines over byte buffers, and thin shells that run
-//! them on the program's own poll loop. A server is these lines:
+//! HTTP/1.1 and WebSocket support for the daemons. The protocols are state machines over byte buffers, and
+//! thin socket layers drive them from the program's own poll loop. A minimal server looks like this:
 //!
 //! ```no_run
-//! use orchestration::http::{Event, Limits, Response, Server};
-//! use orchestration::sys::poller::{Events, Poller};
+//! use orchestration::http::{HttpLimits, HttpResponse, HttpServer, HttpServerEvent};
+//! use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
 //!
 //! # fn main() -> std::io::Result<()> {
-//! let poller = Poller::new()?;
-//! let mut events = Events::new();
-//! let mut server = Server::new(&poller, 1, Limits::default());
+//! let poller = EpollPoller::new()?;
+//! let mut events = EpollEventBuffer::new();
+//! let mut server = HttpServer::new(&poller, 1, HttpLimits::default());
 //! server.listen("127.0.0.1:8379".parse().unwrap())?;
 //! loop {
 //!     poller.wait(&mut events, server.deadline())?;
-//!     server.turn(&events);
-//!     while let Some((id, event)) = server.event() {
-//!         if let Event::Request(request) = event {
-//!             // Now, or keep the id and answer later.
-//!             server.answer(id, Response::text(200, request.path));
+//!     server.process_events(&events);
+//!     while let Some((id, event)) = server.next_event() {
+//!         if let HttpServerEvent::Request(request) = event {
+//!             // Respond immediately, or keep `id` and respond later.
+//!             server.respond(id, HttpResponse::text(200, request.path));
 //!         }
 //!     }
 //! }
 //! # }
 //! ```
 //!
-//! The program adds descriptors of its own to the same poller, with tokens below 2⁵⁶, and waits until the
-//! earliest of all deadlines. A [`Client`] is used in the same way: [`Client::send`], `turn`, `result`.
-//! [`Routes`] say what a tool answers to and print its API page; [`protect`] keeps other sites' pages from
-//! changing anything.
+//! The program can add its own descriptors to the same poller, with tokens below 2⁵⁶, and must wait only
+//! until the earliest of all deadlines. An `HttpClient` is driven in the same way, with `send`,
+//! `process_events` and `next_result`. A `RouteTable` defines the API of a tool and generates its API page.
+//! [`protect`] rejects cross-site requests.
 //!
-//! | file | what |
+//! | Modules | Contents |
 //! |---|---|
-//! | `connection`, `exchange` | the machines: one connection of a server, one question of a client |
-//! | `request`, `headers`, `body`, `websocket` | reading what came |
-//! | `response`, `format`, `output` | writing |
-//! | `server`, `client` | sockets |
-//! | `routes`, `protect`, `page` | what both tools' APIs and pages have in common |
+//! | `connection`, `response_parser` | State machines for a server connection and for a response that a client receives |
+//! | `request`, `headers`, `body`, `websocket` | Parsing |
+//! | `response`, `format`, `output` | Serialization |
+//! | `server`, `client` | Socket I/O |
+//! | `routes`, `protect`, `page` | Code shared by the APIs and web UIs of cantal and verwalter |
 //!
-//! No date is sent: nothing here may be kept without asking (`Cache-Control: no-cache`).
+//! Clients must revalidate cached responses (`Cache-Control: no-cache`).
 
 mod body;
 mod client;
@@ -73,6 +73,6 @@ pub use websocket::Message;
 #[cfg(feature = "internals")]
 pub use {connection::Connection, connection::Wish, exchange::Exchange};
 
-/// Why something is not accepted: status code and a sentence.
+/// The status code and error message with which an invalid HTTP message is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Refusal(u16, &'static str);

@@ -1,24 +1,25 @@
-//! What is on its way to the other side, in pieces, so that a large answer that many ask for exists once.
+//! The output queue of a connection. The queue holds segments, so that many connections can share one copy of
+//! a large response.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::sync::Arc;
 
-/// A piece up to this size is copied behind one up to this size, which spares a system call.
+/// Adjacent segments of at most this size are merged to save a system call.
 const SMALL: usize = 16 << 10;
 
-/// Where the bytes of an answer are.
+/// The storage that holds the bytes of an output segment.
 #[derive(Debug)]
 pub enum Source {
-    /// Here.
+    /// A buffer owned by the segment.
     Bytes(Vec<u8>),
-    /// Here, and others have it too.
+    /// A buffer shared with other connections.
     Shared(Arc<[u8]>),
-    /// In a file; sendfile(2) sends it.
+    /// A file, which is sent with sendfile(2).
     File(File),
 }
 
-/// Bytes from `from` to before `to` of a source.
+/// The byte range `from..to` of a buffer or file that is queued for sending.
 #[derive(Debug)]
 pub struct Piece {
     pub(super) source: Source,
@@ -27,7 +28,7 @@ pub struct Piece {
 }
 
 impl Piece {
-    /// What is in memory; `None` for a file.
+    /// Returns the bytes of an in-memory segment, or `None` for a file.
     pub fn bytes(&self) -> Option<&[u8]> {
         let all: &[u8] = match &self.source {
             Source::Bytes(bytes) => bytes,
@@ -37,7 +38,7 @@ impl Piece {
         Some(all.get(self.from as usize..self.to as usize).unwrap_or_default())
     }
 
-    /// The file, the offset and the number of bytes from there; `None` for memory.
+    /// Returns the file, offset and length of a file segment, or `None` for an in-memory segment.
     pub fn file(&self) -> Option<(&File, u64, u64)> {
         match &self.source {
             Source::File(file) => Some((file, self.from, self.to - self.from)),
@@ -46,7 +47,7 @@ impl Piece {
     }
 }
 
-/// A queue of them; never an empty piece.
+/// A queue of output segments. It never contains an empty segment.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     pieces: VecDeque<Piece>,
@@ -75,12 +76,12 @@ impl Output {
         self.push(Piece { source, from: 0, to });
     }
 
-    /// What is to be written next.
+    /// Returns the next segment to write.
     pub fn front(&self) -> Option<&Piece> {
         self.pieces.front()
     }
 
-    /// So many bytes of [`Output::front`] have been written.
+    /// Records that `count` bytes of the first segment were written.
     pub fn sent(&mut self, count: u64) {
         if let Some(piece) = self.pieces.front_mut() {
             piece.from += count;
@@ -94,7 +95,7 @@ impl Output {
         self.pieces.is_empty()
     }
 
-    /// Memory of what waits, bytes.
+    /// Returns the total size of the buffers that the queue owns. Shared buffers and files are not counted.
     pub fn memory(&self) -> usize {
         let size = |piece: &Piece| match &piece.source {
             Source::Bytes(bytes) => bytes.len(),
@@ -103,7 +104,7 @@ impl Output {
         self.pieces.iter().map(size).sum()
     }
 
-    /// Bytes that wait.
+    /// Returns the number of bytes that remain to be written.
     pub fn len(&self) -> u64 {
         self.pieces.iter().map(|piece| piece.to - piece.from).sum()
     }

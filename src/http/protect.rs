@@ -1,21 +1,24 @@
-//! Keeps the pages of other sites from changing or reading anything through the browser of an authorized
-//! user.
+//! Protection against cross-site request forgery (CSRF) and DNS rebinding. It prevents other sites from
+//! reading or changing anything through the browser of an authorized user.
 
 use std::net::IpAddr;
 
 use super::{Request, Response};
 
-/// To be asked before every request. `names`: [all](crate::sys::names::of_this_machine) of this machine; addresses and
-/// `localhost` are always right.
+/// Rejects cross-site requests with a 403 response. Call this before handling any request.
 ///
-/// * The `Host` has to be this machine: a foreign name that leads here was made to (DNS rebinding). Programs
-///   may read under any name; browsers are known by `Accept-Language`, which no page can take away.
-/// * Before a request that changes something, and before every WebSocket: the page that asks has to be of the same host and
-///   port. Browsers say so (`Sec-Fetch-Site`) where the page came encrypted. Else its `Origin` is compared with the `Host`, or
-///   with what a proxy says that the browser has asked for.
+/// `names` lists the [host names](crate::sys::names::of_this_machine) of this host. IP addresses and
+/// `localhost` are always allowed.
 ///
-/// Programs send neither line and are let through; this is no check of who they are. Errors: the answer, 403
-/// with a sentence.
+/// * The `Host` header must name this host, because a foreign name that resolves to it indicates DNS
+///   rebinding. Non-browser clients may read under any name. Browsers are recognized by `Accept-Language`,
+///   which a page cannot remove.
+/// * State-changing requests and WebSocket handshakes must come from a page with the same host and port.
+///   Browsers report this in `Sec-Fetch-Site` if the page was loaded over HTTPS. Otherwise, `Origin` is
+///   compared with `Host` and with a proxy's `X-Forwarded-Host`.
+///
+/// Non-browser clients send neither `Sec-Fetch-Site` nor `Origin` and pass the second check. This function
+/// does not authenticate clients.
 pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
     let headers = &request.headers;
     let only_reads = request.method.is_safe() && !request.wants_websocket();
@@ -35,7 +38,7 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
         return Ok(());
     }
     match headers.get("sec-fetch-site") {
-        // No page can write this line.
+        // A page cannot forge `Sec-Fetch-Site`.
         Some("same-origin") => return Ok(()),
         None | Some("none") => {}
         Some(_) => {
@@ -48,7 +51,8 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
     let origin = headers
         .get("origin")
         .map(|o| o.split_once("://").map_or("", |(_, host)| host));
-    // A page of another site cannot add it: browsers would ask first.
+    // A cross-site page cannot set `X-Forwarded-Host`, because the browser would send a CORS preflight
+    // request first.
     let hosts = [Some(host), headers.get("x-forwarded-host")];
     match origin {
         Some(origin) if origin.is_empty() || !hosts.iter().flatten().any(|host| origin.eq_ignore_ascii_case(host)) => refuse(
@@ -58,7 +62,8 @@ pub fn protect(request: &Request, names: &[String]) -> Result<(), Response> {
     }
 }
 
-/// A proxy has passed the request on: who asks is not the program at the other end of the connection.
+/// Returns whether a proxy forwarded the request. In that case, the peer of the connection is not the
+/// original client.
 pub fn is_forwarded(request: &Request) -> bool {
     let lines = [
         "forwarded",
@@ -72,7 +77,8 @@ pub fn is_forwarded(request: &Request) -> bool {
     lines.iter().any(|name| request.headers.get(name).is_some())
 }
 
-/// `name`, `name:port`, `1.2.3.4:port`, `[::1]:port`.
+/// Returns whether the `Host` header value `host` is an IP address, `localhost` or one of `names`. The
+/// accepted forms are `name`, `name:port`, `1.2.3.4:port` and `[::1]:port`.
 fn is_here(host: &str, names: &[String]) -> bool {
     if let Some((address, _)) = host.strip_prefix('[').and_then(|h| h.split_once(']')) {
         return address.parse::<IpAddr>().is_ok();

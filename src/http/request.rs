@@ -1,14 +1,13 @@
-//! A request, and how its head is read (RFC 9112 §2 to §5).
+//! The HTTP request type and the parser for request heads (RFC 9112 §2 to §5).
 
 use std::fmt;
 
 use super::headers::Framing;
 use super::{Headers, Refusal, Response};
 
-/// Header lines of one head.
 const LINES: usize = 100;
 
-/// Methods that the daemons know; any other is answered 501.
+/// The HTTP methods that the server supports. Any other method gets status 501.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Method {
@@ -32,7 +31,7 @@ impl Method {
         ("OPTIONS", Method::Options),
     ];
 
-    /// True when it only asks: GET, HEAD, OPTIONS.
+    /// Returns whether the method is read-only: GET, HEAD or OPTIONS.
     pub fn is_safe(self) -> bool {
         matches!(self, Method::Get | Method::Head | Method::Options)
     }
@@ -45,55 +44,52 @@ impl fmt::Display for Method {
     }
 }
 
-/// A complete request.
+/// A complete HTTP request received by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// What is asked for.
     pub method: Method,
-    /// Begins with `/`. Percent signs are decoded; no part of it is `.` or `..`, or contains a slash or a
+    /// The percent-decoded path, which starts with `/`. No segment is `.` or `..`, or contains a slash or a
     /// control character.
     pub path: String,
-    /// What follows the `?`, as it came.
+    /// The query string after the `?`, without percent-decoding.
     pub query: String,
-    /// Header lines.
     pub headers: Headers,
-    /// All of it; empty when there was none.
+    /// The complete body, or empty if the request has none.
     pub body: Vec<u8>,
 }
 
 impl Request {
-    /// The body as JSON. Errors: the answer, 400 with what is wrong and where.
+    /// Parses the body as JSON. The error is a 400 response that describes the problem and its position.
     pub fn json<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, Response> {
         serde_json::from_slice(&self.body)
             .map_err(|e| Response::error(400, &format!("invalid JSON request body: {e}")))
     }
 
-    /// True when the client wants to go on with a WebSocket.
+    /// Returns whether the client requests an upgrade to a WebSocket.
     pub fn wants_websocket(&self) -> bool {
         self.headers.has_word("upgrade", "websocket")
     }
 }
 
-/// What the answer depends on.
+/// The properties of a request that determine how its response is sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Asked {
-    /// Only the head of the answer is wanted.
+    /// True for a HEAD request, whose response has no body.
     pub head_only: bool,
-    /// The connection stays for another request.
+    /// True if the connection stays open for another request.
     pub keep: bool,
-    /// The client speaks HTTP/1.0.
     pub is_old: bool,
-    /// `Accept-Encoding` has gzip.
+    /// True if `Accept-Encoding` allows gzip.
     pub gzip: bool,
-    /// `If-None-Match`.
+    /// The value of the `If-None-Match` header.
     pub none_match: Option<String>,
-    /// `Range`, unless `If-Range` is there too.
+    /// The value of the `Range` header of a GET request.
     pub range: Option<String>,
-    /// `If-Range`.
+    /// The value of the `If-Range` header.
     pub if_range: Option<String>,
-    /// `Sec-WebSocket-Key` of a sound handshake.
+    /// The value of `Sec-WebSocket-Key` if the request is a valid WebSocket handshake.
     pub websocket: Option<String>,
-    /// `Sec-WebSocket-Protocol`.
+    /// The subprotocols offered in `Sec-WebSocket-Protocol`.
     pub protocols: Option<String>,
 }
 
@@ -130,8 +126,11 @@ impl Asked {
     }
 }
 
-/// Where a head ends, if all of it is there. `seen`: bytes that were looked at before. Each line has to end
-/// with CR LF: a program that takes a lone LF for an end sees other requests than one that does not.
+/// Returns the length of the request head if it is complete. `scanned_bytes` records how much of `input`
+/// earlier calls have searched.
+///
+/// Every line must end with CR LF. Accepting a bare LF would let this server and a proxy disagree about where
+/// requests end.
 pub(super) fn end_of_head(input: &[u8], seen: &mut usize) -> Result<Option<usize>, Refusal> {
     let from = *seen;
     *seen = input.len();
@@ -147,7 +146,7 @@ pub(super) fn end_of_head(input: &[u8], seen: &mut usize) -> Result<Option<usize
     Ok(None)
 }
 
-/// Reads a complete head.
+/// Parses a complete request head.
 pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     let mut lines = [httparse::EMPTY_HEADER; LINES];
     let mut parsed = httparse::Request::new(&mut lines);
@@ -177,7 +176,8 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
         ));
     };
     let mut headers = Headers::new(parsed.headers);
-    // One without any is answered, against RFC 9112 §3.2: checks that are written by hand ask so.
+    // A request without `Host` is accepted, contrary to RFC 9112 §3.2, because hand-written health checks
+    // often omit it.
     if headers.all("host").count() > 1 {
         return Err(Refusal(400, "the request has more than one Host header"));
     }
@@ -206,7 +206,8 @@ pub(super) fn parse(head: &[u8]) -> Result<(Request, Framing, Asked), Refusal> {
     Ok((request, framing, asked))
 }
 
-/// Host and path of `http://HOST/PATH`. This host counts in place of the header (RFC 9112 §3.2.2).
+/// Splits an absolute-form target (`http://HOST/PATH`) into host and path. This host overrides the `Host`
+/// header (RFC 9112 §3.2.2).
 fn absolute(target: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = target.split_once("://")?;
     let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
@@ -214,8 +215,8 @@ fn absolute(target: &str) -> Option<(&str, &str)> {
     (is_http && !host.is_empty() && !host.contains('@')).then_some((host, path))
 }
 
-/// `None`: it does not begin with a slash, or has parts that a file system or a second decoder would
-/// understand in another way.
+/// Percent-decodes a request path. Returns `None` if the path does not start with a slash, or if it has a
+/// segment that a file system or a second decoder could interpret differently.
 fn decoded_path(path: &str) -> Option<String> {
     let parts = path.strip_prefix('/')?.split('/');
     let mut decoded = String::with_capacity(path.len());
@@ -230,7 +231,7 @@ fn decoded_path(path: &str) -> Option<String> {
     Some(decoded)
 }
 
-/// `None` when two hexadecimal digits do not follow a percent sign.
+/// Decodes percent-encoding. Returns `None` if a `%` is not followed by two hexadecimal digits.
 fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     let mut decoded = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();

@@ -1,5 +1,5 @@
-//! Answers, and what the client's wishes make of them: nothing new (304), a part (206), packed, only the
-//! head.
+//! HTTP responses, with support for conditional requests (304), range requests (206), gzip compression and
+//! HEAD.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,12 +11,13 @@ use super::headers::number;
 use super::output::{Output, Piece, Source};
 use super::request::Asked;
 
-/// Sent with every page that has none of its own: all that it needs comes from the same daemon, and no inline code runs.
+/// The Content Security Policy for HTML responses that do not set their own. It allows only same-origin
+/// resources and no inline code.
 const POLICY: &str =
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
-/// An answer that is given many times: made, hashed and packed once. Cloning copies a pointer.
+/// A response body that is built, hashed and compressed once and then served many times. Cloning it is cheap.
 #[derive(Debug, Clone)]
 pub struct Ready(Arc<Inner>);
 
@@ -29,7 +30,7 @@ struct Inner {
 }
 
 impl Ready {
-    /// `kind`: the content type. The entity tag is a digest of the bytes.
+    /// Creates a cached body whose ETag is a digest of `bytes`.
     pub fn new(kind: &'static str, bytes: impl Into<Arc<[u8]>>) -> Ready {
         use rustc_serialize::hex::ToHex;
         use sha1::{Digest, Sha1};
@@ -43,12 +44,13 @@ impl Ready {
         }))
     }
 
-    /// What it answers, unpacked.
+    /// Returns the uncompressed body.
     pub fn bytes(&self) -> &[u8] {
         &self.0.plain
     }
 
-    /// With a packed form for clients that take gzip, if that is smaller. It costs about 10 ms a MiB.
+    /// Adds a gzip-compressed variant for clients that accept it, if that variant is smaller. Compression
+    /// takes about 10 ms per MiB.
     pub fn packed(self) -> Ready {
         let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         let packed = packer.write_all(&self.0.plain).and_then(|()| packer.finish());
@@ -62,7 +64,8 @@ impl Ready {
     }
 }
 
-/// An answer to one request. `Content-Length` and `Connection` are added when it is sent.
+/// A response to an HTTP request. The `Content-Length` and `Connection` headers are added when the response
+/// is sent.
 #[derive(Debug)]
 pub struct Response {
     status: u16,
@@ -78,7 +81,7 @@ enum Body {
 }
 
 impl Response {
-    /// Without a body.
+    /// Creates a response without a body.
     pub fn new(status: u16) -> Response {
         Response {
             status,
@@ -87,7 +90,7 @@ impl Response {
         }
     }
 
-    /// With a body of some content type.
+    /// Creates a response with the given content type and body.
     pub fn bytes(status: u16, kind: &str, body: impl Into<Vec<u8>>) -> Response {
         Response {
             body: Body::Bytes(body.into()),
@@ -95,12 +98,13 @@ impl Response {
         }
     }
 
-    /// `text/plain`.
+    /// Creates a `text/plain` response.
     pub fn text(status: u16, text: impl Into<String>) -> Response {
         Response::bytes(status, "text/plain; charset=utf-8", text.into())
     }
 
-    /// 200 with a value as compact JSON; 500 when it has none (a map whose keys are no texts).
+    /// Creates a 200 response with `value` as compact JSON. Returns a 500 response if `value` cannot be
+    /// serialized, such as a map with non-string keys.
     pub fn json(value: &impl Serialize) -> Response {
         match serde_json::to_vec(value) {
             Ok(body) => Response::bytes(200, "application/json", body),
@@ -108,13 +112,14 @@ impl Response {
         }
     }
 
-    /// `{"error": sentence}`.
+    /// Creates an error response with the JSON body `{"error": message}`.
     pub fn error(status: u16, sentence: &str) -> Response {
         let body = serde_json::json!({ "error": sentence }).to_string();
         Response::bytes(status, "application/json", body)
     }
 
-    /// 200 with an answer that was made before. Clients keep it and ask whether it is still the same.
+    /// Creates a 200 response with a cached body. Clients may store the response but must revalidate it with
+    /// its ETag.
     pub fn ready(ready: &Ready) -> Response {
         Response {
             body: Body::Ready(ready.clone()),
@@ -124,7 +129,8 @@ impl Response {
         }
     }
 
-    /// 200 with a file as long as it is now, of which clients may ask for a part. Errors: those of fstat(2).
+    /// Creates a 200 response that sends `file` up to its current length and supports range requests. Fails
+    /// if fstat(2) fails.
     pub fn file(kind: &str, file: File) -> io::Result<Response> {
         let length = file.metadata()?.len();
         Ok(Response {
@@ -133,21 +139,23 @@ impl Response {
         })
     }
 
-    /// Sends the client elsewhere, with the same method and body (308); not to be remembered.
+    /// Creates a 308 redirect, which preserves the method and body. Clients are instructed not to reuse it
+    /// from their cache.
     pub fn redirect(to: &str) -> Response {
         Response::new(308)
             .header("Location", to)
             .header("Cache-Control", "no-cache")
     }
 
-    /// One more header line. Control characters of the value become blanks.
+    /// Adds a header. Control characters in `value` are replaced with spaces.
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Response {
         let value = value.into().replace(|c: char| c.is_control(), " ");
         self.headers.push((name, value));
         self
     }
 
-    /// What is sent to a client without wishes; empty for a file. For tests of what a tool answers.
+    /// Returns the complete, uncompressed body, or an empty slice for a file. This is intended for tests of
+    /// request handlers.
     pub fn body(&self) -> &[u8] {
         match &self.body {
             Body::Bytes(bytes) => bytes,
@@ -156,12 +164,11 @@ impl Response {
         }
     }
 
-    /// The status code.
     pub fn status(&self) -> u16 {
         self.status
     }
 
-    /// Puts it behind what is being sent.
+    /// Serializes the response and appends it to the output queue.
     pub(super) fn send(mut self, asked: &Asked, out: &mut Output) {
         let body = std::mem::replace(&mut self.body, Body::Bytes(Vec::new()));
         let mut piece = match body {
@@ -196,8 +203,8 @@ impl Response {
         out.push(piece);
     }
 
-    /// The form that the client takes, all of it or a part, or nothing if it has that already. Parts are
-    /// those of the plain form, since a client that goes on with a download has to find the same bytes.
+    /// Selects the compressed or uncompressed body, and applies `If-None-Match` and `Range`. Ranges always
+    /// refer to the uncompressed body, so that a resumed download gets the same bytes.
     fn ready_body(&mut self, asked: &Asked, ready: &Inner) -> Piece {
         let packed = ready
             .packed
@@ -228,12 +235,13 @@ impl Response {
         }
     }
 
-    /// What the client's `Range` leaves of a body. One that is malformed, has several parts, or is about
-    /// another version is ignored (RFC 9110 §14.2).
+    /// Applies the request's `Range` header to the body. The header is ignored if it is malformed, has
+    /// multiple ranges, or refers to another version of the body (RFC 9110 §14.2).
     fn part(&mut self, asked: &Asked, mut piece: Piece, tag: Option<&str>) -> Piece {
         self.headers.push(("Accept-Ranges", "bytes".into()));
         let same = asked.if_range.is_none() || asked.if_range.as_deref() == tag;
-        // An empty log has no last part, but who asks for it wants no error.
+        // Ignore ranges for an empty body. A client that requests the tail of an empty log should not get an
+        // error.
         let possible = same && self.status == 200 && piece.to > 0;
         let range = asked.range.as_deref().filter(|_| possible);
         let length = piece.to;
@@ -263,7 +271,8 @@ fn whole(length: u64, source: Source) -> Piece {
     }
 }
 
-/// `bytes=A-B`, `bytes=A-`, `bytes=-N` as offsets from and before; `Some(None)`: there is no such part.
+/// Parses `bytes=A-B`, `bytes=A-` or `bytes=-N` into a half-open range of offsets. Returns `None` if the
+/// header is malformed and `Some(None)` if the range is unsatisfiable.
 #[allow(clippy::option_option)]
 fn parse_range(range: &str, length: u64) -> Option<Option<(u64, u64)>> {
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
@@ -277,7 +286,7 @@ fn parse_range(range: &str, length: u64) -> Option<Option<(u64, u64)>> {
     Some(Some(part).filter(|(from, to)| from < to))
 }
 
-/// The phrase behind a status code.
+/// Returns the reason phrase for a status code.
 fn reason(status: u16) -> &'static str {
     match status {
         100 => "Continue",
@@ -320,7 +329,7 @@ fn reason(status: u16) -> &'static str {
 mod tests {
     use super::*;
 
-    /// Head and body as they are sent.
+    /// Returns the serialized head and body of `response`.
     fn sent(response: Response, asked: &Asked) -> (String, Vec<u8>) {
         let mut out = Output::default();
         response.send(asked, &mut out);

@@ -1,40 +1,42 @@
-//! One table says what a tool answers to. Requests are dispatched by it, and the page about the API is
-//! printed from it.
+//! The route table of an HTTP API. The same table dispatches requests and generates the API reference page.
 
 use serde_json::{json, Value};
 
 use super::{Method, Request, Response};
 
-/// Endings that `.*` stands for, beside none.
+/// The optional path extensions that `.*` matches in a route pattern.
 const ENDINGS: [&str; 6] = [".json", ".pretty", ".gron", ".cbor", ".txt", ".html"];
 
-/// One line of the table. `H` is what the tool does then: a function, or an enum to match.
+/// One route of an HTTP API. `H` is the handler type, usually a function or an enum to match on.
 #[derive(Debug)]
 pub struct Route<H: 'static> {
-    /// GET answers HEAD, too.
+    /// The HTTP method. A GET route also serves HEAD requests.
     pub method: Method,
-    /// `/v1/backup/{name}`: a part with a name. `/log/{path*}`, at the end: one part or more. `/status.*`:
-    /// with an ending that tells the format (`.json`, `.pretty`, `.gron`, `.cbor`, `.txt`, `.html`) or
-    /// without. The first line that fits counts.
+    /// The path pattern. The first route that matches is used.
+    ///
+    /// * `/v1/backup/{name}` captures one path segment.
+    /// * `/log/{path*}` captures one or more segments at the end of the path.
+    /// * `/status.*` accepts an optional extension that selects the format: `.json`, `.pretty`, `.gron`,
+    ///   `.cbor`, `.txt` or `.html`.
     pub path: &'static str,
-    /// One sentence. Here and in the next two, code may stand in backquotes.
+    /// A one-sentence description of the route. This field, `request_doc` and `response_doc` may contain code
+    /// in backticks.
     pub about: &'static str,
-    /// Parameters or body; may be empty.
+    /// A description of the parameters or request body. May be empty.
     pub takes: &'static str,
-    /// What the answer is.
+    /// A description of the response.
     pub gives: &'static str,
-    /// What is done.
     pub call: H,
 }
 
 impl<H> Route<H> {
-    /// The path as one writes it, with the usual ending.
+    /// Returns the path as shown in the documentation, with `.*` replaced by `.json`.
     pub fn example(&self) -> String {
         let plain = self.path.strip_suffix(".*");
         plain.map_or_else(|| self.path.into(), |plain| format!("{plain}.json"))
     }
 
-    /// A line for reading.
+    /// Creates a GET route.
     pub const fn get(path: &'static str, about: &'static str, gives: &'static str, call: H) -> Route<H> {
         Route {
             method: Method::Get,
@@ -46,7 +48,7 @@ impl<H> Route<H> {
         }
     }
 
-    /// A line for changing something, or for a question that needs a body.
+    /// Creates a POST route, for a request that changes state or needs a body.
     pub const fn post(
         path: &'static str,
         about: &'static str,
@@ -65,22 +67,22 @@ impl<H> Route<H> {
     }
 }
 
-/// The table of a tool.
+/// All routes of a tool's HTTP API, in matching order.
 #[derive(Debug)]
 pub struct Routes<H: 'static>(pub &'static [Route<H>]);
 
-/// The line for a request.
+/// The route that matched a request, with the values captured from the path.
 #[derive(Debug)]
 pub struct Found<'a, H: 'static> {
-    /// [`Route::call`].
+    /// The handler of the matched route.
     pub call: &'static H,
-    /// What came in the place of `.*`, without the dot; empty for nothing.
+    /// The extension that matched `.*`, without the dot. Empty if the path has none.
     pub ending: &'a str,
     parts: Vec<(&'static str, &'a str)>,
 }
 
 impl<'a, H> Found<'a, H> {
-    /// The part of the path with that name; empty if the pattern has none.
+    /// Returns the path parameter `name`, or an empty string if the pattern has no such parameter.
     pub fn part(&self, name: &str) -> &'a str {
         let found = self.parts.iter().find(|(known, _)| *known == name);
         found.map_or("", |(_, value)| value)
@@ -88,7 +90,8 @@ impl<'a, H> Found<'a, H> {
 }
 
 impl<H> Routes<H> {
-    /// Errors: the answer, 404 for an unknown path, 405 with `Allow` for a known one.
+    /// Finds the route for `request`. The error is a 404 response for an unknown path, or a 405 response with
+    /// an `Allow` header for an unsupported method.
     pub fn find<'a>(&self, request: &'a Request) -> Result<Found<'a, H>, Response> {
         let mut allowed = String::new();
         for route in self.0 {
@@ -118,7 +121,7 @@ impl<H> Routes<H> {
         Err(Response::error(405, &why).header("Allow", allowed))
     }
 
-    /// For programs: the same as a description of the API in OpenAPI 3.
+    /// Returns an OpenAPI 3 description of the API.
     pub fn openapi(&self, title: &str, version: &str) -> Value {
         let mut paths = serde_json::Map::new();
         for route in self.0 {
@@ -142,7 +145,7 @@ impl<H> Routes<H> {
         json!({"openapi": "3.0.3", "info": {"title": title, "version": version}, "paths": paths})
     }
 
-    /// For programs: a list of objects.
+    /// Returns the routes as a JSON array of objects.
     pub fn json(&self) -> Value {
         let all = self.0.iter().map(|route| {
             json!({
@@ -157,7 +160,8 @@ impl<H> Routes<H> {
     }
 }
 
-/// Compares part by part; the ending if they fit.
+/// Matches `path` against `pattern` segment by segment and appends the captures to `params`. On a match,
+/// returns the format extension, which may be empty.
 fn fits<'a>(
     pattern: &'static str,
     path: &'a str,

@@ -1,4 +1,4 @@
-//! The sockets of a server: connections on a poller that the program's loop waits with.
+//! The socket layer of the HTTP server. It registers its sockets with the poller of the program's event loop.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -10,22 +10,25 @@ use super::{Limits, Response};
 use crate::sys::poller::{self, Interest, Poller};
 use crate::sys::{listen, listeners, monotonic, stream};
 
-/// Connections taken in one turn; the others wait for the next.
+/// Maximum number of connections accepted per poll iteration. The rest wait for the next iteration.
 const ACCEPT: usize = 64;
-/// Bytes read from one connection in one turn.
+/// Maximum number of bytes read from one connection per poll iteration.
 const READ: usize = 64 << 10;
-/// Pieces written to one connection in one turn, and bytes of a file in one piece.
+/// Limits on the number of writes to one connection per poll iteration, and on the size of one sendfile(2)
+/// call.
 const WRITES: usize = 8;
 const FILE: u64 = 1 << 20;
-/// Pause after which a machine without free descriptors is asked again, milliseconds.
+/// Delay before accepting connections again after reaching the connection limit or running out of file
+/// descriptors.
 const PAUSE: u64 = 100;
-/// Only larger answers are refused when too much waits to be read.
+/// Only responses above this size are replaced with a 503 error when too much output is buffered.
 const LARGE: usize = 256 << 10;
-/// Where the number of a part of the program begins in a token, and that of a connection's life.
+/// Bit positions of the component ID and of the connection's generation number within a poll token. The
+/// lowest bits hold the slot index.
 const PART: u32 = 56;
 const LIFE: u32 = 16;
 
-/// A connection of a client, for as long as it lives; never given to another.
+/// Identifies a client connection of an `HttpServer`. IDs are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id(u64);
 
@@ -36,27 +39,29 @@ struct Slot {
     interest: Interest,
 }
 
-/// See the [module](crate::http).
+/// A non-blocking HTTP and WebSocket server that is driven by a poller. See [`crate::http`] for usage.
 pub struct Server {
     poller: Poller,
     part: u64,
     limits: Limits,
     listeners: Vec<TcpListener>,
     slots: Vec<Option<Slot>>,
-    /// Of each slot; beside them, since all are looked at in each turn.
+    /// The deadline of each slot. Deadlines are stored apart from the slots because every poll iteration
+    /// scans all of them.
     deadlines: Vec<u64>,
     free: Vec<usize>,
     lives: u64,
     events: VecDeque<(Id, Event)>,
     buffer: Vec<u8>,
-    /// Listeners are not listened to until then.
+    /// The time until which no new connections are accepted.
     paused: Option<u64>,
-    /// A proxy leaves it before the paths of its requests; may be empty.
+    /// The path prefix that a reverse proxy leaves on its requests. May be empty.
     path: String,
 }
 
 impl Server {
-    /// Without an address yet. `part`: a number from 1 on that no other server or client on this poller has.
+    /// Creates a server without listeners. `component_id` must be at least 1 and unique among the servers and
+    /// clients on `poller`.
     pub fn new(poller: &Poller, part: u8, limits: Limits) -> Server {
         let limits = Limits {
             connections: limits.connections.clamp(1, 1 << LIFE),
@@ -78,21 +83,22 @@ impl Server {
         }
     }
 
-    /// Takes requests for what is below a path, `/cantal`, as those without it, too.
+    /// Also serves all routes under the prefix `path`, such as `/cantal`. The prefix is removed from request
+    /// paths.
     pub fn below(mut self, path: &str) -> Server {
         self.path = path.into();
         self
     }
 
-    /// Its answers are large, and not urgent: see [`stream::carry_bulk`].
+    /// Marks the server's traffic as low-priority bulk data. See [`stream::carry_bulk`].
     #[cfg(feature = "verwalter")]
     pub fn carry_bulk(&self) -> io::Result<()> {
         self.listeners.iter().try_for_each(stream::carry_bulk)
     }
 
-    /// Listens at one more address, and tells it: port 0 becomes a free one.
+    /// Adds a listener and returns its bound address. Port 0 selects a free port.
     ///
-    /// Errors: EADDRINUSE, EACCES (ports below 1024), EADDRNOTAVAIL.
+    /// Fails with `EADDRINUSE`, `EACCES` (for ports below 1024) or `EADDRNOTAVAIL`.
     pub fn listen(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
         let options = listen::Options {
             reuse_addr: true,
@@ -107,16 +113,19 @@ impl Server {
         let token = self.part | self.listeners.len() as u64;
         self.poller.add(&listener, token, Interest::Read)?;
         self.listeners.push(listener);
-        // `::` means all addresses, as it does for packets. Where another program has the port for IPv4, IPv6 is left.
+        // Treat `::` as all addresses, including IPv4, as the UDP sockets do. If another program has the IPv4
+        // port, listen on IPv6 only.
         if address.is_ipv6() && address.ip().is_unspecified() {
             let _ = self.listen(SocketAddr::from(([0, 0, 0, 0], address.port())));
         }
         Ok(address)
     }
 
-    /// When [`Server::turn`] is to be called though nothing happened; `None`: never.
+    /// Returns the time at which `process_events` must be called even without I/O events, or `None` if there
+    /// is no deadline.
     pub fn deadline(&self) -> Option<u64> {
-        // A request that an answer made room for does not wait for the poller.
+        // Sending a response can release a pipelined request. The poller must not block while such an event
+        // is queued.
         if !self.events.is_empty() {
             return Some(0);
         }
@@ -124,8 +133,8 @@ impl Server {
         all.min().copied().filter(|at| *at != u64::MAX)
     }
 
-    /// Deals with what the poller told, and with the time. Then ask for [`Server::event`] until it has
-    /// nothing.
+    /// Handles the poller's events and any expired timeouts. Afterwards, call `next_event` until it returns
+    /// `None`.
     pub fn turn(&mut self, events: &poller::Events) {
         let now = monotonic::millis();
         let part = self.part;
@@ -150,7 +159,7 @@ impl Server {
         }
     }
 
-    /// The next request, message or end of a connection.
+    /// Returns the next request, WebSocket message or disconnect.
     pub fn event(&mut self) -> Option<(Id, Event)> {
         loop {
             let (id, mut event) = self.events.pop_front()?;
@@ -159,7 +168,8 @@ impl Server {
             };
             let rest = Some(&self.path).filter(|path| !path.is_empty());
             match rest.and_then(|path| request.path.strip_prefix(path.as_str())) {
-                // Without the slash the links of the page lead elsewhere.
+                // Redirect to the path with a trailing slash. Without it, the page's relative links resolve
+                // incorrectly.
                 Some("") => {
                     let to = format!("{}/", self.path);
                     self.answer(id, Response::redirect(&to));
@@ -173,7 +183,8 @@ impl Server {
         }
     }
 
-    /// Answers a request, now or later. `false`: the client is gone, or has its answer.
+    /// Sends the response to the pending request on connection `id`. Returns `false` if the client has
+    /// disconnected or was already sent a response.
     pub fn answer(&mut self, id: Id, mut response: Response) -> bool {
         let size = response.body().len();
         if size > LARGE {
@@ -188,25 +199,28 @@ impl Server {
         self.with(id, |machine, now| machine.answer(response, now))
     }
 
-    /// Goes on with messages instead of an answer; ask [`super::protect`] before. `protocol`: what the
-    /// messages are, such as `graphql-ws`. `false`: it was no sound handshake, which has been answered, or
-    /// the client is gone.
+    /// Upgrades the connection to a WebSocket with the subprotocol `protocol`, such as `graphql-ws`. The
+    /// caller must first check the request with [`super::protect`].
+    ///
+    /// Returns `false` if the client has disconnected or the handshake is invalid. An invalid handshake gets
+    /// a 400 response.
     pub fn upgrade(&mut self, id: Id, protocol: Option<&str>) -> bool {
         self.with(id, |machine, now| machine.upgrade(protocol, now))
     }
 
-    /// Sends a message. `false`: the client is gone, or so far behind with reading that it is now.
+    /// Sends a WebSocket message. Returns `false` if the client has disconnected, or is disconnected by this
+    /// call for reading too slowly.
     pub fn send(&mut self, id: Id, message: &Message) -> bool {
         self.with(id, |machine, _| machine.send(message))
     }
 
-    /// True while the client of a WebSocket has not taken all that was sent.
+    /// Returns whether output for the WebSocket client `id` is still waiting to be written.
     pub fn is_behind(&self, id: Id) -> bool {
         let slot = self.slots.get((id.0 & ((1 << LIFE) - 1)) as usize);
         matches!(slot, Some(Some(slot)) if slot.id == id && slot.machine.output().is_some())
     }
 
-    /// Ends a WebSocket, with a code that says why (RFC 6455 §7.4).
+    /// Closes a WebSocket with the close code `code` (RFC 6455 §7.4).
     pub fn close(&mut self, id: Id, code: u16) {
         self.with(id, |machine, now| {
             machine.close(code, now);
@@ -214,27 +228,27 @@ impl Server {
         });
     }
 
-    /// True if the client is a program of this machine.
+    /// Returns whether the client runs on this host.
     pub fn is_local(&self, id: Id) -> bool {
         self.ends(id)
             .is_some_and(|(there, here)| there.ip().to_canonical().is_loopback() || there.ip() == here.ip())
     }
 
-    /// The user whose program of this machine is the client. `None`: it is on another machine, or in another network
-    /// namespace.
+    /// Returns the UID of the local process that is the client, or `None` if the client is on another host or
+    /// in another network namespace.
     pub fn user(&self, id: Id) -> Option<u32> {
         let (there, here) = self.ends(id).filter(|_| self.is_local(id))?;
         listeners::user(there, here)
     }
 
-    /// The addresses of a connection: the client's and ours.
+    /// Returns the peer address and the local address of a connection.
     fn ends(&self, id: Id) -> Option<(SocketAddr, SocketAddr)> {
         let index = (id.0 & ((1 << LIFE) - 1)) as usize;
         let slot = self.slots.get(index)?.as_ref().filter(|slot| slot.id == id)?;
         Some((slot.stream.peer_addr().ok()?, slot.stream.local_addr().ok()?))
     }
 
-    /// Open connections.
+    /// Returns the number of open connections.
     pub fn connections(&self) -> usize {
         self.slots.len() - self.free.len()
     }
@@ -257,7 +271,8 @@ impl Server {
     fn accept(&mut self, index: usize, now: u64) {
         for taken in 0..ACCEPT {
             if self.connections() >= self.limits.connections {
-                // The poller told of one; whether there are more it tells in the next turn.
+                // The poller only guarantees one pending connection. It reports any others in the next
+                // iteration.
                 if taken > 0 {
                     return;
                 }
@@ -276,7 +291,7 @@ impl Server {
                         return self.pause(now);
                     }
                 }
-                // That client has already given up.
+                // The client disconnected before its connection was accepted.
                 Err(_) => {}
             }
         }
@@ -306,7 +321,7 @@ impl Server {
         }
     }
 
-    /// Closes the connection that has been idle for longest. `false`: all are at work.
+    /// Closes the connection that has been idle the longest. Returns `false` if no connection is idle.
     fn make_room(&mut self, now: u64) -> bool {
         let since = |slot: &Option<Slot>| slot.as_ref().and_then(|slot| slot.machine.idle_since());
         let slots = self.slots.iter().enumerate();
@@ -321,7 +336,8 @@ impl Server {
         true
     }
 
-    /// New clients wait: otherwise the poller would tell of them again and again.
+    /// Stops accepting connections for a short time. Otherwise the poller would keep reporting the pending
+    /// connections in a busy loop.
     fn pause(&mut self, now: u64) {
         self.paused = Some(now + PAUSE);
         self.hear(Interest::Nothing);
@@ -329,7 +345,7 @@ impl Server {
 
     fn hear(&self, interest: Interest) {
         for (index, listener) in self.listeners.iter().enumerate() {
-            // It is in the set, so this cannot fail.
+            // This cannot fail, because the listener is already registered with the poller.
             let _ = self.poller.change(listener, self.part | index as u64, interest);
         }
     }
@@ -338,7 +354,7 @@ impl Server {
         let Some(Some(slot)) = self.slots.get_mut(index) else {
             return;
         };
-        // The slot may have a new owner since the poller told.
+        // The slot may have been reused for another connection since the event was reported.
         if slot.id.0 != event.token {
             return;
         }
@@ -355,15 +371,16 @@ impl Server {
                 }
             }
             _ if event.hung_up => slot.machine.hang_up(),
-            // Nothing is read now, so this is not to be told again. Until it happens reading stays in the
-            // set, since most answers come at once.
+            // The connection does not want input in this state, so drop the read interest to avoid repeated
+            // wakeups. This is done lazily because most responses are sent immediately.
             _ if event.readable => slot.listen(&self.poller, false, slot.interest.writes()),
             _ => {}
         }
         self.settle(index, now);
     }
 
-    /// Brings a connection as far as it gets without waiting.
+    /// Performs all work on a connection that is possible without blocking, then updates its poll interest
+    /// and deadline.
     fn settle(&mut self, index: usize, now: u64) {
         let Some(Some(slot)) = self.slots.get_mut(index) else {
             return;
@@ -373,7 +390,8 @@ impl Server {
                 self.events.push_back((slot.id, event));
             }
             match slot.write(now) {
-                // Others want their turn; the poller tells that there is room.
+                // Limit the writes so that other connections are not starved. The poller reports when the
+                // socket is writable again.
                 Ok(true) if turn < WRITES || slot.machine.output().is_none() => {}
                 Ok(_) => break,
                 Err(_) => slot.machine.hang_up(),
@@ -386,7 +404,7 @@ impl Server {
             Wish::Write => slot.listen(&self.poller, reads, true),
             Wish::Wait => slot.listen(&self.poller, reads, false),
             Wish::Linger => {
-                // Fails only if the client is gone, which the poller tells.
+                // This fails only if the client has disconnected, which the poller reports.
                 let _ = slot.stream.shutdown(std::net::Shutdown::Write);
                 slot.listen(&self.poller, true, false);
             }
@@ -409,7 +427,8 @@ impl Slot {
         }
     }
 
-    /// Writes the next piece as far as there is room; `false`: there is none, or nothing to write.
+    /// Writes as much of the next output segment as the socket accepts. Returns `false` if the write would
+    /// block or there is no output.
     fn write(&mut self, now: u64) -> io::Result<bool> {
         let Some(piece) = self.machine.output() else {
             return Ok(false);
@@ -434,12 +453,12 @@ impl Slot {
     }
 }
 
-/// Not now, but perhaps later.
+/// Returns whether the operation that failed with `e` should be retried later.
 pub(super) fn is_nothing(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-/// True when the machine or the process has no descriptor or memory left for another connection.
+/// Returns whether the host or process has run out of file descriptors or memory for a new connection.
 fn lacks_resources(e: &io::Error) -> bool {
     matches!(
         e.raw_os_error(),

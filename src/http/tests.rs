@@ -1,4 +1,4 @@
-//! Server and client on one poller, and curl, all over loopback.
+//! Tests of the HTTP server over loopback, with the HTTP client, raw sockets, curl and Node.js as clients.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,7 +8,7 @@ use super::*;
 use crate::sys::monotonic;
 use crate::sys::poller::{Events, Poller};
 
-/// A program with a server and a client.
+/// An HTTP server and an HTTP client that share one poller.
 struct World {
     poller: Poller,
     events: Events,
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// One turn of the loop; at most so many milliseconds.
+    /// Runs one iteration of the event loop, blocking for at most `timeout_ms`.
     fn turn(&mut self, time: u64) {
         let all = [
             self.server.deadline(),
@@ -44,7 +44,7 @@ impl World {
         self.client.turn(&self.events);
     }
 
-    /// Turns until the server has something to tell.
+    /// Runs the event loop until the server has an event.
     fn event(&mut self) -> (Id, Event) {
         for _ in 0..1000 {
             if let Some(event) = self.server.event() {
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// Turns until the client has an answer.
+    /// Runs the event loop until the client has a result.
     fn answer(&mut self) -> std::io::Result<Answer> {
         for _ in 0..1000 {
             if let Some((_, answer)) = self.client.result() {
@@ -141,7 +141,8 @@ fn answers_that_nobody_reads_have_a_limit() {
     };
     let all: Vec<String> = silent.iter_mut().map(&mut status).collect();
     assert_eq!(all, ["200", "200", "200", "503"]);
-    // Small ones are answered, and large ones when the others have gone.
+    // Small responses are still sent. Large responses are sent again once the stalled clients have
+    // disconnected.
     for size in [1000, 20 << 20] {
         let mut client = world.connect();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
@@ -179,7 +180,7 @@ fn what_goes_wrong_for_a_client_is_told() {
     );
 }
 
-/// Longer than the server may be silent, but never silent for so long.
+/// The response takes longer than the idle timeout in total, but no single gap exceeds the timeout.
 #[test]
 fn slow_answers_arrive() {
     let mut world = World::new(Limits::default());
@@ -225,7 +226,7 @@ fn a_program_that_answers_later_sleeps_until_then() {
     let mut client = world.connect();
     client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let (id, _) = world.request();
-    // More of the client, and even its end, is no reason to wake up more than once.
+    // More input from the client, or even EOF, must cause at most one wakeup.
     client.write_all(b"GET /next HTTP/1.1\r\n\r\n").unwrap();
     client.shutdown(std::net::Shutdown::Write).unwrap();
     world.turn(1000);
@@ -252,7 +253,7 @@ fn who_leaves_without_an_answer_is_told_of_at_a_reset() {
     let (id, _) = world.request();
     (&client).write_all(b"x").unwrap();
     world.turn(1000);
-    // The unread byte turns the close into a reset.
+    // The unread byte turns the close into a TCP reset.
     drop(client);
     world.server.answer(id, Response::text(200, "x"));
     while world.server.connections() > 0 {
@@ -282,7 +283,7 @@ fn the_oldest_idle_connection_makes_room() {
     clients[0].read_to_string(&mut text).unwrap();
     assert!(text.starts_with("HTTP/1.1 204 "), "closed after its answer");
 
-    // Both at work: the next has to wait, and waiting is no work.
+    // Both connections are busy, so a new client must wait. The server must not spin in the meantime.
     let mut ids = Vec::new();
     for client in &mut clients[1..] {
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
@@ -317,7 +318,8 @@ fn files_are_sent_from_the_disk_whole_or_in_parts() {
             .answer(id, Response::file("text/plain", file).unwrap());
         assert!(world.answer().unwrap().body == expected);
     }
-    // One that is cut while it is sent ends the connection: its length was promised.
+    // If a file is truncated while it is being sent, the connection is closed because `Content-Length` cannot
+    // be met.
     world.client.send(Call::new(Method::Get, world.address, "/"));
     let (id, _) = world.request();
     let response = Response::file("text/plain", std::fs::File::open(&path).unwrap()).unwrap();
@@ -351,7 +353,8 @@ fn messages_go_both_ways() {
     assert!(!world.server.send(id, &Message::Text("x".into())));
 }
 
-/// What a program says to a server that answers with what it was asked. `None`: there is no such program.
+/// Runs `program` against an echo server and returns its stdout and stderr. Returns `None` if the program is
+/// not installed.
 fn said(world: &mut World, program: &str, arguments: &[&str]) -> Option<String> {
     let child = std::process::Command::new(program)
         .args(arguments)
@@ -394,7 +397,7 @@ fn curl(world: &mut World, arguments: &[&str]) -> Option<String> {
     said(world, "curl", &all.concat())
 }
 
-/// The WebSocket of browsers, as node has it.
+/// Uses the Node.js implementation of the browser WebSocket API as the client.
 #[test]
 fn browsers_get_their_messages_back() {
     const SCRIPT: &str = r#"

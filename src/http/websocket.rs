@@ -1,34 +1,34 @@
-//! Frames and messages of a WebSocket (RFC 6455), the side of the server.
+//! The server side of WebSocket framing (RFC 6455).
 
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use sha1::{Digest, Sha1};
 
 use super::input::Input;
 
-/// RFC 6455 §1.3.
+/// The GUID that is appended to the handshake key (RFC 6455 §1.3).
 const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// What came from the client.
+/// A complete WebSocket data message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// A text.
+    /// A UTF-8 text message.
     Text(String),
-    /// Bytes.
+    /// A binary message.
     Binary(Vec<u8>),
 }
 
-/// What a frame asks for.
+/// A complete message or control frame received from a WebSocket client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Incoming {
     Message(Message),
-    /// To be answered with the same bytes.
+    /// A ping, which must be answered with a pong that has the same payload.
     Ping(Vec<u8>),
     Pong,
-    /// The client says goodbye; its code is to be sent back.
+    /// A close frame, whose close code must be echoed to the client.
     Close(u16),
 }
 
-/// Kinds of frames.
+/// The type of a WebSocket frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Opcode {
     Text = 1,
@@ -38,7 +38,7 @@ pub(super) enum Opcode {
     Pong = 10,
 }
 
-/// Why a connection is closed (RFC 6455 §7.4.1).
+/// WebSocket close codes (RFC 6455 §7.4.1).
 pub(super) mod code {
     pub const NORMAL: u16 = 1000;
     pub const PROTOCOL: u16 = 1002;
@@ -46,20 +46,20 @@ pub(super) mod code {
     pub const TOO_LONG: u16 = 1009;
 }
 
-/// Puts fragments together.
+/// Decodes WebSocket frames and reassembles fragmented messages.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// Opcode and bytes so far of a message that is not complete.
+    /// The opcode and the payload received so far of a fragmented message.
     partial: Option<(u8, Vec<u8>)>,
 }
 
-/// The proof that the server understood the handshake.
+/// Computes the `Sec-WebSocket-Accept` value for the client's handshake key.
 pub(super) fn accept(key: &str) -> String {
     let digest = Sha1::new().chain_update(key).chain_update(MAGIC).finalize();
     digest.as_slice().to_base64(STANDARD)
 }
 
-/// A frame of the server.
+/// Encodes an unmasked server frame.
 pub(super) fn frame(opcode: Opcode, payload: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(payload.len() + 10);
     out.push(0x80 | opcode as u8);
@@ -78,24 +78,25 @@ pub(super) fn frame(opcode: Opcode, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The head of a frame of the client.
+/// The header of a frame sent by a WebSocket client.
 struct Head {
     last: bool,
     opcode: u8,
     mask: [u8; 4],
-    /// Offsets of the payload.
+    /// The payload occupies the range `from..to` of the input.
     from: usize,
     to: usize,
 }
 
-/// `None`: the head is not complete. Errors: a code.
+/// Parses a frame header, or returns `None` if it is incomplete. An error is a WebSocket close code.
 fn head(input: &[u8], limit: usize) -> Result<Option<Head>, u16> {
     let [first, second, rest @ ..] = input else {
         return Ok(None);
     };
     let (opcode, control) = (first & 15, first & 8 != 0);
     let reserved = first & 0x70 != 0 || !matches!(opcode, 0..=2 | 8..=10);
-    // A client has to mask, or a page could make it write requests that a proxy takes for real.
+    // Clients must mask their frames. Otherwise a malicious page could send bytes that a proxy mistakes for
+    // HTTP requests.
     let unmasked = second & 0x80 == 0;
     let long_control = control && (second & 127 > 125 || first & 0x80 == 0);
     if reserved || unmasked || long_control {
@@ -126,9 +127,8 @@ fn head(input: &[u8], limit: usize) -> Result<Option<Head>, u16> {
 }
 
 impl Reader {
-    /// Takes frames from the input until one asks for something. `None`: more bytes are needed.
-    ///
-    /// Errors: the code to close with.
+    /// Consumes frames from `input` until a message or control frame is complete. Returns `None` if more
+    /// input is needed. An error is the code with which the connection must be closed.
     pub fn next(&mut self, input: &mut Input, limit: usize) -> Result<Option<Incoming>, u16> {
         loop {
             let Some(head) = head(input.rest(), limit)? else {
@@ -149,7 +149,7 @@ impl Reader {
         }
     }
 
-    /// `None`: a fragment that others follow.
+    /// Handles one frame. Returns `None` for a fragment that does not complete its message.
     fn frame(&mut self, head: &Head, payload: Vec<u8>, limit: usize) -> Result<Option<Incoming>, u16> {
         let (opcode, bytes) = match (head.opcode, self.partial.take()) {
             (8, _) => return close_code(&payload).map(|code| Some(Incoming::Close(code))),
@@ -184,7 +184,7 @@ impl Reader {
     }
 }
 
-/// What to answer to a goodbye.
+/// Validates the payload of a close frame and returns the close code to send in reply.
 fn close_code(payload: &[u8]) -> Result<u16, u16> {
     match payload {
         [] => Ok(code::NORMAL),

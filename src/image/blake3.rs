@@ -1,14 +1,15 @@
-//! BLAKE3, only as far as indexes of the original vagga need it: the plain hash with 32 bytes of output.
+//! A minimal BLAKE3 implementation for reading indexes written by the original vagga. It supports only the
+//! unkeyed hash with a 32-byte output.
 //!
-//! From the BLAKE3 paper (section 2). Nothing new is ever written with it, so it is made to be short, not
-//! fast.
+//! The code follows section 2 of the BLAKE3 paper. New indexes never use BLAKE3, so the code favors brevity
+//! over speed.
 
 const IV: [u32; 8] = [
     0x6A09E667, 0xBB67AE85, 0x3C6EF372, 0xA54FF53A, 0x510E527F, 0x9B05688C, 0x1F83D9AB, 0x5BE0CD19,
 ];
-/// Order of the message words in the next round.
+/// The permutation of the message words between rounds.
 const PERMUTATION: [usize; 16] = [2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8];
-/// Columns, then diagonals.
+/// The state indexes for the quarter-rounds of one round: four columns, then four diagonals.
 const MIXES: [[usize; 4]; 8] = [
     [0, 4, 8, 12],
     [1, 5, 9, 13],
@@ -30,7 +31,7 @@ const ROOT: u32 = 8;
 
 type Chaining = [u32; 8];
 
-/// Input of one compression.
+/// The input to one call of the BLAKE3 compression function.
 #[derive(Debug, Clone, Copy)]
 struct Node {
     chaining: Chaining,
@@ -112,19 +113,18 @@ fn quarter(v: &mut [u32; 16], [a, b, c, d]: [usize; 4], x: u32, y: u32) {
     }
 }
 
-/// A hash in the making.
+/// An incremental BLAKE3 hasher.
 #[derive(Debug, Clone)]
 pub struct Blake3 {
-    /// Chaining values of complete subtrees, the largest first.
+    /// The chaining values of the complete subtrees, largest first.
     subtrees: Vec<Chaining>,
-    /// The last chunk, complete only while nothing follows it.
+    /// The bytes of the current chunk. A full chunk stays here until more input arrives.
     chunk: Vec<u8>,
-    /// Chunks before it.
+    /// The number of chunks before the current chunk.
     chunks: u64,
 }
 
 impl Blake3 {
-    /// The hash of nothing so far.
     pub fn new() -> Blake3 {
         Blake3 {
             subtrees: Vec::new(),
@@ -133,7 +133,7 @@ impl Blake3 {
         }
     }
 
-    /// Adds bytes.
+    /// Adds `bytes` to the hashed input.
     pub fn update(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             if self.chunk.len() == CHUNK {
@@ -145,7 +145,7 @@ impl Blake3 {
         }
     }
 
-    /// The digest of everything so far; more may follow.
+    /// Returns the digest of the input so far. More input may be added afterwards.
     pub fn digest(&self) -> [u8; 32] {
         let mut node = self.last_chunk();
         for left in self.subtrees.iter().rev() {
@@ -158,7 +158,7 @@ impl Blake3 {
         out
     }
 
-    /// The chunk's last block, the others being compressed.
+    /// Compresses all but the last block of the current chunk and returns the node for that last block.
     fn last_chunk(&self) -> Node {
         let mut chaining = IV;
         let mut blocks = self.chunk.chunks(BLOCK).peekable();
@@ -173,8 +173,8 @@ impl Blake3 {
         Node::of_block(chaining, &[], self.chunks, flags | CHUNK_END)
     }
 
-    /// Adds the full chunk to the subtrees and joins those of equal size: as many as the count has trailing
-    /// zeros.
+    /// Pushes the full chunk onto the subtree stack and merges subtrees of equal size. The number of merges
+    /// equals the number of trailing zero bits in the chunk count.
     fn close_chunk(&mut self) {
         let mut chaining = self.last_chunk().compress(0);
         self.chunk.clear();

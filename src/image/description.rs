@@ -1,21 +1,22 @@
-//! Two texts that tell everything about an image, and its id, the BLAKE2b-256 of both, one after the other.
+//! The description of an image, which consists of two texts: an index and an attribute list. The image ID is
+//! the BLAKE2b-256 digest of their concatenation.
 //!
-//! The first is the [index](super::index) with blocks of 32 KiB. The second has a line for each line between the
-//! first and the last of the index, in the same order:
+//! The [index](super::index) uses blocks of 32 KiB. The attribute list has one line for each entry of the
+//! index, in the same order:
 //!
 //! ```text
 //! ATTRIBUTES.v1
 //! MODE UID GID SECONDS CONTENT( NAME=VALUE)…
 //!
-//! MODE     the 12 permission bits, octal; 777 for links
-//! UID GID  owners, as the machine sees them where the image lies
-//! SECONDS  time of the last change
-//! CONTENT  SHA-256 of a file's bytes, else -
-//! NAME     of each extended attribute user.* and security.capability, sorted, name and value as hex
+//! MODE     the 12 permission bits in octal; 777 for symlinks
+//! UID GID  the owner, as seen by the host that stores the image
+//! SECONDS  the modification time
+//! CONTENT  the SHA-256 of a regular file's contents, otherwise -
+//! NAME     one pair per user.* or security.capability extended attribute, sorted; name and value in hex
 //! ```
 //!
-//! An image that is one file, squashfs or erofs, is told by another size of blocks. It is described as a directory with
-//! this one file in it, and CONTENT is its [seal](super::seal).
+//! A single-file image (squashfs or erofs) is recognized by a different block size. It is described as a
+//! directory that contains only the image file, and `CONTENT` is the file's [content digest](super::seal).
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -28,36 +29,33 @@ use rustc_serialize::hex::ToHex;
 use super::digest::{HashKind, DIGEST};
 use super::index::{IndexWriter, BLOCK_SIZE};
 
-/// First line of the second text.
+/// The first line of the attribute list.
 pub(super) const MAGIC: &str = "ATTRIBUTES.v1\n";
-/// Digits of the id in the name of an image.
+/// The number of hex digits of the image ID that appear in an image name.
 pub const SHORT: usize = 12;
 
-/// Both texts together, bytes.
+/// Maximum combined size of the index and the attribute list.
 pub const LONGEST: usize = 32 << 20;
-/// Lines of an index.
+/// Maximum number of entries in an index.
 pub(super) const MOST_ENTRIES: usize = 1_000_000;
-/// Bytes of a path.
 pub(super) const LONGEST_PATH: usize = 4095;
-/// Bytes of a file.
 pub(super) const LARGEST_FILE: u64 = 1 << 40;
 
-/// What an index has no place for.
+/// The metadata of an image entry that the index format cannot store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Attributes {
     /// The 12 permission bits.
     pub mode: u32,
-    /// Owner.
     pub uid: u32,
-    /// Group.
     pub gid: u32,
-    /// Time of the last change, seconds since 1970.
+    /// The modification time in seconds since the Unix epoch.
     pub seconds: i64,
-    /// Extended attributes, sorted.
+    /// The names and values of the extended attributes, sorted by name.
     pub more: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// The texts while they are written. Entries must come in the order of [`crate::sys::fs::walk`].
+/// Builds the index and the attribute list of an image. Entries must be added in the order of
+/// [`crate::sys::fs::walk`].
 #[derive(Debug)]
 pub struct Writer {
     index: IndexWriter,
@@ -73,7 +71,7 @@ impl Default for Writer {
 }
 
 impl Writer {
-    /// For blocks of so many bytes.
+    /// Creates a writer for blocks of `block_size` bytes.
     pub fn new(block_size: u64) -> Writer {
         Writer {
             index: IndexWriter::new(HashKind::Blake2b, block_size),
@@ -83,13 +81,14 @@ impl Writer {
         }
     }
 
-    /// A directory by its path relative to the root.
+    /// Adds a directory. `path` is relative to the image root.
     pub fn dir(&mut self, path: &Path, attributes: &Attributes) {
         self.index.dir(path);
         self.line(path, attributes, None);
     }
 
-    /// A file: the digests of its blocks, and the SHA-256 of all its bytes.
+    /// Adds a regular file. `blocks` holds the digests of its blocks, and `content` is the SHA-256 of the
+    /// whole file.
     pub fn file(
         &mut self,
         path: &Path,
@@ -106,7 +105,7 @@ impl Writer {
         self.line(path, attributes, Some(content));
     }
 
-    /// A symbolic link.
+    /// Adds a symlink.
     pub fn link(&mut self, path: &Path, target: &OsStr, attributes: &Attributes) {
         self.index.link(name(path), target);
         let attributes = Attributes {
@@ -122,7 +121,7 @@ impl Writer {
             self.excess = Some("a path is longer than 4095 bytes");
         }
         let content = content.map_or("-".to_string(), ToHex::to_hex);
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(
             self.attributes,
             "{:o} {} {} {} {content}",
@@ -134,7 +133,7 @@ impl Writer {
         self.attributes.push('\n');
     }
 
-    /// Both texts.
+    /// Returns the finished description.
     pub fn finish(self) -> Description {
         let mut all = Description {
             index: self.index.finish(None),
@@ -160,25 +159,26 @@ fn name(path: &Path) -> &OsStr {
     path.file_name().unwrap_or_default()
 }
 
-/// Both texts of an image.
+/// The index and the attribute list that together describe an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
-    /// The first one, as in a file `index.ds1`.
+    /// The index, in the format of an `index.ds1` file.
     pub index: String,
-    /// The second one.
+    /// The attribute list, in the `ATTRIBUTES.v1` format.
     pub attributes: String,
-    /// Why others refuse to take these texts: one of the format's limits. The id is good all the same.
+    /// A message that names the format limit that the image exceeds, if any. Readers reject such a
+    /// description, but its ID is still valid.
     pub excess: Option<&'static str>,
 }
 
 impl Description {
-    /// 64 hex digits that no other content has.
+    /// Returns the image ID: 64 hex digits that uniquely identify the contents.
     pub fn id(&self) -> String {
         let all = Blake2b::<U32>::new_with_prefix(&self.index).chain_update(&self.attributes);
         all.finalize().to_hex()
     }
 
-    /// Those that the name of an image ends with.
+    /// Returns the prefix of the image ID that image names end with.
     pub fn short_id(&self) -> String {
         self.id().chars().take(SHORT).collect()
     }

@@ -1,4 +1,4 @@
-//! The hash functions of indexes, all with 32 bytes of output.
+//! The hash functions used in image indexes. All of them produce 32-byte digests.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,17 +9,17 @@ use sha2::Sha512_256;
 
 use super::blake3::Blake3;
 
-/// Bytes of a digest.
 pub const DIGEST: usize = 32;
 
-/// A hash function by its name in the header of an index.
+/// A hash function that can be named in the header of an image index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HashKind {
-    /// `blake2b/256`, what we write.
+    /// `blake2b/256`, which is used for new indexes.
     Blake2b,
     /// `sha512/256`.
     Sha512,
-    /// `blake3/256`: the original did not begin anew with each block, so digest *k* covers the blocks 1…*k*.
+    /// `blake3/256`. The original vagga did not reset the hasher between blocks, so digest *k* covers blocks
+    /// 1 to *k*.
     Blake3,
 }
 
@@ -30,25 +30,25 @@ impl HashKind {
         (HashKind::Blake3, "blake3/256"),
     ];
 
-    /// The function of that name.
+    /// Returns the hash function that `name` denotes in an index header.
     pub fn find(name: &str) -> Option<HashKind> {
         let found = HashKind::NAMES.iter().find(|(_, n)| *n == name);
         found.map(|(kind, _)| *kind)
     }
 
-    /// Its name in the header.
+    /// Returns the name that an index header uses for this hash function.
     pub fn name(self) -> &'static str {
         let found = HashKind::NAMES.iter().find(|(kind, _)| *kind == self);
         found.map_or("", |(_, name)| name)
     }
 
-    /// Digest of one text.
+    /// Returns the digest of `bytes`.
     pub fn of(self, bytes: &[u8]) -> [u8; DIGEST] {
         Blocks::new(self).add(bytes)
     }
 }
 
-/// Digests of the blocks of one file.
+/// Computes the digests of the consecutive blocks of one file.
 #[derive(Debug)]
 pub struct Blocks {
     kind: HashKind,
@@ -56,7 +56,7 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// For a new file.
+    /// Creates a hasher for the first block of a file.
     pub fn new(kind: HashKind) -> Blocks {
         Blocks {
             kind,
@@ -64,7 +64,7 @@ impl Blocks {
         }
     }
 
-    /// The digest that the index has for the next block.
+    /// Hashes the next block and returns its digest as it appears in the index.
     pub fn add(&mut self, block: &[u8]) -> [u8; DIGEST] {
         match self.kind {
             HashKind::Blake2b => Blake2b::<U32>::digest(block).into(),
@@ -77,8 +77,8 @@ impl Blocks {
     }
 }
 
-/// The digests of a file's blocks, each as long as `block`; `also` sees every block, too. Errors: the file has
-/// not the size that it had.
+/// Returns the digests of the blocks of `file`. The length of the buffer `block` is the block size, and
+/// `on_block` is called with every block. Fails if the file is no longer `size` bytes long.
 pub fn of_file(
     file: &mut File,
     size: u64,

@@ -1,8 +1,9 @@
-//! `index.ds1`, the list of a container's files with digests of their blocks (dir-signature v1), as text.
+//! Reads and writes `index.ds1`, the list of a container's files with the digests of their blocks
+//! (dir-signature v1).
 //!
-//! An index may come from another machine or from a storage that programs can write: nothing in it is
-//! believed beyond what its form allows. What it says about content is checked against the files before
-//! anything is done with it.
+//! An index is untrusted, because it may come from another host or from storage that other programs can write
+//! to. The parser validates only its syntax. Callers verify the digests against the actual files before
+//! relying on them.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -14,51 +15,50 @@ use rustc_serialize::hex::ToHex;
 
 use super::digest::{HashKind, DIGEST};
 
-/// First word of the header.
+/// The first word of the index header.
 const MAGIC: &str = "DIRSIGNATURE.v1";
-/// Bytes that one digest is for, in everything we write.
+/// The block size in bytes that new indexes of directory images use.
 pub const BLOCK_SIZE: u64 = 32768;
-/// Largest block that is read, bytes.
+/// The largest block size that the parser accepts.
 const BLOCK_MAX: u64 = 1 << 24;
-/// Key of [`Index::attributes`] in the header. Others ignore it, as the format demands.
+/// The header key for `ImageIndex::attributes`. The format requires other readers to ignore unknown keys.
 const ATTRIBUTES: &str = "attributes=";
 
-/// What a path is.
+/// A directory, file or symlink in an image index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Node {
-    /// A directory.
     Dir,
     /// A regular file.
     File {
-        /// Its owner may execute it.
+        /// True if the file's owner may execute it.
         exec: bool,
-        /// Bytes.
+        /// The file size in bytes.
         size: u64,
-        /// The digests of its blocks, one after the other.
+        /// The concatenated digests of the file's blocks.
         digests: Vec<u8>,
     },
-    /// A symbolic link and its text.
+    /// A symlink with its target.
     Link(OsString),
 }
 
-/// An index that was read.
+/// A parsed `index.ds1` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Index {
-    /// Hash function of all digests.
+    /// The hash function of all digests in the index.
     pub hash: HashKind,
-    /// Bytes that one digest is for.
+    /// The number of bytes that each block digest covers.
     pub block_size: u64,
-    /// Digest over what the format leaves out (modes, owners, times, extended attributes), in hex. Only in
-    /// our indexes.
+    /// A hex digest of the metadata that the index format omits: modes, owners, times and extended
+    /// attributes. Indexes written by the original tools do not have it.
     pub attributes: Option<String>,
-    /// Everything by its absolute path.
+    /// All entries, by absolute path.
     pub nodes: BTreeMap<PathBuf, Node>,
-    /// The last line, which is the digest of all lines but the first.
+    /// The last line of the index, which is the digest of all lines between the header and the footer.
     pub footer: String,
 }
 
 impl Index {
-    /// Reads the text of an index. Errors: one line with the number of the bad line.
+    /// Parses the text of an index. The error for an invalid entry includes its line number.
     pub fn parse(text: &str) -> Result<Index, String> {
         let mut nodes = BTreeMap::new();
         let (hash, block_size, attributes, footer) =
@@ -76,12 +76,11 @@ impl Index {
     }
 }
 
-/// What the first line says, and the last line.
+/// The hash function, block size and attribute digest from the header of an index, followed by its footer.
 pub(super) type Frame<'a> = (HashKind, u64, Option<String>, &'a str);
 
-/// Gives `take` what the lines between the first and the last describe, in their order.
-///
-/// Errors: one line with the number of the bad line.
+/// Parses an index and calls `on_entry` for each entry, in order. The error for an invalid entry includes its
+/// line number.
 pub(super) fn read<'a>(
     text: &'a str,
     take: &mut dyn FnMut(PathBuf, Node) -> Result<(), &'static str>,
@@ -117,8 +116,8 @@ pub(super) fn read<'a>(
 }
 
 impl Index {
-    /// The text with a last line that fits, if its first line says how: for tests of what lies behind that
-    /// check.
+    /// Appends a valid footer to `text`, using the hash function from its header. This lets tests get past
+    /// the checksum verification.
     #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn sealed(text: &str) -> String {
@@ -216,7 +215,7 @@ fn hex_byte(digits: &[u8]) -> Option<u8> {
     Some((digit(high)? << 4) | digit(low)?)
 }
 
-/// Undoes [`escape`].
+/// Reverses [`escape`]. Returns `None` if the text is malformed or decodes to a NUL byte.
 fn unescape(text: &str) -> Option<OsString> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
@@ -240,7 +239,7 @@ fn unescape(text: &str) -> Option<OsString> {
     }
 }
 
-/// A name as it is written: blanks, control characters, backslashes and everything outside of ASCII as
+/// Escapes a name for the index. Spaces, control characters, backslashes and non-ASCII bytes are written as
 /// `\xHH`.
 fn escape(name: &OsStr) -> String {
     let mut out = String::with_capacity(name.len());
@@ -253,7 +252,7 @@ fn escape(name: &OsStr) -> String {
     out
 }
 
-/// An index being written; entries must come in the order of [`crate::sys::fs::walk`].
+/// Builds the text of an image index. Entries must be added in the order of [`crate::sys::fs::walk`].
 #[derive(Debug)]
 pub struct IndexWriter {
     hash: HashKind,
@@ -262,7 +261,6 @@ pub struct IndexWriter {
 }
 
 impl IndexWriter {
-    /// An empty one.
     pub fn new(hash: HashKind, block_size: u64) -> IndexWriter {
         IndexWriter {
             hash,
@@ -271,14 +269,14 @@ impl IndexWriter {
         }
     }
 
-    /// A directory by its path relative to the root.
+    /// Adds a directory. `path` is relative to the image root.
     pub fn dir(&mut self, path: &Path) {
         self.body.push('/');
         self.body.push_str(&escape(path.as_os_str()));
         self.body.push('\n');
     }
 
-    /// A file of the last directory.
+    /// Adds a file to the most recently added directory.
     pub fn file(&mut self, name: &OsStr, exec: bool, size: u64, digests: &[[u8; DIGEST]]) {
         let kind = if exec { 'x' } else { 'f' };
         let _ = write!(self.body, "  {} {kind} {size}", escape(name));
@@ -289,12 +287,13 @@ impl IndexWriter {
         self.body.push('\n');
     }
 
-    /// A symbolic link of the last directory.
+    /// Adds a symlink to the most recently added directory.
     pub fn link(&mut self, name: &OsStr, target: &OsStr) {
         let _ = writeln!(self.body, "  {} s {}", escape(name), escape(target));
     }
 
-    /// The whole text; `attributes` is the value of [`Index::attributes`].
+    /// Returns the complete index with its header and footer. `attributes` is the value for
+    /// `ImageIndex::attributes`.
     pub fn finish(self, attributes: Option<&str>) -> String {
         let mut text = format!("{MAGIC} {} block_size={}", self.hash.name(), self.block_size);
         if let Some(digest) = attributes {
@@ -341,7 +340,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
         assert_eq!(Index::parse(&more).unwrap().attributes.as_deref(), Some("abc"));
     }
 
-    /// An index with a right footer whatever its lines are.
+    /// Wraps `body` in a valid header and footer.
     fn signed(body: &str) -> String {
         Index::sealed(&format!("{MAGIC} sha512/256 block_size=32768\n{body}"))
     }

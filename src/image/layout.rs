@@ -1,8 +1,7 @@
-//! Both texts of a [`Description`] that came from elsewhere, read back: what a program needs to know to put an image
-//! together out of blocks.
+//! Parses an untrusted `ImageDescription` into the information needed to assemble an image from blocks.
 //!
-//! Only texts that [`Writer`] would have written are taken, to the byte. So each path is there once, below a directory that
-//! came before it, and there is one id for one content.
+//! The parser accepts only the exact bytes that `ImageDescriptionWriter` would write. As a result, each path
+//! appears once and after its parent directory, and the same contents always have the same ID.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -19,52 +18,49 @@ use super::description::{
 use super::digest::{HashKind, DIGEST};
 use super::index::{self, Node, BLOCK_SIZE};
 
-/// Extended attributes of one file.
 const MOST_ATTRIBUTES: usize = 100;
-/// Sizes of the blocks of an image that is one file. The smallest is that of erofs, so that what has not changed in it is
-/// found again; the others keep the description of a large file short.
+/// The allowed block sizes of a single-file image, in bytes. The smallest is the erofs block size, so that
+/// unchanged blocks can be deduplicated. The larger sizes keep the description of a large image short.
 pub(super) const BLOCKS_OF_FILES: [u64; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
-/// The name that such an image has in its description.
+/// The name under which the file of a single-file image appears in its description.
 pub const ONLY_FILE: &str = "image";
 
-/// What an image consists of, in the order of its index.
+/// The entries and blocks of an image, in index order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
-    /// Of the image, 64 hex digits.
+    /// The image ID, as 64 hex digits.
     pub id: String,
-    /// The top comes first, with an empty path.
+    /// All entries of the image. The first is the root directory, which has an empty path.
     pub entries: Vec<Entry>,
-    /// The blocks of all files, one after the other. A block's place here is its number.
+    /// The blocks of all files, in order. A block's index in this list is its block number.
     blocks: Vec<Block>,
     block_size: u64,
 }
 
-/// A file, directory or link.
+/// A file, directory or symlink in an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Relative to the top.
+    /// The path relative to the image root.
     pub path: PathBuf,
-    /// What it is.
     pub what: What,
-    /// Mode, owners and the like.
+    /// The mode, owner, modification time and extended attributes.
     pub attributes: Attributes,
 }
 
-/// What an entry is.
+/// The type of an image entry, with the data specific to that type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum What {
-    /// A directory.
     Dir,
     /// A regular file.
     File {
-        /// Bytes.
+        /// The file size in bytes.
         size: u64,
-        /// SHA-256 of all of them.
+        /// The SHA-256 digest of the whole file.
         content: [u8; DIGEST],
-        /// Number of its first block.
+        /// The block number of the file's first block.
         first: usize,
     },
-    /// A symbolic link and its text.
+    /// A symlink with its target.
     Link(OsString),
 }
 
@@ -74,21 +70,22 @@ struct Block {
     digest: [u8; DIGEST],
 }
 
-/// Where a block is.
+/// The location and digest of one block of an image.
 #[derive(Debug, Clone, Copy)]
 pub struct Place<'a> {
-    /// Path of the file.
+    /// The path of the file that contains the block.
     pub path: &'a Path,
-    /// Of its first byte.
+    /// The byte offset of the block in the file.
     pub offset: u64,
-    /// Bytes.
+    /// The length of the block in bytes.
     pub length: usize,
-    /// BLAKE2b-256 of them.
+    /// The BLAKE2b-256 digest of the block.
     pub digest: [u8; DIGEST],
 }
 
 impl Layout {
-    /// Reads both texts, one after the other. Errors: which line of which text is wrong.
+    /// Parses an image description, given as the index followed by the attribute list. An error names the
+    /// section and line that is invalid.
     pub fn read(texts: &str) -> Result<Layout, String> {
         if texts.len() > LONGEST {
             return Err(
@@ -97,7 +94,8 @@ impl Layout {
                     .into(),
             );
         }
-        // No line of the first text can begin so: names are escaped, and stand behind a slash or two blanks.
+        // No index line can start with the attribute header, because names are escaped and follow a slash or
+        // two spaces.
         let at = texts
             .find(&format!("\n{MAGIC}"))
             .ok_or("the attributes section is missing")?;
@@ -152,7 +150,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// `seen`: the paths before this one, and whether they are directories.
+    /// Validates and appends an entry. `seen` maps each earlier path to whether it is a directory.
     fn add(
         &mut self,
         path: &Path,
@@ -206,7 +204,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Both texts, as they were read.
+    /// Returns the description of the image, which is identical to the text that was parsed.
     pub fn description(&self) -> Description {
         let mut writer = Writer::new(self.block_size);
         for entry in &self.entries {
@@ -229,7 +227,7 @@ impl Layout {
         writer.finish()
     }
 
-    /// The same content with other attributes, and so with another id.
+    /// Applies `change` to the attributes of every entry and recomputes the image ID.
     pub fn with_attributes(mut self, change: impl Fn(&mut Attributes)) -> Layout {
         for entry in &mut self.entries {
             change(&mut entry.attributes);
@@ -238,7 +236,7 @@ impl Layout {
         self
     }
 
-    /// The same content with one more top-level directory, which is empty.
+    /// Returns a copy of the layout with an additional empty top-level directory.
     pub fn with_empty_directory(&self, name: &Path, attributes: Attributes) -> Result<Layout, String> {
         let mut layout = self.clone();
         let position = layout
@@ -257,7 +255,7 @@ impl Layout {
         Layout::read(&(description.index + &description.attributes))
     }
 
-    /// The image is one file with a file system in it.
+    /// Returns whether the image is a single file that contains a file system (squashfs or erofs).
     pub fn is_file(&self) -> bool {
         self.block_size != BLOCK_SIZE
     }
@@ -266,12 +264,12 @@ impl Layout {
         size.div_ceil(self.block_size) as usize
     }
 
-    /// How many blocks all files have.
+    /// Returns the total number of blocks in all files.
     pub fn blocks(&self) -> usize {
         self.blocks.len()
     }
 
-    /// Bytes of all files.
+    /// Returns the total size of all files in bytes.
     pub fn size(&self) -> u64 {
         let sizes = self.entries.iter().map(|entry| match entry.what {
             What::File { size, .. } => size,
@@ -280,7 +278,7 @@ impl Layout {
         sizes.fold(0, u64::saturating_add)
     }
 
-    /// Regular files.
+    /// Returns the number of regular files.
     pub fn files(&self) -> usize {
         let files = self.entries.iter();
         files
@@ -288,7 +286,7 @@ impl Layout {
             .count()
     }
 
-    /// Where a block is; none if there is none with this number.
+    /// Returns the location of the block `number`, or `None` if there is no such block.
     pub fn place(&self, number: usize) -> Option<Place<'_>> {
         let block = self.blocks.get(number)?;
         let entry = self.entries.get(block.entry as usize)?;
@@ -304,7 +302,7 @@ impl Layout {
         })
     }
 
-    /// The numbers of the blocks of an entry, in order.
+    /// Returns the range of block numbers that belong to `entry`.
     pub fn blocks_of(&self, entry: &Entry) -> std::ops::Range<usize> {
         match entry.what {
             What::File { size, first, .. } => first..first + self.count(size),
@@ -312,7 +310,8 @@ impl Layout {
         }
     }
 
-    /// What a signature of this image is about, as [`super::seal::of_tree`] finds it in the files.
+    /// Returns the content digest that image signatures cover. The result equals the digest that
+    /// [`super::seal::of_tree`] computes from the files on disk.
     pub fn seal(&self) -> String {
         if let (true, Some(What::File { content, .. })) =
             (self.is_file(), self.entries.last().map(|last| &last.what))
@@ -338,12 +337,13 @@ impl Layout {
     }
 }
 
-/// The digest that a block has to have.
+/// Returns the digest of a block as it appears in the index.
 pub fn digest(block: &[u8]) -> [u8; DIGEST] {
     HashKind::Blake2b.of(block)
 }
 
-/// As [`crate::sys::fs::walk`] goes: in each directory first what is none, then the directories.
+/// Compares the entry `last` with `path` in the order of [`crate::sys::fs::walk`]. Within each directory,
+/// non-directories come before subdirectories.
 fn order(last: &Entry, path: &Path, is_dir: bool) -> Ordering {
     let was_dir = last.what == What::Dir;
     let (mut before, mut now) = (last.path.iter().peekable(), path.iter().peekable());
@@ -361,7 +361,8 @@ fn order(last: &Entry, path: &Path, is_dir: bool) -> Ordering {
     }
 }
 
-/// A line of the second text, and the SHA-256 of a file.
+/// Parses one line of the attribute list. Returns the attributes and, for a regular file, the SHA-256 of its
+/// contents.
 fn attributes_of(line: &str) -> Result<(Attributes, Option<[u8; DIGEST]>), &'static str> {
     let mut words = line.split(' ');
     let mut number = || words.next().and_then(|word| word.parse::<i64>().ok());

@@ -1,8 +1,8 @@
-//! What is in an image, as text: its index with a digest of every block, the attributes of all files, and the id
-//! that stands for both.
+//! Text formats that describe the contents of an image: an index with a digest of every block, the attributes
+//! of all files, and the image ID that is computed from both.
 //!
-//! vagga names images by their id when it exports them; programs that copy, check or compare images read the
-//! same texts.
+//! vagga names exported images by their ID. Programs that copy, verify or compare images read the same
+//! formats.
 
 mod blake3;
 pub mod description;
@@ -16,7 +16,7 @@ pub mod seal;
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod signature;
 
-/// A file in a directory of images with the names of those that a cluster needs, one a line: verwalter writes it, `lithos_clean`
-/// keeps them.
+/// The name of the file in an image directory that lists the images the cluster needs, one per line.
+/// verwalter writes the file, and `lithos_clean` does not delete the listed images.
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub const NEEDED: &str = ".needed";

@@ -1,4 +1,5 @@
-//! From the files of an image to its [`Description`]. Every file is read once, in pieces; links are not followed.
+//! Scans the files of an image to build its `ImageDescription`. Each file is read once, block by block.
+//! Symlinks are not followed.
 
 use std::fs::File;
 use std::io;
@@ -13,15 +14,16 @@ use crate::sys::at;
 use crate::sys::fs::{walk, xattr, Kind, Moment, Visit};
 use crate::sys::path::Root;
 
-/// Describes everything below `root`. `owner` says which user and group an owner is that is seen here: ids in a
-/// user namespace are others outside of it. Sockets, pipes and devices are left out.
+/// Describes everything below `root` except sockets, pipes and devices. An error includes the affected path.
 ///
-/// Errors: name the path.
+/// `map_owner` translates the UID and GID of each file, because IDs inside a user namespace differ from the
+/// IDs on the host.
 pub fn describe(root: &Root, owner: &dyn Fn(u32, u32) -> (u32, u32)) -> io::Result<Description> {
     describe_part(root, owner, &|_| true)
 }
 
-/// The same for the paths that are chosen, with which their directories have to be.
+/// Describes only the paths below `root` for which `is_included` returns true. The parent directories of an
+/// included path must be included too.
 pub fn describe_part(
     root: &Root,
     owner: &dyn Fn(u32, u32) -> (u32, u32),
@@ -39,11 +41,11 @@ pub fn describe_part(
     Ok(writer.finish())
 }
 
-/// Describes an image that is one file, from its present position to its end.
+/// Describes a single-file image. The file is read from its current position to its end.
 #[cfg(feature = "verwalter")]
 pub fn describe_file(file: &File) -> io::Result<Description> {
     use super::layout::{BLOCKS_OF_FILES, ONLY_FILE};
-    /// So many digests fit into a description.
+    /// The number of block digests that fit within the size limit of a description.
     const MOST_BLOCKS: u64 = 500_000;
     let size = file.metadata()?.len();
     let fits = BLOCKS_OF_FILES

@@ -1,19 +1,23 @@
-//! One number for everything in an image, the same on every machine: what a signature is about.
+//! The content digest of an image, which is the value that image signatures cover. The digest is the same on
+//! every host.
 //!
-//! Of a file it is the SHA-256 of `lithos-image-v1 file`, a line end, and its bytes. Of a directory it is
-//! that of `lithos-image-v1 tree`, a line end, and a record for each entry, the top with an empty path first:
-//! in each directory what is not a directory, then the directories, each followed by what is in it; both by
-//! the bytes of their names.
+//! For a single-file image, it is the SHA-256 of `lithos-image-v1 file`, a newline, and the file's contents.
+//!
+//! For a directory, it is the SHA-256 of `lithos-image-v1 tree`, a newline, and one record per entry. The
+//! root comes first and has an empty path. Within each directory, non-directories come first, then each
+//! subdirectory followed by its contents. Both groups are sorted bytewise by name.
 //!
 //! ```text
 //! PATH NUL KIND MODE UID GID CONTENT( NAME=VALUE)… LF
 //! KIND     dir, file, link, char, block, fifo or socket
-//! MODE     the 12 permission bits, octal; 777 for links
-//! CONTENT  SHA-256 of a file's bytes or a link's text; MAJOR:MINOR of a device; else -
-//! NAME     of each extended attribute user.* and security.capability of a file or directory, sorted, name and value as hex
+//! MODE     the 12 permission bits in octal; 777 for symlinks
+//! CONTENT  the SHA-256 of a file's contents or a symlink's target; MAJOR:MINOR for a device; otherwise -
+//! NAME     one pair per user.* or security.capability extended attribute of a file or directory, sorted;
+//!          name and value in hex
 //! ```
 //!
-//! Times and hard links are no part of it. Files are read in pieces and links never followed.
+//! Timestamps and hard links do not affect the digest. Files are read in chunks, and symlinks are never
+//! followed.
 
 use std::fmt::Write;
 use std::fs::File;
@@ -28,12 +32,11 @@ use crate::sys::at;
 use crate::sys::fs::{walk, xattr, Kind, Moment, Visit};
 use crate::sys::path::Root;
 
-/// What is read at once, bytes.
 const PIECE: usize = 128 << 10;
-/// Comes before the bytes of an image that is a file.
+/// The prefix that is hashed before the contents of a single-file image.
 pub(super) const OF_FILE: &str = "lithos-image-v1 file\n";
 
-/// Of a directory with everything below it, 64 hex digits. Errors: name the path.
+/// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
 pub fn of_tree(root: &Root) -> io::Result<String> {
     let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
     let mut piece = vec![0; PIECE];
@@ -50,13 +53,13 @@ pub fn of_tree(root: &Root) -> io::Result<String> {
     Ok(hasher.finalize().to_hex())
 }
 
-/// Of a file, 64 hex digits.
+/// Returns the content digest of a single-file image as 64 hex digits.
 pub fn of_file(file: &File) -> io::Result<String> {
     let hasher = Sha256::new_with_prefix(OF_FILE);
     content(hasher, file, &mut vec![0; PIECE])
 }
 
-/// What follows the path.
+/// Returns the part of an entry's record that follows the path.
 fn record(visit: &Visit<'_>, piece: &mut [u8]) -> io::Result<String> {
     let stat = &visit.stat;
     let mut attributes = Vec::new();
@@ -87,7 +90,7 @@ fn record(visit: &Visit<'_>, piece: &mut [u8]) -> io::Result<String> {
     };
     let mut record = format!("\0{kind} {mode:o} {} {} {content}", stat.uid, stat.gid);
     for (name, value) in attributes {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(record, " {}={}", name.to_hex(), value.to_hex());
     }
     record.push('\n');
@@ -116,7 +119,7 @@ mod tests {
         of_tree(&Root::open(&t.0).unwrap()).unwrap()
     }
 
-    /// A directory, a file and a link, with modes that do not depend on the umask.
+    /// Creates a tree with a directory, a file and a symlink. Their modes do not depend on the umask.
     fn sample() -> Temp {
         let t = Temp::new();
         fs::create_dir(t.0.join("bin")).unwrap();

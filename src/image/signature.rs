@@ -1,15 +1,18 @@
-//! `IMAGE.sig`, beside the image: one line, `lithos-image-v1:DIGEST:SIGNATURE`. The digest is that of
-//! [`super::seal`], the signature the base64 of an ed25519 signature of the line up to the second colon.
+//! The image signature file `IMAGE.sig`, which is stored next to the image.
+//!
+//! The file has one line, `lithos-image-v1:DIGEST:SIGNATURE`. `DIGEST` is the image's [content
+//! digest](super::seal). `SIGNATURE` is a base64-encoded Ed25519 signature of the text before the second
+//! colon.
 
 use std::fmt;
 
 use crate::secrets::{base64, PrivateKey, PublicKey};
 
-/// Longer files are refused, bytes.
+/// Maximum size of a signature file. Larger files are rejected.
 pub const LONGEST: u64 = 1024;
 const VERSION: &str = "lithos-image-v1";
 
-/// Why there is no use in a signature file.
+/// The error returned when a signature file is malformed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BadForm;
 
@@ -22,16 +25,17 @@ impl fmt::Display for BadForm {
     }
 }
 
-/// A digest with its signature, which is valid only if a trusted key has made it.
+/// An image digest with its signature. The digest must not be trusted until the signature is verified with a
+/// trusted key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signature {
-    /// Digest of the image, 64 hex digits.
+    /// The content digest of the image, as 64 hex digits.
     digest: String,
     signature: [u8; 64],
 }
 
 impl Signature {
-    /// Signs a digest; none where [`PrivateKey::sign`] has none.
+    /// Signs `digest` with `key`. Returns `None` if the key is invalid.
     pub fn make(key: &PrivateKey, digest: &str) -> Option<Signature> {
         Some(Signature {
             digest: digest.to_string(),
@@ -39,7 +43,7 @@ impl Signature {
         })
     }
 
-    /// Exactly as it is written, with or without the line end.
+    /// Parses a signature file. The format must match exactly, except that the trailing newline is optional.
     pub fn parse(bytes: &[u8]) -> Result<Signature, BadForm> {
         let text = std::str::from_utf8(bytes).map_err(|_| BadForm)?;
         let text = text.strip_suffix('\n').unwrap_or(text);
@@ -60,7 +64,7 @@ impl Signature {
         })
     }
 
-    /// The digest, if the owner of the key has signed it.
+    /// Returns the image digest if the signature is valid for `key`.
     pub fn digest_by(&self, key: &PublicKey) -> Option<&str> {
         key.has_signed(signed(&self.digest).as_bytes(), &self.signature)
             .then_some(&self.digest)

@@ -1,5 +1,5 @@
-//! What a supervisor publishes about one instance of a service, as the text of a metric `state`: whoever reads it, the words are
-//! the same.
+//! The text format in which supervisors publish the status of a service instance as a `state` metric. All
+//! readers share this vocabulary.
 //!
 //! ```text
 //! ready
@@ -7,41 +7,42 @@
 //! restarting, exit code 1, 27 restarts, every 3 s
 //! ```
 //!
-//! The time of the state is the last start or end, whichever came later. A worker that exits normally after each batch stays
-//! `ready` between its runs. Its exits do not count as restarts and do not change the time of the state.
+//! The timestamp of the state is the time of the last start or exit, whichever is later. A worker that exits
+//! normally after each batch stays `ready` between its runs. Its exits do not count as restarts and do not
+//! change the timestamp.
 
 use std::fmt;
 
 use serde_derive::{Deserialize, Serialize};
 
-/// Two ends that are further apart are no crash loop, seconds.
+/// Two exits that are further apart than this do not count as a crash loop.
 const ROW: u32 = 300;
-/// An instance that lives for so long has not ended in a row, seconds, if it ended more often than that before.
+/// The minimum time that an instance must stay up before its crash loop is considered over.
 const LEAST: u32 = 5;
 
-/// Larger numbers are not told: the text has to fit.
+/// The published restart count is capped at this value so that the text fits in the metric.
 pub const MOST_RESTARTS: u32 = 999_999;
-/// Likewise, seconds.
+/// The published interval between exits is capped at this value so that the text fits in the metric.
 pub const LONGEST_PACE: u32 = 999;
 
-/// Where an instance is in its life.
+/// The lifecycle phase of a service instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// It is to be started, for the first time or anew.
+    /// The instance is waiting for its first start or for a new start.
     Waiting,
-    /// It is being set up, or has yet to say that it is ready.
+    /// The instance is being set up or has not reported readiness yet.
     Starting,
-    /// It serves, as far as is known.
+    /// The instance is serving, as far as the supervisor can determine.
     Ready,
-    /// It runs, but was not ready in its time.
+    /// The instance is running but did not become ready before its timeout.
     Unready,
-    /// It was asked to end.
+    /// The supervisor has asked the instance to stop.
     Stopping,
-    /// It has ended by itself, and is to be started again.
+    /// The instance exited on its own and will be restarted.
     Restarting,
 }
 
-/// The words of the phases.
+/// The published name of each phase.
 const PHASES: [(Phase, &str); 6] = [
     (Phase::Waiting, "waiting"),
     (Phase::Starting, "starting"),
@@ -51,53 +52,54 @@ const PHASES: [(Phase, &str); 6] = [
     (Phase::Restarting, "restarting"),
 ];
 
-/// Why an instance ended by itself.
+/// The reason why a service instance exited without being asked to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// Its exit code.
+    /// The process exited with this exit code.
     Code(u8),
-    /// The signal that ended it.
+    /// The process was killed by this signal.
     Signal(u8),
-    /// For want of memory.
+    /// The instance ran out of memory.
     Memory,
-    /// It showed no sign of life.
+    /// The instance failed its liveness check.
     Unhealthy,
-    /// It could not be started at all.
+    /// The instance could not be started.
     Setup,
-    /// Nothing tells.
+    /// The cause could not be determined.
     Unknown,
 }
 
-/// An instance at the moment.
+/// The current status of a service instance, as published in its `state` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Instance {
-    /// Where it is.
     pub phase: Phase,
     /// Restarts after a failure since the instance got its current configuration.
     pub restarts: u32,
-    /// Why it has ended last.
+    /// The cause of the most recent exit.
     pub cause: Option<Cause>,
-    /// Seconds between its last two ends; 0: there were no two.
+    /// The time between the last two exits in seconds, or 0 if the instance has exited fewer than two times.
     pub pace: u32,
 }
 
 impl Instance {
-    /// Whether it ends again and again. `age`: seconds since the last start or end.
+    /// Returns whether the instance is in a crash loop. `age` is the number of seconds since its last start
+    /// or exit.
     pub fn crashes(&self, age: u64) -> bool {
         let is_row = self.restarts > 1 && (1..=ROW).contains(&self.pace);
         let is_over = self.phase == Phase::Ready && age > u64::from(self.pace.saturating_mul(2).max(LEAST));
         is_row && !is_over
     }
 
-    /// Whether the instance has completed at least one run with its current configuration and has never failed.
+    /// Returns whether the instance has completed at least one run with its current configuration and has
+    /// never failed.
     pub fn has_completed_run(&self) -> bool {
         self.phase == Phase::Ready && self.restarts == 0 && self.cause.is_some()
     }
 }
 
 impl Phase {
-    /// The inverse of `Display`.
+    /// Parses the output of `Display`.
     pub fn parse(text: &str) -> Option<Phase> {
         PHASES
             .iter()
@@ -107,7 +109,7 @@ impl Phase {
 }
 
 impl Cause {
-    /// The inverse of `Display`.
+    /// Parses the output of `Display`.
     pub fn parse(text: &str) -> Option<Cause> {
         let number = |prefix: &str| text.strip_prefix(prefix)?.parse().ok();
         let words = [Cause::Memory, Cause::Unhealthy, Cause::Setup, Cause::Unknown];
@@ -156,7 +158,8 @@ impl fmt::Display for Instance {
     }
 }
 
-/// Reads the text; `None`: it says something else, or is half of one text and half of the next.
+/// Parses the text of a `state` metric. Returns `None` if the text is not an instance status, or if a
+/// concurrent write left parts of two texts.
 pub fn parse(text: &str) -> Option<Instance> {
     let mut parts = text.split(", ").peekable();
     let word = parts.next()?;

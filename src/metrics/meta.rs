@@ -1,4 +1,5 @@
-//! The text of `PREFIX.meta`: a line per field, in the order of the bytes in `PREFIX.values`.
+//! The format of `PREFIX.meta`. Each line describes one field, in the order in which the fields are stored in
+//! `PREFIX.values`.
 //!
 //! ```text
 //! counter 8: {"group":"web","metric":"requests"}
@@ -13,51 +14,51 @@ use std::fmt;
 
 use serde_json::Value as Json;
 
-/// Longest text that is looked at, bytes.
+/// Maximum size of the metadata text that is parsed.
 pub const MAX_TEXT: usize = 1 << 20;
-/// Most fields of a file.
+/// Maximum number of fields in a metrics file.
 pub const MAX_FIELDS: usize = 10_000;
-/// Most bounds of a histogram, and its longest description in bytes: each of its buckets has one.
+/// Limits on the number of bucket bounds of a histogram and on the size of its description. The description
+/// is limited because every bucket gets a copy.
 const MAX_BOUNDS: usize = 100;
 const MAX_DESCRIPTION: usize = 1000;
-/// The dimension by which the fields of a histogram differ: the upper bound of a bucket, as in Prometheus, or
-/// [`SUM`].
+/// The label that distinguishes the fields of a histogram. Its value is the upper bound of a bucket, as in
+/// Prometheus, or `SUM_LABEL_VALUE`.
 pub const BOUND: &str = "le";
-/// The sum of all values of a histogram.
+/// The value of `BUCKET_LABEL` for the field that holds the sum of all observations of a histogram.
 pub const SUM: &str = "sum";
 
-/// What a field holds.
+/// The type of a field in a metrics file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A count that only grows, `u64` as a rule.
+    /// A monotonically increasing counter, usually a `u64`.
     Counter,
-    /// A quantity, `i64` as a rule.
+    /// A signed gauge, usually an `i64`.
     Signed,
-    /// A quantity, `u64` as a rule.
+    /// An unsigned gauge, usually a `u64`.
     Unsigned,
-    /// A quantity, IEEE double or single.
+    /// A floating-point gauge, either an `f64` or an `f32`.
     Float,
-    /// Milliseconds since the epoch, `u64`, then text up to the first NUL.
+    /// A `u64` timestamp in milliseconds since the Unix epoch, followed by text up to the first NUL.
     State,
-    /// Bytes without meaning.
+    /// Padding bytes.
     Pad,
-    /// A type that this reader does not know; its bytes are stepped over.
+    /// A field of an unrecognized type. Its bytes are skipped.
     Unknown,
 }
 
-/// One field.
+/// The definition of one field of a metrics file.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Field {
-    /// What it holds.
     pub kind: Kind,
-    /// Its bytes in the values file.
+    /// The size of the field in the values file, in bytes.
     pub length: usize,
-    /// What it describes, as written; empty for padding.
+    /// The field's JSON description exactly as it appears in the file. Empty for padding.
     pub json: String,
 }
 
 impl Field {
-    /// True when [`super::values::decode`] gives a value for it.
+    /// Returns whether [`super::values::decode`] can decode this field.
     pub fn is_readable(&self) -> bool {
         match self.kind {
             Kind::Counter | Kind::Signed | Kind::Unsigned => matches!(self.length, 1 | 2 | 4 | 8),
@@ -68,12 +69,11 @@ impl Field {
     }
 }
 
-/// Why a file is rejected as a whole.
+/// The error returned when a metrics metadata file is invalid. The whole file is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaError {
-    /// Line, from 1; 0 for the whole text.
+    /// The 1-based line number, or 0 if the error applies to the whole file.
     pub line: usize,
-    /// What is wrong with it.
     pub why: &'static str,
 }
 
@@ -88,18 +88,18 @@ impl fmt::Display for MetaError {
 
 impl std::error::Error for MetaError {}
 
-/// What a field is about: names and values, sorted by name, as all libraries write them.
+/// The labels that identify a metric, as name-value pairs. All client libraries write them sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Description(pub Vec<(String, String)>);
 
 impl Description {
-    /// The two names that nearly all metrics have.
+    /// Creates the `group` and `metric` labels that nearly all metrics have.
     pub fn new(group: &str, metric: &str) -> Description {
         let pair = |k: &str, v: &str| (k.to_string(), v.to_string());
         Description(vec![pair("group", group), pair("metric", metric)])
     }
 
-    /// A JSON object without blanks, names sorted.
+    /// Returns the labels as a compact JSON object with sorted keys.
     pub fn to_json(&self) -> String {
         let mut pairs: Vec<_> = self.0.iter().collect();
         pairs.sort();
@@ -112,7 +112,8 @@ impl Description {
     }
 }
 
-/// Reads the whole text. One wrong line rejects everything: the offsets after it would be a guess.
+/// Parses a metadata file. One invalid line rejects the whole file, because the offsets of all later fields
+/// would be unknown.
 pub fn parse(text: &str) -> Result<Vec<Field>, MetaError> {
     let whole = |why| MetaError { line: 0, why };
     if text.len() > MAX_TEXT {
@@ -126,8 +127,9 @@ pub fn parse(text: &str) -> Result<Vec<Field>, MetaError> {
     }
 }
 
-/// The same for those who can do with the first fields: [`MAX_FIELDS`] at most, and whether there are more. A text that is
-/// longer than [`MAX_TEXT`] ends with the last whole line before that.
+/// Parses a metadata file like [`parse`], but truncates oversized input instead of failing. Returns at most
+/// `MAX_FIELDS` fields and whether any were dropped. Text longer than `MAX_METADATA_BYTES` is cut after the
+/// last complete line within the limit.
 pub fn parse_first(text: &str) -> Result<(Vec<Field>, bool), MetaError> {
     let whole = text.get(..MAX_TEXT).filter(|_| text.len() > MAX_TEXT);
     let (text, is_cut) = match whole.and_then(|text| text.rsplit_once('\n')) {
@@ -150,7 +152,7 @@ pub fn parse_first(text: &str) -> Result<(Vec<Field>, bool), MetaError> {
     Ok((fields, is_cut))
 }
 
-/// A field, and what is said about its type behind the length.
+/// Parses one metadata line. Returns the field and, for a histogram, its comma-separated bucket bounds.
 fn parse_line(line: &str) -> Result<(Field, &str), &'static str> {
     let (left, right) = match line.split_once(':') {
         Some((left, right)) => (left, Some(right)),
@@ -179,8 +181,10 @@ fn parse_line(line: &str) -> Result<(Field, &str), &'static str> {
     Ok((Field { kind, length, json }, bounds))
 }
 
-/// The fields of a histogram: how many values were up to each of its bounds and above the one before, how many
-/// above the last, and the sum of all values. `None`: it is none, or not one that we know.
+/// Expands a histogram into one counter per bucket and one field for the sum of all observations. Buckets are
+/// not cumulative, and the last bucket counts the observations above the highest bound.
+///
+/// Returns `None` if the field is not a histogram in a supported format.
 fn buckets(whole: &Field, bounds: &str) -> Option<Vec<Field>> {
     let bounds: Option<Vec<f64>> = bounds.split(',').map(|bound| bound.parse().ok()).collect();
     let bounds = bounds?;
@@ -218,7 +222,8 @@ fn kind(word: &str, parameter: Option<&str>) -> Result<Kind, &'static str> {
     })
 }
 
-/// Any JSON is accepted; serde_json bounds its depth (128).
+/// Checks that a field description is valid JSON. Any JSON value is accepted, and serde_json limits the
+/// nesting depth to 128.
 fn description(json: &str) -> Result<String, &'static str> {
     serde_json::from_str::<serde::de::IgnoredAny>(json)
         .map(|_| json.to_string())
@@ -283,7 +288,7 @@ mod tests {
                 (Kind::Counter, "{}"),
             ]
         );
-        // Whatever else has that name is stepped over, as before.
+        // A malformed histogram is skipped like a field of an unknown type.
         for line in [
             "histogram 32: {}",
             "histogram 24 1,2: {}",

@@ -1,9 +1,11 @@
-//! Metrics of a program in files that others read while it runs: `PREFIX.meta` says what `PREFIX.values`
-//! holds.
+//! Metrics that a program publishes in files, so that other processes can read them while it runs.
+//! `PREFIX.meta` describes the layout of `PREFIX.values`.
 //!
-//! [`meta`] is the text format, [`values`] decodes the bytes, [`reader`] reads both files within
-//! limits, since metric files of other processes are hostile. [`Writer`] is what a program uses about itself.
-//! Nothing here opens a file it was not given, sends anything, or wakes up.
+//! [`meta`] parses the metadata format, and [`values`] decodes the values. [`reader`] reads both files with
+//! strict limits, because the metric files of other processes are untrusted. A program publishes its own
+//! metrics with [`Writer`].
+//!
+//! This module opens only the files that it is given. It does not use the network or timers.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +20,7 @@ mod writer;
 pub use meta::{Description, Kind};
 pub use writer::{Metric, Writer};
 
-/// `PREFIX.EXTENSION`; a prefix may have dots itself.
+/// Returns `PREFIX.EXTENSION`. Any dots in `prefix` are preserved.
 fn with(prefix: &Path, extension: &str) -> PathBuf {
     let mut name = prefix.as_os_str().to_os_string();
     name.push(".");

@@ -1,5 +1,5 @@
-//! Reads a pair of metric files of another process, which may be hostile: bounded, regular files only, no
-//! links.
+//! Reads the pair of metric files published by another process. That process is untrusted, so file sizes are
+//! limited, only regular files are accepted, and symlinks are not followed.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read};
@@ -10,18 +10,21 @@ use super::meta::{self, MAX_FIELDS, MAX_TEXT};
 use super::values::{decode, Value};
 use super::with;
 
-/// Largest values file that is looked at, bytes: as many fields as there may be, of the longest usual kind.
+/// Maximum size of a values file: the maximum number of fields times the size of the largest common field
+/// type.
 const MAX_VALUES: u64 = (MAX_FIELDS * 128) as u64;
 
-/// Every readable metric of `PREFIX.meta` and `PREFIX.values`: its description as written (JSON) and its
-/// value now.
+/// Reads `PREFIX.meta` and `PREFIX.values`, and returns the JSON description and current value of every
+/// readable metric.
 ///
-/// Errors: of open(2) and read(2); `InvalidData` when the files are not metrics or do not fit together.
+/// Fails if a file cannot be opened or read. Returns `InvalidData` if the files are malformed or do not match
+/// each other.
 pub fn read(prefix: &Path) -> io::Result<Vec<(String, Value)>> {
     Files::read(prefix)?.metrics()
 }
 
-/// The bytes of both: who looks again and again need not decode what is as before.
+/// Raw contents of a `.meta` and `.values` file pair. A caller that polls can compare two snapshots and skip
+/// decoding if nothing changed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Files {
     meta: Vec<u8>,
@@ -29,7 +32,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// The first half of [`read`].
+    /// Reads `PREFIX.meta` and `PREFIX.values` without decoding them.
     pub fn read(prefix: &Path) -> io::Result<Files> {
         Ok(Files {
             meta: bytes(&with(prefix, "meta"), MAX_TEXT as u64)?,
@@ -37,7 +40,7 @@ impl Files {
         })
     }
 
-    /// The second one.
+    /// Decodes the files into the JSON description and value of every readable metric.
     pub fn metrics(&self) -> io::Result<Vec<(String, Value)>> {
         let invalid = || io::Error::from(io::ErrorKind::InvalidData);
         let text = String::from_utf8_lossy(&self.meta);
@@ -58,7 +61,7 @@ fn bytes(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     if !about.is_file() {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    // With room for all of it, and for the read that finds its end.
+    // Reserve one extra byte so that the read that detects EOF does not reallocate.
     let mut bytes = Vec::with_capacity(about.len().min(most) as usize + 1);
     file.take(most + 1).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > most {
@@ -67,7 +70,8 @@ fn bytes(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Prefixes of the values files that a process has mapped, by the text of `/proc/PID/maps`.
+/// Returns the path prefixes of the `.values` files that a process has memory-mapped. `maps` is the content
+/// of `/proc/PID/maps`.
 pub fn mapped(maps: &[u8]) -> impl Iterator<Item = &[u8]> {
     maps.split(|b| *b == b'\n').filter_map(|line| {
         let path = line.get(line.iter().position(|b| *b == b'/')?..)?;

@@ -1,22 +1,24 @@
-//! The bytes of `PREFIX.values`: fields back to back, host byte order, no header.
+//! Decodes the `PREFIX.values` metric file. Fields are stored back to back in host byte order, without a
+//! header.
 
 use super::meta::{Field, Kind};
 
-/// A decoded field.
+/// The decoded value of a metric.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// A count that only grows.
+    /// A monotonically increasing counter.
     Counter(u64),
-    /// A quantity.
+    /// An integer gauge.
     Integer(i64),
-    /// A quantity.
+    /// A floating-point gauge.
     Float(f64),
-    /// When the state was entered (milliseconds since the epoch; 0: in no state) and its text.
+    /// The time at which the state was entered (Unix time in milliseconds, or 0 if no state is set) and the
+    /// state's text.
     State(u64, String),
 }
 
-/// The value of every readable field, by its index. `None` when a readable field reaches beyond the end: then
-/// nothing of the file can be trusted.
+/// Returns the index and value of every readable field. Returns `None` if a readable field extends past the
+/// end of `bytes`, because the whole file is then unreliable.
 pub fn decode<'a>(fields: &'a [Field], bytes: &'a [u8]) -> Option<impl Iterator<Item = (usize, Value)> + 'a> {
     let (mut offset, mut needed) = (0usize, 0);
     for field in fields {
@@ -39,7 +41,7 @@ fn value(kind: Kind, bytes: &[u8]) -> Option<Value> {
         Kind::Counter => Value::Counter(whole(bytes)?),
         Kind::Unsigned => Value::Integer(i64::try_from(whole(bytes)?).unwrap_or(i64::MAX)),
         Kind::Signed => {
-            // The upper bit of a smaller number is its sign.
+            // Sign-extend integers that are shorter than 64 bits.
             let shift = 64 - 8 * u32::try_from(bytes.len()).ok()?;
             Value::Integer((whole(bytes)? << shift) as i64 >> shift)
         }
@@ -56,7 +58,7 @@ fn value(kind: Kind, bytes: &[u8]) -> Option<Value> {
     })
 }
 
-/// An unsigned number of 1, 2, 4 or 8 bytes.
+/// Decodes an unsigned integer of 1, 2, 4 or 8 bytes in host byte order.
 fn whole(bytes: &[u8]) -> Option<u64> {
     Some(match bytes.len() {
         1 => (*bytes.first()?).into(),
@@ -97,7 +99,7 @@ mod tests {
     fn short_files_give_nothing() {
         assert_eq!(read("counter 8: {}\ncounter 8: {}", &[0; 12]), None);
         assert_eq!(read("counter 8: {}\nstate 64: {}", &[0; 40]), None);
-        // Padding and what cannot be read may reach beyond the end.
+        // Padding and unreadable fields may extend past the end of the file.
         assert_eq!(read("counter 8: {}\npad 100", &[0; 8]).unwrap().len(), 1);
     }
 

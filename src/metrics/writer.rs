@@ -1,7 +1,7 @@
-//! The metrics of this program: a pair of files that is continued after a restart and gone after an orderly
-//! end.
+//! Publishes this process's metrics in a pair of files. The files are reused after a restart and removed on a
+//! clean shutdown.
 //!
-//! A change of a value is one store into shared memory: no system call, no lock, nothing that could fail.
+//! Updating a value is a single store to shared memory. It needs no system call or lock and cannot fail.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -14,26 +14,26 @@ use super::meta::{self, Description, Kind, MAX_TEXT};
 use super::with;
 use crate::sys::mmap::{SharedWords, WORD};
 
-/// Values files are whole pages, as mmap(2) gives them anyway.
+/// Page size in bytes. Values files are padded to whole pages, because mmap(2) maps whole pages anyway.
 const PAGE: usize = 4096;
-/// Words of a state: when it began, and its text.
+/// Size of a state metric in words: one for the start time and the rest for the text.
 const STATE: usize = 8;
-/// Bytes of the text of a state, the zero at its end included.
+/// Capacity of a state metric's text, including the terminating NUL.
 pub const STATE_TEXT: usize = (STATE - 1) * WORD;
-/// All users may read metrics.
+/// Metric files are world-readable.
 const MODE: u32 = 0o644;
 
-/// A metric to write: what it is, and whether it only grows.
+/// The type and description of a metric to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Metric {
-    /// [`Kind::Counter`], [`Kind::Signed`] or [`Kind::State`].
+    /// The metric type: counter, signed gauge or state.
     pub kind: Kind,
-    /// What it is about.
+    /// The key-value pairs that identify the metric.
     pub description: Description,
 }
 
 impl Metric {
-    /// A count since the files were made.
+    /// Defines a counter, which starts at zero when the metric files are created.
     pub fn counter(group: &str, metric: &str) -> Metric {
         Metric {
             kind: Kind::Counter,
@@ -41,7 +41,7 @@ impl Metric {
         }
     }
 
-    /// A current quantity.
+    /// Defines a gauge (called a `level` in the file format).
     pub fn level(group: &str, metric: &str) -> Metric {
         Metric {
             kind: Kind::Signed,
@@ -49,7 +49,8 @@ impl Metric {
         }
     }
 
-    /// What something is doing, and since when. Those of a program stand behind its numbers.
+    /// Defines a state metric, which holds a status text and the time at which that status began. State
+    /// metrics must be listed after all numeric metrics.
     pub fn state(name: &str) -> Metric {
         Metric {
             kind: Kind::State,
@@ -74,7 +75,7 @@ impl Metric {
     }
 }
 
-/// The pair of files of this program.
+/// Publishes this process's metrics through a `.meta` file and a memory-mapped `.values` file.
 #[derive(Debug)]
 pub struct Writer {
     prefix: PathBuf,
@@ -82,11 +83,11 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Opens `PREFIX.meta` and `PREFIX.values` for these metrics, in this order: a word for each, and behind
-    /// these the states.
+    /// Opens `PREFIX.meta` and `PREFIX.values` for `metrics`, which are stored in the given order. Numeric
+    /// metrics take one word each and must come before the state metrics.
     ///
-    /// Files of the same metrics are continued in place. Else new ones replace them, in which counters that
-    /// were there go on from their value and everything else is 0. Errors name the file.
+    /// Existing files with the same metrics are reused in place. Otherwise they are replaced: existing
+    /// counters keep their values and all other metrics start at 0. Errors include the file path.
     pub fn open(prefix: &Path, metrics: &[Metric]) -> io::Result<Writer> {
         let text: String = metrics.iter().map(Metric::line).collect();
         let old = Previous::read(prefix);
@@ -100,27 +101,28 @@ impl Writer {
         })
     }
 
-    /// The value of the metric at an index.
+    /// Returns the value of the numeric metric at `index`.
     pub fn get(&self, index: usize) -> u64 {
         self.words.load(index)
     }
 
-    /// Sets a level (an `i64` in two's complement) or a counter.
+    /// Sets the gauge or counter at `index`. The value is stored in two's complement.
     pub fn set(&self, index: usize, value: i64) {
         self.words.store(index, value as u64);
     }
 
-    /// Adds to a counter.
+    /// Adds `count` to the counter at `index`.
     pub fn add(&self, index: usize, count: u64) {
         self.words
             .store(index, self.words.load(index).wrapping_add(count));
     }
 
-    /// Says what something is doing: `index` is that among the states, of which there are `numbers` other metrics before. `since`: ms
-    /// since the epoch. Longer texts are cut.
+    /// Sets a state metric. `numeric_count` is the number of numeric metrics in the file, and `index` counts
+    /// state metrics only. `since_ms` is the state's start as Unix time. A text that does not fit is
+    /// truncated.
     pub fn set_state(&self, numbers: usize, index: usize, since: u64, text: &str) {
         let first = numbers + index * STATE;
-        // In no state for a moment: nobody takes half of a text for the whole.
+        // Unset the state while its text changes, so that readers do not use a partially written text.
         self.words.store(first, 0);
         let mut bytes = [0; STATE_TEXT];
         let most = text.len().min(STATE_TEXT - 1);
@@ -135,8 +137,8 @@ impl Writer {
         self.words.store(first, since);
     }
 
-    /// Removes the files: an orderly end has no metrics left behind. Description first, so that it never
-    /// stands alone.
+    /// Removes the metric files on a clean shutdown. The `.meta` file is removed first so that it never
+    /// exists without its `.values` file.
     pub fn remove(self) {
         let _ = fs::remove_file(with(&self.prefix, "meta"));
         let _ = fs::remove_file(with(&self.prefix, "values"));
@@ -147,16 +149,16 @@ fn named(path: &Path) -> impl FnOnce(io::Error) -> io::Error + '_ {
     move |e| io::Error::new(e.kind(), format!("{}: {e}", path.display()))
 }
 
-/// What an earlier run left.
+/// Metric files left behind by a previous run of the program.
 struct Previous {
     text: String,
-    /// When that was written.
+    /// Modification time of the `.meta` file.
     written: SystemTime,
     words: SharedWords,
 }
 
 impl Previous {
-    /// `None` if there is nothing, or nothing that can be used.
+    /// Opens the existing metric files. Returns `None` if they are missing or unusable.
     fn read(prefix: &Path) -> Option<Previous> {
         let mut text = String::new();
         let meta = open(&with(prefix, "meta"), false).ok()?;
@@ -168,7 +170,7 @@ impl Previous {
             _ => (f.is_readable() && f.length == WORD).then_some(1),
         };
         let count = fields.iter().map(words).sum::<Option<usize>>()?;
-        // Their places are counted by line.
+        // A counter's word index is taken from its line number, so states must come last.
         if !fields.is_sorted_by_key(|f| f.kind == Kind::State) {
             return None;
         }
@@ -177,7 +179,7 @@ impl Previous {
         Some(Previous { text, written, words })
     }
 
-    /// Counters by their line.
+    /// Returns the counter values, keyed by their line in the `.meta` file.
     fn counters(&self) -> BTreeMap<&str, u64> {
         self.text
             .lines()
@@ -188,7 +190,7 @@ impl Previous {
     }
 }
 
-/// Opens a regular file that is not a link and that no other user owns.
+/// Opens `path` only if it is a regular file, is not a symlink, and is owned by the effective user.
 fn open(path: &Path, write: bool) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)
@@ -203,7 +205,7 @@ fn open(path: &Path, write: bool) -> io::Result<File> {
     Err(io::ErrorKind::InvalidData.into())
 }
 
-/// Writes both files anew: never a description without its values.
+/// Replaces both metric files, in an order that never leaves a `.meta` file without its `.values` file.
 fn create(prefix: &Path, text: &str, metrics: &[Metric], old: Option<Previous>) -> io::Result<SharedWords> {
     let temporary = with(prefix, "tmp");
     let counters = old.as_ref().map(Previous::counters).unwrap_or_default();
@@ -216,8 +218,8 @@ fn create(prefix: &Path, text: &str, metrics: &[Metric], old: Option<Previous>) 
     let values = fresh(&temporary)?;
     let count: usize = metrics.iter().map(Metric::words).sum();
     let length = (count * WORD).next_multiple_of(PAGE).max(PAGE);
-    // Written, not only made that long: a store into a page that a full disk has no room for is a fault
-    // (SIGBUS).
+    // Write zeros instead of creating a sparse file. On a full disk, a store to an unallocated page would
+    // raise SIGBUS.
     let words = (&values)
         .write_all(&vec![0; length])
         .and_then(|()| SharedWords::map(&values, count))
@@ -233,7 +235,8 @@ fn create(prefix: &Path, text: &str, metrics: &[Metric], old: Option<Previous>) 
     fs::rename(&temporary, &target).map_err(named(&target))?;
     let mut file = fresh(&temporary)?;
     file.write_all(text.as_bytes()).map_err(named(&temporary))?;
-    // By its date the agent knows that the counts have not begun at 0 just now.
+    // Keep the old modification time. The cantal agent uses it to tell that the counters did not just start
+    // from 0.
     if let Some(old) = old {
         file.set_modified(old.written).map_err(named(&temporary))?;
     }
@@ -271,7 +274,7 @@ mod tests {
             self.0.join("app.1")
         }
 
-        /// What a reader sees.
+        /// Decodes the metric files as a reader would.
         fn read(&self) -> Vec<Value> {
             let text = fs::read_to_string(self.0.join("app.1.meta")).unwrap();
             let bytes = fs::read(self.0.join("app.1.values")).unwrap();
@@ -351,7 +354,7 @@ mod tests {
         assert!(
             matches!(&dir.read()[3], Value::State(6000, text) if text.starts_with("éé") && text.chars().count() < 32)
         );
-        // In place, and after a change of the states.
+        // The counter survives reopening the files, and also a change to the set of states.
         drop(writer);
         assert_eq!(Writer::open(&dir.prefix(), &all).unwrap().get(0), 7);
         all.truncate(3);
@@ -370,7 +373,7 @@ mod tests {
         Writer::open(&dir.prefix(), &metrics()).unwrap().add(0, 1);
         assert_eq!(fs::read_to_string(&victim).unwrap(), "precious");
         assert_eq!(dir.read(), [Value::Counter(1), Value::Integer(0)]);
-        // Values that are too short for their description are not mapped.
+        // A values file that is too short for its `.meta` file is not mapped.
         fs::write(dir.0.join("app.1.values"), [0; 4]).unwrap();
         Writer::open(&dir.prefix(), &metrics()).unwrap().add(0, 1);
         assert_eq!(dir.read(), [Value::Counter(1), Value::Integer(0)]);

@@ -1,17 +1,17 @@
-//! Standard base64 with padding, exactly as an encoder writes it (RFC 4648 §4, §3.5): no line ends, no other
-//! alphabet, no stray bits. What it decodes is wiped from memory when dropped.
+//! Strict standard base64 with padding (RFC 4648 §4, §3.5). Line breaks, other alphabets and non-zero
+//! trailing bits are rejected. Decoded data is zeroed when dropped.
 
 use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
 use zeroize::Zeroizing;
 
-/// The bytes of a text; none if an encoder would not have written it so.
+/// Decodes `text`. Returns `None` unless `text` is canonical base64.
 pub fn decode(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let bytes = Zeroizing::new(text.from_base64().ok()?);
     let again = Zeroizing::new(bytes.to_base64(STANDARD));
     (again.as_str() == text).then_some(bytes)
 }
 
-/// The text of these bytes.
+/// Encodes `bytes` as standard base64 with padding.
 pub fn encode(bytes: &[u8]) -> String {
     bytes.to_base64(STANDARD)
 }

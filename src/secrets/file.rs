@@ -1,4 +1,5 @@
-//! The private key file of a sandbox: read through one descriptor, whose owner and mode are checked before.
+//! Loads private key files, such as the key of a sandbox. The owner and mode are checked on the same file
+//! descriptor that is then read.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -11,23 +12,22 @@ use zeroize::Zeroizing;
 use super::key::PrivateKey;
 use super::openssh::{self, BadKey};
 
-/// Larger files are refused, bytes.
 const LARGEST: u64 = 256 << 10;
-/// The bits of the mode that may be set.
+/// Permission bits that a key file may have.
 const ALLOWED: u32 = 0o600;
 
-/// Why a key file cannot be used.
+/// An error from loading a private key file.
 #[derive(Debug)]
 pub enum BadFile {
-    /// It cannot be opened or read.
+    /// The file cannot be opened or read.
     Io(io::Error),
-    /// Its owner, not root.
+    /// The file is owned by this UID instead of the required user.
     Owner(u32),
-    /// Its mode, which lets others at it.
+    /// The file has this mode, which includes bits outside 0600.
     Mode(u32),
-    /// It is not a regular file of a sensible size.
+    /// The file is not a regular file, or is too large.
     Shape,
-    /// What is in it is no usable key.
+    /// The file does not contain a usable key.
     Key(BadKey),
 }
 
@@ -45,15 +45,15 @@ impl fmt::Display for BadFile {
 
 impl std::error::Error for BadFile {}
 
-/// All keys of a file that belongs to root alone.
+/// Loads all keys from a file that is owned by root and inaccessible to other users.
 pub fn load(path: &Path) -> Result<Vec<PrivateKey>, BadFile> {
-    // A pipe must not make the container wait.
+    // `O_NONBLOCK` prevents a FIFO at this path from blocking the container's startup.
     let flags = libc::O_CLOEXEC | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(path);
     from_file(&file.map_err(BadFile::Io)?)
 }
 
-/// The first key of a file of whoever runs this program, which nobody else may read.
+/// Loads the first key from a file that is owned by the effective user and inaccessible to other users.
 #[cfg(feature = "verwalter")]
 pub fn own(path: &Path) -> Result<PrivateKey, BadFile> {
     let file = File::open(path).map_err(BadFile::Io)?;
@@ -62,7 +62,8 @@ pub fn own(path: &Path) -> Result<PrivateKey, BadFile> {
     keys.into_iter().next().ok_or(BadFile::Key(BadKey::NoKey))
 }
 
-/// The same through a descriptor that is open already, at its current position.
+/// Loads all keys from an open file, starting at its current offset. The file must be owned by root and
+/// inaccessible to other users.
 pub fn from_file(file: &File) -> Result<Vec<PrivateKey>, BadFile> {
     owned_by(file, 0)?;
     openssh::private(&text(file)?).map_err(BadFile::Key)
@@ -82,9 +83,9 @@ fn owned_by(file: &File, uid: u32) -> Result<(), BadFile> {
     }
 }
 
-/// The text of a key file, without a look at its owner. Not UTF-8: no key.
+/// Reads a key file without checking its owner. Invalid UTF-8 is reported as a missing key.
 pub fn text(file: &File) -> Result<Zeroizing<String>, BadFile> {
-    // One allocation of the right size, so that no copy is left behind by growth.
+    // Allocate the maximum size up front, so that reallocation leaves no copy of the key in memory.
     let mut text = Zeroizing::new(String::with_capacity(
         usize::try_from(LARGEST).unwrap_or_default() + 1,
     ));

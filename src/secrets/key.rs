@@ -1,5 +1,5 @@
-//! ed25519 keys, which sign, and what encryption makes of them: the usual conversion to curve25519 (RFC
-//! 7748), as libsodium does.
+//! ed25519 keys for signing and encryption. For encryption they are converted to curve25519 (RFC 7748) in the
+//! same way as in libsodium.
 
 use std::fmt;
 
@@ -8,17 +8,18 @@ use ring::signature::{Ed25519KeyPair, UnparsedPublicKey, ED25519};
 use sha2::{Digest, Sha512};
 use zeroize::Zeroizing;
 
-/// The public half: secrets are encrypted with it.
+/// An ed25519 public key, used to encrypt secrets and verify signatures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey {
-    /// ed25519, as in the key file.
+    /// The ed25519 encoding, as stored in the key file.
     ed25519: [u8; 32],
-    /// The same point on curve25519.
+    /// The same point converted to curve25519 (Montgomery form).
     montgomery: [u8; 32],
 }
 
 impl PublicKey {
-    /// From the 32 bytes of an ed25519 public key; none when they are no point of the curve.
+    /// Parses the 32 bytes of an ed25519 public key. Returns `None` if they do not encode a point on the
+    /// curve.
     pub fn new(ed25519: [u8; 32]) -> Option<PublicKey> {
         let mut y = ed25519;
         // The sign of x does not matter: u = (1 + y) / (1 - y).
@@ -30,12 +31,12 @@ impl PublicKey {
         })
     }
 
-    /// The ed25519 key, 32 bytes.
+    /// Returns the key in its ed25519 encoding.
     pub fn ed25519(&self) -> &[u8; 32] {
         &self.ed25519
     }
 
-    /// Whether the owner of the private half has signed `message`.
+    /// Returns whether `signature` is a valid signature of `message` for this key.
     pub fn has_signed(&self, message: &[u8], signature: &[u8; 64]) -> bool {
         UnparsedPublicKey::new(&ED25519, &self.ed25519)
             .verify(message, signature)
@@ -47,7 +48,7 @@ impl PublicKey {
     }
 }
 
-/// Both halves: secrets are opened with it. Wiped from memory when dropped.
+/// An ed25519 private key and its public key, used to decrypt secrets and to sign. Zeroed when dropped.
 #[derive(Clone)]
 pub struct PrivateKey {
     public: PublicKey,
@@ -56,7 +57,7 @@ pub struct PrivateKey {
 }
 
 impl PrivateKey {
-    /// From the seed of an ed25519 key.
+    /// Derives the key pair from an ed25519 seed.
     pub fn from_seed(seed: &[u8; 32]) -> Option<PrivateKey> {
         let mut hash = Zeroizing::new([0; 64]);
         Sha512::new_with_prefix(seed).finalize_into((&mut *hash).into());
@@ -76,12 +77,12 @@ impl PrivateKey {
         })
     }
 
-    /// Its public half.
+    /// Returns the corresponding public key.
     pub fn public(&self) -> &PublicKey {
         &self.public
     }
 
-    /// Signs a message (RFC 8032); none if the library takes offence at the key.
+    /// Signs `message` (RFC 8032). Returns `None` if the key is invalid.
     pub fn sign(&self, message: &[u8]) -> Option<[u8; 64]> {
         let pair = Ed25519KeyPair::from_seed_unchecked(&*self.seed).ok()?;
         pair.sign(message).as_ref().try_into().ok()
@@ -92,7 +93,7 @@ impl PrivateKey {
     }
 }
 
-/// Never shows the secret half.
+/// Prints only the public key.
 impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PrivateKey")

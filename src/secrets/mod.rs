@@ -1,7 +1,8 @@
-//! Secrets in configuration files: texts that only the owner of an ed25519 key can open, tied to a namespace.
+//! Encrypted secrets for configuration files. Each secret is bound to a namespace and can only be decrypted
+//! with the matching ed25519 private key.
 //!
-//! Nothing in this room logs or prints; reasons of failures never show what a secret holds. Keys and plain
-//! texts are wiped from memory when dropped; copies that the kernel or an environment holds are not ours.
+//! This module never logs or prints, and its errors never contain a secret. Keys and plaintexts are zeroed
+//! when dropped. Copies held by the kernel or in a process environment are not zeroed.
 
 pub mod base64;
 pub mod file;
@@ -16,9 +17,10 @@ use zeroize::Zeroizing;
 pub use key::{PrivateKey, PublicKey};
 pub use sealed::{seal, Opened, Reason, Sealed};
 
-/// Opens one value with the first key that fits, if its namespace is among `namespaces` (compared exactly).
+/// Decrypts `value` with the first matching key. The secret's namespace must exactly equal one of
+/// `namespaces`.
 ///
-/// Errors: why no key opens it; when a key fits, what is wrong then.
+/// On failure, an error from a matching key takes precedence over key mismatch errors.
 pub fn open_all(keys: &[PrivateKey], value: &str, namespaces: &[&str]) -> Result<Zeroizing<String>, Reason> {
     let sealed = Sealed::parse(value)?;
     let mut reason = Reason::Nothing;
@@ -33,9 +35,9 @@ pub fn open_all(keys: &[PrivateKey], value: &str, namespaces: &[&str]) -> Result
     Err(reason)
 }
 
-/// Opens the first of several values that can be opened: each may be for another key or namespace.
+/// Decrypts the first of `values` that can be decrypted. Each value may be for a different key or namespace.
 ///
-/// Errors: the reasons, one for each value, in order.
+/// On failure, returns one error per value, in order.
 pub fn open_any(
     keys: &[PrivateKey],
     values: &[&str],

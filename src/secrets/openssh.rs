@@ -1,6 +1,6 @@
-//! Key files of OpenSSH: the line of a `.pub` file (sshd(8), AUTHORIZED_KEYS) and the `openssh-key-v1` format
-//! of private keys (PROTOCOL.key in its sources). Only ed25519, only unencrypted; several private keys may
-//! follow one another.
+//! Parses OpenSSH key files: public key lines (sshd(8), AUTHORIZED_KEYS) and private keys in the
+//! `openssh-key-v1` format (PROTOCOL.key in the OpenSSH sources). Only unencrypted ed25519 keys are
+//! supported. A file may contain several private keys.
 //!
 //! ```text
 //! "openssh-key-v1\0" cipher kdf kdf-options u32:keys public…  private-part
@@ -22,18 +22,18 @@ const BEGIN: &str = "-----BEGIN ";
 const OPENSSH: &str = "OPENSSH PRIVATE KEY-----";
 const END: &str = "-----END ";
 
-/// Why a key file is refused.
+/// An error from parsing an OpenSSH key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BadKey {
-    /// There is nothing that looks like a key.
+    /// The input does not contain a key.
     NoKey,
-    /// Another kind of key, by its name.
+    /// The key has this type instead of ed25519.
     Kind(String),
-    /// A password protects it.
+    /// The key is protected by a passphrase.
     Encrypted,
-    /// The text or the bytes are damaged; what is wrong.
+    /// The key is malformed. The string describes the problem.
     Damaged(&'static str),
-    /// The n-th key of the file (from 1) is refused.
+    /// An error in a file with several keys, with the 1-based position of the invalid key.
     Number(usize, Box<BadKey>),
 }
 
@@ -61,7 +61,7 @@ impl fmt::Display for BadKey {
 
 impl std::error::Error for BadKey {}
 
-/// The key of the first line of a `.pub` file.
+/// Parses the key on the first line of a `.pub` file.
 pub fn public(text: &str) -> Result<PublicKey, BadKey> {
     let mut words = text.lines().next().unwrap_or_default().split_ascii_whitespace();
     let (Some(kind), Some(body)) = (words.next(), words.next()) else {
@@ -74,26 +74,26 @@ pub fn public(text: &str) -> Result<PublicKey, BadKey> {
     }
 }
 
-/// The name by which `ssh-keygen -l` shows a key, `SHA256:…`.
+/// Returns the key's `SHA256:…` fingerprint, as shown by `ssh-keygen -l`.
 pub fn fingerprint(key: &PublicKey) -> String {
     let digest = base64::encode(&Sha256::digest(blob(key)));
     format!("SHA256:{}", digest.trim_end_matches('='))
 }
 
-/// The line of a `.pub` file, without a comment.
+/// Formats `key` as the line of a `.pub` file, without a comment.
 #[cfg(test)]
 pub fn line(key: &PublicKey) -> String {
     format!("{TYPE} {}", base64::encode(&blob(key)))
 }
 
-/// What the text of a public key encodes.
+/// Encodes `key` in the SSH wire format, which a `.pub` file stores as base64.
 fn blob(key: &PublicKey) -> Vec<u8> {
     let parts = [TYPE.as_bytes(), key.ed25519()];
     let part = |part: &[u8]| [&(part.len() as u32).to_be_bytes(), part].concat();
     parts.into_iter().flat_map(part).collect()
 }
 
-/// All keys of a private key file, at least one.
+/// Parses all keys in a private key file. Fails if the file contains no key.
 pub fn private(text: &str) -> Result<Vec<PrivateKey>, BadKey> {
     let blocks = blocks(text)?;
     let several = blocks.len() > 1;
@@ -106,7 +106,7 @@ pub fn private(text: &str) -> Result<Vec<PrivateKey>, BadKey> {
     blocks.iter().enumerate().map(key).collect()
 }
 
-/// The bytes between the lines BEGIN and END. Text around them is skipped, as PEM allows (RFC 7468 §2).
+/// Decodes the base64 data of every PEM block. Text outside the blocks is ignored, as RFC 7468 §2 allows.
 fn blocks(text: &str) -> Result<Vec<Zeroizing<Vec<u8>>>, BadKey> {
     let mut found = Vec::new();
     let mut lines = text.lines().map(str::trim);
@@ -188,7 +188,7 @@ fn sized<const N: usize>(bytes: &[u8]) -> Result<[u8; N], BadKey> {
 
 const SHORT: BadKey = BadKey::Damaged("the data is truncated");
 
-/// What remains of the bytes.
+/// A cursor over unread data in the SSH wire format.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -1,25 +1,26 @@
-//! Keys and a secret for tests, made for the description of the format and for this room; they open nothing
-//! else.
+//! Test fixtures: keys and an encrypted secret that were generated for the format documentation and for these
+//! tests. The keys protect no real data.
 
-/// 00 to 1f.
+/// Returns the test key's seed, the bytes 0x00 to 0x1f.
 pub fn seed() -> [u8; 32] {
     std::array::from_fn(|i| u8::try_from(i).unwrap_or_default())
 }
 
-/// Lower case hex.
+/// Encodes `bytes` as lowercase hex.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// `the_secret` in namespace `myapp` for [`PUBLIC`], made with the ephemeral private key 0x42, 0x42, …
+/// The string `the_secret` in namespace `myapp`, encrypted for `PUBLIC_KEY`. Every byte of the ephemeral
+/// private key was 0x42.
 pub const SECRET: &str = "v2:i4+dWTpg:KqWSX0BY:8MtOoWUX:\
     EyxEK+AQ+9V+cmAzKKp25x/MwVA6riGTJ9FNnJmT9HLomKMXBeuQbrqP8GbPcBNMh8Sb7Gfv0G3k5GWaMogvjg==";
 
-/// The public half of [`PRIVATE`].
+/// The public key that corresponds to `PRIVATE_KEY`.
 pub const PUBLIC: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAOhB7/zzhC+HXDdGOdLwJln5NYwm6UNXx3chmQSVTG4 test-key\n";
 
-/// The key of [`seed`] as ssh-keygen writes it.
+/// The private key derived from `seed`, in the format written by ssh-keygen.
 pub const PRIVATE: &str = "-----BEGIN OPENSSH PRIVATE KEY-----
 b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAABAAAAMwAAAAtzc2gtZW
 QyNTUxOQAAACADoQe/884Qvh1w3RjnS8CZZ+TWMJulDV8d3IZkElUxuAAAAJABAgMEAQID
@@ -29,7 +30,7 @@ AAAEAAAQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHwOhB7/zzhC+HXDdGOdLwJln
 -----END OPENSSH PRIVATE KEY-----
 ";
 
-/// Another key.
+/// A second private key, unrelated to `PRIVATE_KEY`.
 pub const OTHER_PRIVATE: &str = "-----BEGIN OPENSSH PRIVATE KEY-----
 b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAABAAAAMwAAAAtzc2gtZW
 QyNTUxOQAAACBIFJMo+R2svy0kgO2IoxBoNcqMTb1ef/uerAhrb8eJCAAAAJDSuTlp0rk5

@@ -1,7 +1,6 @@
-//! One secret as text, `v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD`, made and opened.
+//! Encrypts and decrypts secrets in the text format `v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD`.
 //!
-//! Each hash is BLAKE2b with an output of 6 bytes; the payload is a sealed box of libsodium
-//! (`crypto_box_seal`):
+//! Each hash is a 6-byte BLAKE2b digest. The payload is a libsodium sealed box (`crypto_box_seal`):
 //!
 //! ```text
 //! ephemeral public key (32) ‖ Poly1305 tag (16) ‖ XSalsa20 of NAMESPACE ":" SECRET
@@ -24,30 +23,28 @@ use crate::sys::random;
 
 const VERSION: &str = "v2";
 
-/// Why a secret cannot be opened with a key. Never shows what is inside.
+/// An error from decrypting a secret. It never contains the secret itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
-    /// Not five fields.
+    /// The value does not consist of five colon-separated fields.
     Form,
-    /// Another version.
+    /// The value has this format version instead of `v2`.
     Version(String),
-    /// The payload is not base64.
     Base64,
-    /// The payload is shorter than an empty secret's.
+    /// The payload is too short to hold even an empty secret.
     Short,
-    /// Encrypted for the key with this hash.
+    /// The secret was encrypted for a different key, which has this hash.
     OtherKey(String),
-    /// The payload does not fit the key: changed on the way.
+    /// The payload failed authentication, so it is corrupt or was modified.
     Tampered,
-    /// What is inside has no namespace.
+    /// The plaintext has no namespace prefix.
     NoNamespace,
-    /// A hash does not fit what is inside: of the namespace, or of the secret.
+    /// A hash does not match the plaintext. The string is `"namespace"` or `"secret"`.
     Hash(&'static str),
-    /// The namespace of the secret is not among those allowed.
     Namespace(String),
-    /// There is a zero byte in it, or it is not UTF-8.
+    /// The plaintext contains a NUL byte or is not valid UTF-8.
     Text,
-    /// There is no key to try, or no value.
+    /// No private key or no encrypted value was given.
     Nothing,
 }
 
@@ -92,16 +89,15 @@ impl fmt::Display for Reason {
 
 impl std::error::Error for Reason {}
 
-/// An opened secret.
+/// A decrypted secret and its namespace.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// Namespace it was encrypted for.
+    /// The namespace that the secret was encrypted for.
     pub namespace: String,
-    /// The secret itself.
     pub secret: Zeroizing<String>,
 }
 
-/// The fields of the text. Nothing is decrypted yet.
+/// The fields of an encrypted secret, parsed but not yet decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sealed<'a> {
     key_hash: &'a str,
@@ -111,7 +107,7 @@ pub struct Sealed<'a> {
 }
 
 impl<'a> Sealed<'a> {
-    /// Splits the text.
+    /// Splits `text` into its colon-separated fields and checks the format version.
     pub fn parse(text: &'a str) -> Result<Sealed<'a>, Reason> {
         let mut fields = text.split(':');
         let version = fields.next().unwrap_or_default();
@@ -136,12 +132,12 @@ impl<'a> Sealed<'a> {
         }
     }
 
-    /// True when it says that it was encrypted with this key.
+    /// Returns whether the secret's key hash matches `key`.
     pub fn is_for(&self, key: &PublicKey) -> bool {
         self.key_hash == hash(key.ed25519())
     }
 
-    /// Decrypts and compares all hashes.
+    /// Decrypts the secret and verifies the key, namespace and secret hashes.
     pub fn open(&self, key: &PrivateKey) -> Result<Opened, Reason> {
         if !self.is_for(key.public()) {
             return Err(Reason::OtherKey(self.key_hash.to_string()));
@@ -164,7 +160,7 @@ impl<'a> Sealed<'a> {
     }
 }
 
-/// What can be put into an environment.
+/// Converts `bytes` to a string that is valid in an environment variable: UTF-8 without NUL bytes.
 fn text(bytes: &[u8]) -> Result<String, Reason> {
     let text = std::str::from_utf8(bytes).map_err(|_| Reason::Text)?;
     match text.contains('\0') {
@@ -173,9 +169,9 @@ fn text(bytes: &[u8]) -> Result<String, Reason> {
     }
 }
 
-/// Encrypts a secret for the owner of a key. The namespace may not hold a colon.
+/// Encrypts `secret` for the owner of `key`. `namespace` must not contain a colon.
 ///
-/// Errors: the kernel gives no random bytes.
+/// Fails if the kernel cannot provide random bytes.
 pub fn seal(key: &PublicKey, namespace: &str, secret: &str) -> io::Result<String> {
     let ephemeral = Zeroizing::new(random::bytes()?);
     seal_with(&ephemeral, key, namespace, secret)
@@ -219,7 +215,7 @@ fn nonce(sender: &crypto_box::PublicKey, recipient: &crypto_box::PublicKey) -> c
     digest.chain_update(recipient.as_bytes()).finalize()
 }
 
-/// The 8 characters for these bytes.
+/// Returns the 6-byte BLAKE2b digest of `bytes` as 8 base64 characters.
 pub fn hash(bytes: &[u8]) -> String {
     base64::encode(&Blake2b::<U6>::digest(bytes))
 }
@@ -307,7 +303,8 @@ mod tests {
             let at = at % payload.len();
             payload[at] ^= 1 << bit;
             let text = [&fields[..4].join(":"), ":", &base64::encode(&payload)].concat();
-            // The highest bit of a curve25519 key does not count (RFC 7748 §5), but it does in the nonce.
+            // curve25519 ignores the highest bit of a key (RFC 7748 §5), but flipping that bit still changes
+            // the nonce.
             prop_assert_eq!(open(&text).unwrap_err(), Reason::Tampered);
         }
 

@@ -1,3 +1,3 @@
-//! Small programs that only the tests of the built binaries use (feature `test-tools`).
+//! Helper programs that are used only by the end-to-end tests of the built binaries (feature `test-tools`).
 
 pub mod refuse_syscalls;

@@ -1,6 +1,8 @@
-//! `refuse-syscalls [--only NAME,NAME…] [--errno N] [--no-netfilter] COMMAND [ARG…]`: runs a command as an
-//! old kernel or a strict outer sandbox would, with young system calls refused; with `--no-netfilter` as a
-//! kernel without packet filters, with nothing else refused.
+//! Runs a command with recent system calls blocked, to simulate an old kernel or a strict outer sandbox.
+//!
+//! Usage: `refuse-syscalls [--only NAME,NAME…] [--errno N] [--no-netfilter] COMMAND [ARG…]`
+//!
+//! With `--no-netfilter`, the tool simulates a kernel without netfilter and blocks nothing else.
 
 use std::ffi::OsString;
 use std::io;
@@ -9,13 +11,14 @@ use std::process::Command;
 
 use crate::sys::seccomp::{refuse, refuse_sockets, YOUNG_CALLS};
 
-/// Not young, but not possible everywhere: attributes of files in a tmpfs (Linux 6.6 for those of users).
+/// Older system calls that `--only` also accepts, because they do not work everywhere. For example, tmpfs
+/// supports user extended attributes only since Linux 6.6.
 const OTHERS: [(&str, i64); 2] = [
     ("setxattr", libc::SYS_setxattr),
     ("fsetxattr", libc::SYS_fsetxattr),
 ];
 
-/// What to refuse and what to run.
+/// The parsed command line of `refuse-syscalls`.
 #[derive(Debug, PartialEq, Eq)]
 struct Request {
     calls: Vec<i64>,
@@ -24,7 +27,8 @@ struct Request {
     command: Vec<OsString>,
 }
 
-/// Entry point; returns the exit code when the command could not be started: 122 usage, 126 filter or exec.
+/// Runs the tool. Returns only if the command could not be started, with exit code 122 for a usage error or
+/// 126 if the filter or the exec failed.
 pub fn main() -> i32 {
     let request = match parse(std::env::args_os().skip(1)) {
         Ok(request) => request,

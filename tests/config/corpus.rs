@@ -1,14 +1,15 @@
-//! Public configurations: what vagga 0.8 accepted is accepted, and lists the same commands.
+//! Compatibility test with publicly available configurations. Every file that vagga 0.8 accepted must still
+//! be accepted and must list the same commands.
 //!
-//! The files are not part of the repository. They are looked for in `$SHARED_DIR/corpus`, by default
-//! `../shared/corpus` beside the repository; without them the test is skipped.
+//! The files are not part of the repository. They are read from `$SHARED_DIR/corpus`, which defaults to
+//! `../shared/corpus`. The test is skipped if they are missing.
 
 use std::path::{Path, PathBuf};
 
 use orchestration::vagga::config::{load_project, Config};
 use serde_json::Value;
 
-/// Directory of the corpus, or nothing.
+/// Returns the corpus directory, or marks the test as skipped and returns `None`.
 fn corpus() -> Option<PathBuf> {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let shared = match std::env::var_os("SHARED_DIR") {
@@ -23,7 +24,8 @@ fn corpus() -> Option<PathBuf> {
     None
 }
 
-/// Copies the folder of the configuration to a project named `vagga.yaml` as the oracle read it.
+/// Copies the configuration's repository to `into` and renames the configuration to `vagga.yaml`, as was done
+/// when `oracle.json` was recorded. Returns the project directory.
 fn lay_out(corpus: &Path, key: &str, config: &str, into: &Path) -> PathBuf {
     let repository = key.split('/').next().unwrap_or(key);
     copy_tree(&corpus.join("vagga-yaml").join(repository), into);
@@ -52,7 +54,8 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Names as `vagga _list` prints them: commands without underscore, each followed by its aliases.
+/// Returns the names that `vagga _list` prints: each command that does not start with an underscore, followed
+/// by its aliases.
 fn listed(config: &Config) -> Vec<String> {
     let mut names = Vec::new();
     for (name, command) in config.commands.iter().filter(|(name, _)| !name.starts_with('_')) {

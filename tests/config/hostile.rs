@@ -1,6 +1,6 @@
-//! Configurations that mean harm: whatever the bytes, reading them gives a value or an ordinary error, soon.
+//! Tests with malicious configurations. Parsing any input must quickly return a value or a regular error.
 //!
-//! `HOSTILE_CASES` raises the number of random cases (default 300 of each kind).
+//! Set `HOSTILE_CASES` to change the number of random cases per property test (default 300).
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use orchestration::config::Document;
 use orchestration::vagga::config::schema::CONFIG;
 use proptest::prelude::*;
 
-/// Reads a text and says what is wrong with it.
+/// Parses and validates `bytes` as a configuration, and returns any errors as a string.
 fn read(bytes: &[u8]) -> Result<(), String> {
     let document = Document::parse_bytes("hostile.yaml", bytes);
     document
@@ -26,7 +26,7 @@ fn cases() -> ProptestConfig {
     }
 }
 
-/// Pieces that matter to the parser.
+/// Fragments that are syntactically significant to the YAML parser.
 const PIECES: [&str; 64] = [
     "a",
     "b: ",
@@ -99,7 +99,7 @@ fn soup() -> impl Strategy<Value = String> {
     proptest::collection::vec(piece, 0..40).prop_map(|pieces| pieces.concat())
 }
 
-/// A sound file to be broken.
+/// A valid configuration that the tests mutate.
 const SOUND: &str = include_str!("../../fuzz/corpus/config_load/sound.yaml");
 
 fn broken() -> impl Strategy<Value = String> {
@@ -152,7 +152,7 @@ fn the_sound_file_is_sound() {
     assert_eq!(read(SOUND.as_bytes()), Ok(()));
 }
 
-/// The error of a hostile text, which has to come soon.
+/// Asserts that `text` is rejected within ten seconds and returns the start of the error message.
 fn refused(text: &str) -> String {
     let start = Instant::now();
     let error = read(text.as_bytes()).expect_err("a hostile text is refused");

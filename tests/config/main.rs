@@ -1,4 +1,4 @@
-//! Reading configurations from outside of the library. One program for all, since each takes long to link.
+//! Integration tests for configuration loading. They share one test binary because linking is slow.
 
 #![cfg(feature = "vagga")]
 

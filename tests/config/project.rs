@@ -1,4 +1,5 @@
-//! Reading whole projects: lookup, messages, mixins, local files, settings. One test per promise to users.
+//! Tests for loading whole projects: configuration lookup, error messages, mixins, local overrides and
+//! settings. Each test covers one user-visible guarantee.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Collects warnings by thread, that is by test.
+/// A logger that collects warnings per thread, and therefore per test.
 struct Log;
 
 impl log::Log for Log {
@@ -30,7 +31,7 @@ impl log::Log for Log {
     fn flush(&self) {}
 }
 
-/// A directory with files, removed at the end.
+/// A temporary project directory that is removed on drop.
 struct Dir(PathBuf);
 
 impl Dir {
@@ -61,7 +62,7 @@ impl Dir {
         load_project(&self.0.join(sub), &|_| None)
     }
 
-    /// The message without the name of the directory.
+    /// Asserts that loading fails and returns the error message without the temporary directory prefix.
     fn error(&self) -> String {
         let failure = self.load().expect_err("the project is refused");
         assert_eq!(failure.exit, 126);
@@ -251,7 +252,7 @@ fn numbers_and_texts() {
     assert_eq!(container["volumes"]["/a"]["Tmpfs"]["size"], 1_024_000);
     assert_eq!(container["volumes"]["/a"]["Tmpfs"]["mode"], 493);
     assert_eq!(container["volumes"]["/b"]["Tmpfs"]["size"], 1_000_000);
-    // Half of the memory of the machine that it runs on.
+    // Without a size, the tmpfs defaults to half of the host's memory at run time.
     assert!(container["volumes"]["/c"]["Tmpfs"]["size"].is_null());
     assert_eq!(container["volumes"]["/d"]["Persistent"]["name"], "d");
     assert_eq!(container["uids"][0]["end"], 65536);

@@ -1,7 +1,7 @@
-//! The JSON schema of the configuration: valid itself, and no stricter than the reader.
+//! Checks that the JSON Schema of the configuration is valid and no stricter than the configuration parser.
 //!
-//! Python's `jsonschema` is the judge; without it the test is skipped. The corpus is looked for
-//! as in `corpus`.
+//! Validation uses Python's `jsonschema` package, and is skipped if that is not installed. See the `corpus`
+//! module for the location of the corpus.
 
 use std::fs;
 use std::io::Write;
@@ -26,9 +26,11 @@ for name, view in given["views"].items():
     print(json.dumps([name, [list(map(str, e.absolute_path)) for e in errors]]))
 "#;
 
-/// For each view the paths of what does not fit; nothing when there is no judge on this machine.
+/// Validates each JSON document against the schema and returns the paths of its errors. Returns `None` if
+/// `jsonschema` is not installed.
 fn judge(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
-    // A Python from a version manager does not see the distribution's packages.
+    // Also try the system Python, because one from a version manager cannot import the distribution's
+    // packages.
     let has_jsonschema = |python: &&str| {
         let mut import = Command::new(python);
         import.args(["-c", "import jsonschema"]).stderr(Stdio::null());
@@ -58,8 +60,8 @@ fn judge(views: &[(String, Value)]) -> Option<Vec<(String, Value)>> {
     Some(lines.lines().map(line).collect())
 }
 
-/// Every YAML file below a directory. Links and hidden directories are left out: `.vagga` holds whole
-/// systems, whose links form cycles.
+/// Recursively collects the YAML files in `dir`. Skips symlinks and hidden directories, because `.vagga`
+/// contains whole root file systems with symlink cycles.
 fn yaml_files(dir: &Path, into: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();

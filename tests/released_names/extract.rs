@@ -21,7 +21,7 @@ const FOREIGN_INTERFACES: [&str; 9] = [
     "vagga/signature",
 ];
 
-/// Attribute options whose value is not serialized.
+/// Attribute options whose string value is not a serialized name.
 const NAMES_RUST_ITEM: [&str; 6] = [
     "default",
     "deserialize_with",
@@ -31,14 +31,14 @@ const NAMES_RUST_ITEM: [&str; 6] = [
     "with",
 ];
 
-/// The names in the source tree.
+/// The externally visible names and string literals found in the source tree.
 #[derive(Default)]
 pub struct Names {
     /// Names that belong together, such as the fields of a struct.
     pub sets: Vec<NameSet>,
-    /// All string literals, each with its [`tool`].
+    /// All string literals, each paired with the [`tool`] that contains it.
     pub literals: BTreeSet<(&'static str, String)>,
-    /// The literals that a release records.
+    /// The subset of `literals` that look like identifiers. Only these are recorded for a release.
     pub identifiers: BTreeSet<(&'static str, String)>,
 }
 
@@ -80,7 +80,7 @@ fn all_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The tool that a file belongs to, or `shared`.
+/// Returns the tool that `file` belongs to, or `shared`.
 fn tool(file: &Path) -> &'static str {
     let mut tools = ["vagga", "lithos", "cantal", "verwalter"].into_iter();
     tools.find(|tool| file.starts_with(tool)).unwrap_or("shared")
@@ -144,7 +144,8 @@ impl Names {
     }
 }
 
-/// Whether `text` looks like a route, path, file name, metric name, header or environment variable rather than prose.
+/// Returns `true` if `text` looks like a route, path, file name, metric name, header or environment variable
+/// rather than prose.
 fn is_identifier(text: &str, allow_single_word: bool) -> bool {
     let is_route = text.starts_with('/') && !text.contains(char::is_whitespace) && !text.contains('\\');
     let is_name = text
@@ -207,7 +208,8 @@ fn metric_table(text: &str, columns: usize) -> NameSet {
     )
 }
 
-/// The exported functions of a Lua module, and the keys of its table constructors, which include the schedule's keys.
+/// Returns the exported functions of a Lua module and the keys of its table constructors, which include the
+/// schedule's keys.
 fn lua(module: &str, source: &str) -> [NameSet; 2] {
     let (mut functions, mut keys) = (Vec::new(), Vec::new());
     walk(' ', &tokenize(source, "--"), &mut |bracket, tokens| {
@@ -233,7 +235,7 @@ fn lua(module: &str, source: &str) -> [NameSet; 2] {
     ]
 }
 
-/// The fields of each GraphQL type and the values of each enum.
+/// Returns the fields of each GraphQL type and the values of each GraphQL enum.
 fn graphql(source: &str) -> Vec<NameSet> {
     let tokens = tokenize(source, "#");
     let definitions = tokens.windows(3).filter_map(|window| {

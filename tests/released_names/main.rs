@@ -26,11 +26,11 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::{fmt, fs};
 
-/// The kind of a line that pins a single string literal. Its label is the tool.
+/// The `kind` of a line that records a single string literal. The label of such a line is the tool name.
 const LITERAL: &str = "literal";
 
-/// Phrases that another program or an older node parses. Format arguments are written as `{}`, and a
-/// final `*` matches any rest.
+/// Phrases that another program or an older node parses. Format arguments are written as `{}`, and a trailing
+/// `*` matches any suffix.
 const PARSED_PHRASES: [(&str, &str); 12] = [
     // verwalter finds the output of a crashed instance by these markers in lithos' logs.
     ("lithos", "{}: ----- {} -----\\n"),
@@ -52,7 +52,8 @@ const PARSED_PHRASES: [(&str, &str); 12] = [
 
 static CURRENT: LazyLock<extract::Names> = LazyLock::new(extract::current);
 
-/// Names that belong together, such as the fields of a struct or the spellings of a flag.
+/// A group of externally visible names that belong together, such as the fields of a struct or the spellings
+/// of a flag.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NameSet {
     kind: String,
@@ -81,8 +82,9 @@ impl NameSet {
         has_kind && self.names.is_superset(&released.names)
     }
 
-    /// Whether each released set of this kind needs a current set of its own. Otherwise a renamed field
-    /// would go unnoticed whenever another type has the same fields. Repeated `json!` objects may be merged.
+    /// Returns `true` if each released set of this kind must match a distinct current set. Without this rule,
+    /// a renamed field would go unnoticed whenever another type has the same fields. Repeated `json!` objects
+    /// may be merged.
     fn needs_own_match(&self) -> bool {
         ["struct", "enum", "config", "flag", "graphql"].contains(&self.kind.as_str())
     }
@@ -99,7 +101,8 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released_names")
 }
 
-/// Whether `tool` still has a matching literal. Code may move between a tool and the shared modules.
+/// Returns `true` if `tool` still has a matching string literal. Code may move between a tool and the shared
+/// modules.
 fn has_literal(tool: &str, matches: impl Fn(&str) -> bool) -> bool {
     let mut literals = CURRENT.literals.iter();
     literals.any(|(owner, text)| matches(text) && (*owner == tool || *owner == "shared" || tool == "shared"))

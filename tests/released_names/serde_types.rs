@@ -4,11 +4,11 @@ use crate::tokens::Token::{self, Group, Literal, Punct, Word};
 use crate::tokens::{split_at_commas, tokenize};
 use crate::NameSet;
 
-/// The attributes in front of a type, field or variant.
+/// The serde-related attributes of a type, field or variant.
 #[derive(Default)]
 struct Attributes {
     derives_serde: bool,
-    /// The options of `#[serde(...)]`. An option without a value has an empty one.
+    /// The key-value options of `#[serde(...)]`. An option without a value is stored with an empty string.
     options: Vec<(String, String)>,
 }
 
@@ -52,7 +52,7 @@ impl Attributes {
         keys.iter().any(|key| self.get(key).is_some())
     }
 
-    /// The serialized name of a field or variant. `rule` is the container's `rename_all`.
+    /// Returns the serialized name of a field or variant. `rule` is the container's `rename_all`.
     fn serialized_name(&self, name: &str, rule: Option<&str>) -> String {
         self.get("rename")
             .map_or_else(|| apply_case(name, rule), String::from)
@@ -94,7 +94,7 @@ fn field_names(body: &[Token], rule: Option<&str>) -> Vec<String> {
     names
 }
 
-/// The variants, and their fields as `VARIANT.FIELD`.
+/// Returns the serialized names of an enum's variants, and of their fields as `VARIANT.FIELD`.
 fn variant_names(body: &[Token], container: &Attributes) -> Vec<String> {
     let mut names = Vec::new();
     for variant in split_at_commas(body) {
@@ -150,7 +150,8 @@ pub fn derived(tokens: &[Token]) -> Vec<NameSet> {
     found
 }
 
-/// Reads the input of one `keys!` call. Configuration keys are the Rust names, whatever serde's attributes say.
+/// Extracts the configuration keys from the input of one `keys!` call. These keys are the Rust names,
+/// regardless of serde attributes.
 pub fn configuration(tokens: &[Token]) -> Option<NameSet> {
     let first_word = |item: &[Token]| match Attributes::parse(item).1 {
         [Word(name), ..] => Some(name.clone()),

@@ -1,6 +1,6 @@
 //! A tokenizer for Rust, Lua and GraphQL that is just precise enough to find names.
 
-/// A token. Bracketed input is nested.
+/// A source code token. Tokens inside brackets are nested in a `Group`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Token {
     Word(String),
@@ -77,7 +77,8 @@ fn string_literal(source: &str) -> Option<(&str, usize)> {
     }
 }
 
-/// Returns `None` for a lifetime.
+/// Returns the length of the character literal at the start of `source`, or `None` for a lifetime or any
+/// other token.
 fn char_literal_length(source: &str) -> Option<usize> {
     let body = source.strip_prefix('\'')?;
     let length = match body.chars().next()? {

@@ -1,11 +1,12 @@
-//! The source as text, for tests that hold all of it to a rule. What is compiled for tests only is left out.
+//! Reads the crate's source as text, for tests that enforce rules across the code base. Test-only code is
+//! excluded.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const TESTS: &str = "\n#[cfg(test)]\n";
 
-/// The Rust files below `dir` (of `src/`).
+/// Returns the non-test Rust files under `src/DIR`.
 pub fn files(dir: &str) -> Vec<PathBuf> {
     let mut all = Vec::new();
     collect(
@@ -31,7 +32,8 @@ fn collect(dir: &Path, all: &mut Vec<PathBuf>) {
     }
 }
 
-/// Files that this one has for tests (`#[cfg(test)] mod name;`), without their endings.
+/// Returns the paths, without extension, of the test modules that `file` declares with `#[cfg(test)] mod
+/// name;`.
 fn test_modules(file: &Path) -> Vec<PathBuf> {
     let text = fs::read_to_string(file).unwrap();
     let below = match file.file_stem().unwrap().to_str() {
@@ -43,7 +45,7 @@ fn test_modules(file: &Path) -> Vec<PathBuf> {
     names.map(|name| below.join(name)).collect()
 }
 
-/// The lines of a file with their numbers, without comments and the tests at its end.
+/// Returns the numbered lines of `file`, without comment lines and without the inline test module at its end.
 pub fn code(file: &Path) -> Vec<(usize, String)> {
     let text = fs::read_to_string(file).unwrap();
     let begins = |(at, _): &(usize, &str)| {

@@ -1,4 +1,5 @@
-//! A directory to unpack into, with a witness beside it that nothing may touch.
+//! A temporary directory for unpacking archives, with a canary file next to it that detects writes outside
+//! the directory.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +10,7 @@ use orchestration::sys::path::Root;
 pub struct Confined(PathBuf);
 
 impl Confined {
-    /// A fresh one, the same for every input of this process.
+    /// Creates an empty directory. The same path is reused for every input in this process.
     pub fn new() -> Confined {
         let dir = std::env::temp_dir().join(format!("fuzz-archive-{}", std::process::id()));
         let _ = fs::remove_dir_all(&dir);
@@ -18,12 +19,12 @@ impl Confined {
         Confined(dir)
     }
 
-    /// Where to unpack.
+    /// Opens the directory to unpack into.
     pub fn root(&self) -> Root {
         Root::open(self.0.join("root")).unwrap()
     }
 
-    /// Panics when something was written outside of the root.
+    /// Panics if anything was written outside the root, and then removes the directory.
     pub fn check(self) {
         let secret = self.0.join("secret");
         assert_eq!(fs::read(&secret).unwrap(), b"secret");

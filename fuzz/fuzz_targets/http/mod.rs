@@ -1,11 +1,10 @@
-//! What the fuzz targets for HTTP do with bytes. The ordinary test `http_corpus` does the same with their
-//! corpora.
+//! Shared code of the HTTP fuzz targets. The `http_corpus` test runs the same code on their corpora.
 //!
-//! However the network cuts a stream into pieces, the same has to come out of it.
+//! The result of parsing a stream must not depend on how the stream is split into chunks.
 
 use orchestration::http::{Answer, Connection, Event, Exchange, Limits, Message, Response, Wish};
 
-/// Small, so that short inputs reach them.
+/// Small limits, so that short inputs can reach them.
 const LIMITS: Limits = Limits {
     connections: 1,
     head: 256,
@@ -20,11 +19,11 @@ const LIMITS: Limits = Limits {
     ping_time: 10,
 };
 
-/// The handshake of RFC 6455 §1.3.
+/// The example WebSocket handshake from RFC 6455 §1.3.
 const HANDSHAKE: &[u8] = b"GET / HTTP/1.1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
     Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n";
 
-/// Writes all that waits.
+/// Drains the connection's pending output into `out`.
 fn written(machine: &mut Connection, out: &mut Vec<u8>) {
     while let Some(bytes) = machine.output().and_then(|piece| piece.bytes()) {
         assert!(!bytes.is_empty());
@@ -34,8 +33,8 @@ fn written(machine: &mut Connection, out: &mut Vec<u8>) {
     }
 }
 
-/// A client that sends bytes in pieces of one size: what the program hears, what the client gets, and how it
-/// ends.
+/// Feeds `bytes` to a server connection in chunks of `piece` bytes. Returns the events that the application
+/// receives, the output sent to the client and the connection's final state.
 pub fn serve(bytes: &[u8], piece: usize) -> (Vec<Event>, String, Wish) {
     let mut machine = Connection::new(LIMITS, 0);
     let (mut events, mut out) = (Vec::new(), Vec::new());
@@ -64,9 +63,9 @@ pub fn serve(bytes: &[u8], piece: usize) -> (Vec<Event>, String, Wish) {
             }
         }
     }
-    // Whether the client has to be asked for more of a body depends on how much of it came at once.
+    // Ignore `100 Continue`, which is sent or not depending on how much of the body arrives at once.
     let out = String::from_utf8_lossy(&out).replace("HTTP/1.1 100 Continue\r\n\r\n", "");
-    // So does whether there is something left to be dropped.
+    // Treat lingering as closing, because the amount of input left to discard also depends on the chunk size.
     let end = match machine.wish() {
         Wish::Linger => Wish::Close,
         wish => wish,
@@ -74,7 +73,7 @@ pub fn serve(bytes: &[u8], piece: usize) -> (Vec<Event>, String, Wish) {
     (events, out, end)
 }
 
-/// Bytes as requests.
+/// Parses `bytes` as HTTP requests and checks that the chunk size does not affect the result.
 pub fn server(bytes: &[u8]) {
     let whole = serve(bytes, bytes.len());
     assert!(whole.1.is_empty() || whole.1.starts_with("HTTP/1.1 "));
@@ -83,7 +82,8 @@ pub fn server(bytes: &[u8]) {
     }
 }
 
-/// Bytes as frames of a client.
+/// Parses `bytes` as WebSocket frames from a client and checks that the chunk size does not affect the
+/// result.
 pub fn websocket(bytes: &[u8]) {
     let mut all = HANDSHAKE.to_vec();
     all.splice(4..5, *b"/socket");
@@ -102,7 +102,7 @@ pub fn websocket(bytes: &[u8]) {
     }
 }
 
-/// The answer in bytes that come in pieces of one size.
+/// Parses an HTTP response from `bytes`, delivered in chunks of `piece` bytes.
 fn ask(bytes: &[u8], piece: usize) -> Option<Answer> {
     let mut exchange = Exchange::new(false, LIMITS.body);
     for piece in bytes.chunks(piece.max(1)) {
@@ -113,7 +113,7 @@ fn ask(bytes: &[u8], piece: usize) -> Option<Answer> {
     exchange.end().ok()
 }
 
-/// Bytes as the answer of a server.
+/// Parses `bytes` as an HTTP response and checks that the chunk size does not affect the result.
 pub fn client(bytes: &[u8]) {
     let whole = ask(bytes, bytes.len());
     assert!(whole

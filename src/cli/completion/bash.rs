@@ -1,11 +1,11 @@
-//! The script for bash, see Programmable Completion in bash(1).
+//! Generates the bash completion script. See "Programmable Completion" in bash(1).
 
 use std::fmt::Write;
 
 use super::super::{Arity, Flag, Offer, Positional, Tool};
 use super::quote;
 
-/// A function `_NAME` that fills COMPREPLY, and its registration.
+/// Returns a script that defines and registers a completion function `_NAME`.
 pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     let name = tool.name;
     let mut text = format!("# Completion of {name} for bash.\n_{name}() {{\n");
@@ -29,7 +29,7 @@ fn all_flags<K: Copy + PartialEq>(tool: &Tool<K>) -> impl Iterator<Item = &'stat
     tool.flags.iter().chain(of_commands)
 }
 
-/// What follows an option with a value is that value.
+/// Writes the code that completes the value of the preceding option.
 fn values<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     let mut known: Vec<&str> = Vec::new();
     let mut arms = String::new();
@@ -54,7 +54,8 @@ fn values<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     }
 }
 
-/// A command that fills COMPREPLY, and `; `; empty for an offer of nothing.
+/// Returns a bash command that fills `COMPREPLY`, followed by `; `. Returns an empty string if there is
+/// nothing to complete.
 fn reply(offer: Offer) -> String {
     let source = match offer {
         Offer::Nothing | Offer::Known(_) => return String::new(),
@@ -96,7 +97,7 @@ fn names<K>(flags: &'static [Flag<K>]) -> impl Iterator<Item = &'static str> {
     flags.iter().flat_map(|f| f.names.iter().copied())
 }
 
-/// Positional arguments are counted, then the one at the cursor is completed.
+/// Writes the code that counts the positional arguments and completes the argument at the cursor.
 fn words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     let takes = all_flags(tool).filter(|f| tool.offer_of(f).is_some());
     let mut takes: Vec<&str> = takes.flat_map(|f| f.names.iter().copied()).collect();
@@ -127,7 +128,7 @@ fn words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     command_words(text, tool);
 }
 
-/// Completes the positional arguments that follow a command.
+/// Writes the code that completes the positional arguments of a subcommand.
 fn command_words<K: Copy + PartialEq>(text: &mut String, tool: &Tool<K>) {
     let mut arms = String::new();
     for command in tool.commands {

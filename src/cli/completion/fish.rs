@@ -1,11 +1,11 @@
-//! The script for fish, see complete(1) there.
+//! Generates the fish completion script. See complete(1) in the fish documentation.
 
 use std::fmt::Write;
 
 use super::super::tool::{HELP_HELP, VERSION_HELP};
 use super::super::{Flag, Offer, Tool};
 
-/// One `complete` command for each option, command and argument.
+/// Returns a script with one `complete` command for each option, subcommand and argument.
 pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     let mut text = format!("complete -c {} -f\n", tool.name);
     for flag in tool.flags {
@@ -76,7 +76,7 @@ fn offered(offer: Offer) -> Option<String> {
     }
 }
 
-/// Single quotes of fish know `\'` and `\\`.
+/// Wraps `text` in single quotes for fish, which supports the escapes `\'` and `\\` inside them.
 fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
 }

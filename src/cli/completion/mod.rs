@@ -1,5 +1,5 @@
-//! Completion scripts of a [`Tool`] for bash, zsh and fish. They hold everything they offer; the tool is
-//! never run.
+//! Generates bash, zsh and fish completion scripts for a [`Tool`]. The scripts are self-contained and never
+//! run the program.
 
 mod bash;
 mod fish;
@@ -7,7 +7,7 @@ mod zsh;
 
 use super::{Flag, Offer, Tool, Value};
 
-/// The script of a shell; none for a shell that is not known.
+/// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script<K: Copy + PartialEq>(tool: &Tool<K>, shell: &str) -> Option<String> {
     match shell {
         "bash" => Some(bash::script(tool)),
@@ -18,7 +18,8 @@ pub fn script<K: Copy + PartialEq>(tool: &Tool<K>, shell: &str) -> Option<String
 }
 
 impl<K: Copy + PartialEq> Tool<K> {
-    /// What is offered for the value of an option; none when it takes no value.
+    /// Returns the placeholder name and the completions for the value of `flag`, or `None` if it takes no
+    /// value.
     fn offer_of(&self, flag: &Flag<K>) -> Option<(&'static str, Offer)> {
         let (Value::One(name) | Value::Many(name)) = flag.value else {
             return None;
@@ -28,7 +29,7 @@ impl<K: Copy + PartialEq> Tool<K> {
     }
 }
 
-/// A text between single quotes, for shells that have no escape inside them.
+/// Wraps `text` in single quotes, for shells that do not support escapes inside single quotes.
 fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
     use std::process::{Command, Stdio};
 
-    /// What bash offers for the last of these words.
+    /// Returns the completions that bash generates for the last of `words`.
     fn offered<K: Copy + PartialEq>(tool: &Tool<K>, words: &[&str]) -> Vec<String> {
         let script = bash::script(tool);
         let line: Vec<String> = words.iter().map(|w| quote(w)).collect();
@@ -107,7 +108,7 @@ mod tests {
         dir
     }
 
-    /// Shells that are installed find no mistake in the scripts.
+    /// Runs the syntax check of each installed shell on the generated scripts.
     #[test]
     fn scripts_can_be_read() {
         for shell in ["bash", "zsh", "fish"] {

@@ -1,4 +1,4 @@
-//! The script for zsh: specifications for `_arguments`, see zshcompsys(1).
+//! Generates the zsh completion script, which consists of `_arguments` specifications. See zshcompsys(1).
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use super::super::tool::{HELP_HELP, VERSION_HELP};
 use super::super::{Arity, Flag, Offer, Positional, Tool};
 use super::quote;
 
-/// A function for `#compdef`.
+/// Returns the contents of the `#compdef` file for `tool`.
 pub fn script<K: Copy + PartialEq>(tool: &Tool<K>) -> String {
     let mut text = format!("#compdef {}\n", tool.name);
     let mut own = specifications(tool, tool.flags, tool.positionals);
@@ -60,7 +60,8 @@ fn flag<K: Copy + PartialEq>(tool: &Tool<K>, flag: &Flag<K>) -> String {
     option(flag.names, flag.help, &value, flag.repeat)
 }
 
-/// `'(-C --config)'{-C,--config}'[help]:FILE:_files'`
+/// Returns the `_arguments` specification of an option, such as `'(-C
+/// --config)'{-C,--config}'[help]:FILE:_files'`.
 fn option(names: &[&str], help: &str, value: &str, repeat: bool) -> String {
     let help = help.replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
     let said = quote(&format!("[{help}]{value}"));

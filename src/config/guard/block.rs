@@ -1,43 +1,44 @@
-//! Block scalars: the extent and value of literal (`|`) and folded (`>`) text with chomping and indentation
-//! indicators, after YAML 1.2, chapter 8.1.
+//! Parses literal (`|`) and folded (`>`) block scalars, including chomping and indentation indicators (YAML
+//! 1.2, section 8.1).
 
-/// What follows the indicator on its line.
+/// The indicators that follow `|` or `>` in a YAML block scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Header {
-    /// Explicit indentation, 1 to 9.
+    /// The explicit indentation indicator, from 1 to 9.
     pub indent: Option<usize>,
-    /// What happens to line ends at the end of the text.
+    /// The handling of trailing newlines.
     pub chomp: Chomp,
-    /// Nothing but blanks follows.
+    /// Whether only whitespace follows the `|` or `>`.
     pub bare: bool,
 }
 
-/// What happens to line ends at the end of the text.
+/// The handling of trailing newlines in a YAML block scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Chomp {
-    /// One is kept.
+    /// Keep one trailing newline.
     #[default]
     Clip,
-    /// None is kept, `-`.
+    /// Remove all trailing newlines (`-`).
     Strip,
-    /// All are kept, `+`.
+    /// Keep all trailing newlines (`+`).
     Keep,
 }
 
-/// A block scalar in the text.
+/// The body of a YAML block scalar.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Block<'a> {
-    /// Lines of the body, blank ones included, up to the next token.
+    /// Lines of the body up to the next token, including blank lines.
     pub lines: Vec<&'a str>,
-    /// Indentation of the content, 0 if there is none.
+    /// Indentation of the content, or 0 if the body has no content.
     pub indent: usize,
-    /// The first line that does not belong to the body is indented by this; `None` at the end of the text.
+    /// Indentation of the first line after the body, or `None` at the end of the input.
     pub next_indent: Option<usize>,
-    /// Length of the body in bytes, line ends included.
+    /// Length of the body in bytes, including newlines.
     pub length: usize,
 }
 
-/// Reads the header: the rest of the line behind `|` or `>`. Nothing if it is no header.
+/// Parses a block scalar header from `rest`, the text after `|` or `>` on the same line. Returns `None` if
+/// the header is invalid.
 pub fn header(rest: &str) -> Option<Header> {
     let mut header = Header {
         bare: rest.trim().is_empty(),
@@ -57,10 +58,10 @@ pub fn header(rest: &str) -> Option<Header> {
     (tail.is_empty() || tail.starts_with('#')).then_some(header)
 }
 
-/// Finds the body that starts with `text`. `parent` is the column of the key or dash above, nothing at the
-/// top.
+/// Finds the body of a block scalar at the start of `text`. `parent` is the column of the parent key or dash,
+/// or `None` at the top level.
 ///
-/// Errors: the number of the line of the body, from 0, that belongs neither to the text nor to what follows.
+/// Fails with the zero-based index of a line that is indented less than the content but more than the parent.
 pub fn body(text: &str, header: Header, parent: Option<usize>) -> Result<Block<'_>, usize> {
     let least = parent.map_or(0, |p| p + 1);
     let explicit = header.indent.map(|n| parent.unwrap_or(0) + n);
@@ -94,7 +95,8 @@ pub fn body(text: &str, header: Header, parent: Option<usize>) -> Result<Block<'
 }
 
 impl Block<'_> {
-    /// True when the lines before the content have no blanks, which quire would take for the indentation.
+    /// Returns whether the leading blank lines contain no spaces, which quire would mistake for the
+    /// indentation.
     pub fn starts_clean(&self) -> bool {
         let mut blank = self
             .lines
@@ -103,7 +105,7 @@ impl Block<'_> {
         blank.all(|line| line.is_empty())
     }
 
-    /// The value of the scalar.
+    /// Returns the string value of the block scalar after folding and chomping.
     pub fn value(&self, folded: bool, chomp: Chomp) -> String {
         let lines: Vec<&str> = self
             .lines
@@ -127,7 +129,7 @@ impl Block<'_> {
     }
 }
 
-/// Joins lines by spaces, except at blank lines and at lines that are indented further.
+/// Joins `lines` with spaces, but keeps line breaks at blank lines and around more-indented lines.
 fn fold(lines: &[&str]) -> String {
     let mut value = String::new();
     let mut blanks = 0;

@@ -1,5 +1,7 @@
-//! Bounds the size and depth of a document as quire will build it, with every alias expanded, from its tokens
-//! alone. quire copies a node when it meets its anchor and again at each alias.
+//! Computes upper bounds on the size and depth of a YAML document with all aliases expanded, using only its
+//! tokens.
+//!
+//! quire copies a node once at its anchor and again at each alias.
 
 use std::collections::BTreeMap;
 
@@ -7,44 +9,45 @@ use super::token::{Sign, Token};
 use super::{refusal, Refusal, MAX_DEPTH, MAX_NODES};
 use crate::config::problem::Stage;
 
-/// A text counts as one more node for each so many bytes.
+/// A token counts as one extra node for every this many bytes of its length.
 const LONG: usize = 100;
 
-/// Size and depth of a document.
+/// Upper bounds on the size and depth of a YAML document with all aliases expanded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Total {
-    /// Upper bound of the number of nodes.
+    /// Upper bound on the number of nodes.
     pub nodes: usize,
-    /// Upper bound of the depth.
+    /// Upper bound on the nesting depth.
     pub depth: usize,
 }
 
-/// Where the node of an anchor ends.
+/// The condition that ends an anchored YAML node.
 #[derive(Debug, Clone, Copy)]
 enum End {
-    /// Behind this token.
+    /// The node ends after the token with this index.
     After(usize),
-    /// When so many brackets are open again.
+    /// The node ends when the bracket depth returns to this value.
     Brackets(usize),
-    /// When fewer levels are open.
+    /// The node ends when the indentation level drops below this value.
     Level(usize),
-    /// The same, or at a token of this level that is no dash.
+    /// The node ends when the indentation level drops below this value, or at a token on this level that is
+    /// not a dash.
     Dashes(usize),
 }
 
 struct Anchor<'a> {
     name: &'a str,
     end: End,
-    /// The first token of the node itself.
+    /// Index of the first token of the anchored node.
     first: usize,
-    /// Nodes before it.
+    /// Number of nodes counted before the anchored node.
     nodes: usize,
-    /// Depth at its place, and the greatest depth within.
+    /// Nesting depth at the anchor.
     base: usize,
     depth: usize,
 }
 
-/// What an alias costs.
+/// The number of nodes and nesting levels that an alias adds when it is expanded.
 #[derive(Clone, Copy, Default)]
 struct Copied {
     nodes: usize,
@@ -54,20 +57,20 @@ struct Copied {
 struct Counter<'a> {
     text: &'a str,
     tokens: &'a [Token],
-    /// Nodes of the tree so far.
+    /// Number of tree nodes counted so far.
     nodes: usize,
-    /// Nodes of the copies that quire keeps for anchors.
+    /// Number of nodes in the copies that quire keeps for anchors.
     copies: usize,
     depth: usize,
-    /// Colons behind the first one of their line: each nests a mapping without indentation.
+    /// Number of colons that are not the first on their line. Each one nests a mapping without indentation.
     inline: usize,
     open: Vec<Anchor<'a>>,
     known: BTreeMap<&'a str, Copied>,
 }
 
-/// Counts the nodes and levels of a document.
+/// Returns upper bounds on the node count and depth of a document.
 ///
-/// Errors: the document is too deep or too large, or has a duplicate key that quire would not notice.
+/// Fails if the document is too deep or too large, or has a duplicate key that quire would not detect.
 pub fn count(text: &str, tokens: &[Token]) -> Result<Total, Refusal> {
     let mut counter = Counter {
         text,
@@ -85,7 +88,8 @@ pub fn count(text: &str, tokens: &[Token]) -> Result<Total, Refusal> {
         counter.visit(index, token)?;
         counter.check(token)?;
     }
-    // Mappings nested within one line share a level; their keys cannot be told apart here.
+    // Mappings nested on one line share an indentation level, so their keys cannot be checked for duplicates
+    // here.
     if counter.inline == 0 {
         check_last_keys(text, tokens)?;
     }
@@ -105,7 +109,7 @@ impl<'a> Counter<'a> {
     }
 
     fn visit(&mut self, index: usize, token: &Token) -> Result<(), Refusal> {
-        // A long text counts more than once, since each alias copies it.
+        // Long scalars count as several nodes, because each alias copies their text.
         self.nodes += 1 + token.end.saturating_sub(token.start) / LONG;
         let mut depth = token.level + token.flow + self.inline;
         match token.sign {
@@ -156,7 +160,7 @@ impl<'a> Counter<'a> {
         Ok(())
     }
 
-    /// True for a second colon on a line, outside of brackets.
+    /// Returns whether the token at `index` follows a colon on the same line, outside brackets.
     fn is_inline(&self, index: usize) -> bool {
         let line = self.tokens.get(index).map_or(0, |t| t.line);
         let before = self.tokens.get(..index).unwrap_or(&[]).iter().rev();
@@ -192,7 +196,8 @@ impl<'a> Counter<'a> {
         }
     }
 
-    /// The first token of the node of the anchor at `index`, and where the node ends.
+    /// Returns the index of the first token of the node that is anchored at `index`, and the condition that
+    /// ends the node.
     fn end_of(&self, index: usize) -> (usize, End) {
         let content = |t: &(usize, &Token)| !matches!(t.1.sign, Sign::Tag | Sign::Anchor | Sign::Comment);
         let mut behind = self.tokens.iter().enumerate().skip(index + 1).filter(content);
@@ -215,7 +220,7 @@ impl<'a> Counter<'a> {
     }
 }
 
-/// quire overlooks a duplicate key when the second one is the last of its mapping and has no value.
+/// Detects a duplicate key that is the last in its mapping and has no value, which quire does not report.
 fn check_last_keys(text: &str, tokens: &[Token]) -> Result<(), Refusal> {
     let signs: Vec<&Token> = tokens.iter().filter(|t| t.sign != Sign::Comment).collect();
     for (i, colon) in signs.iter().enumerate() {

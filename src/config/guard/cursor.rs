@@ -1,30 +1,29 @@
-//! Walks through a text character by character and keeps what quire remembers about the line.
+//! A character reader for YAML text that tracks the same per-line state as quire's tokenizer.
 
-/// A position in the text, with what quire remembers about the line.
+/// A position in YAML text, with the indentation state of its line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
-    /// Offset in bytes.
+    /// Byte offset from the start of the text.
     pub offset: usize,
-    /// From 1.
+    /// One-based line number.
     pub line: usize,
-    /// From 0, in characters.
+    /// Zero-based column, in characters.
     pub column: usize,
-    /// Blanks at the start of the line; behind a dash the column.
+    /// Number of leading spaces on the line. After a sequence dash, the column of the item.
     pub indent: usize,
-    /// Only blanks so far.
+    /// Whether the line has contained only spaces so far.
     pub line_start: bool,
 }
 
-/// A text and the place in it.
+/// Reads YAML text character by character and tracks the position.
 pub struct Walker<'a> {
-    /// The whole text.
     pub text: &'a str,
-    /// The next character.
+    /// Position of the next character.
     pub at: Cursor,
 }
 
 impl<'a> Walker<'a> {
-    /// At the start of a text.
+    /// Creates a reader at the start of `text`.
     pub fn new(text: &'a str) -> Walker<'a> {
         Walker {
             text,
@@ -38,12 +37,12 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// The text from here on.
+    /// Returns the unread part of the text.
     pub fn rest(&self) -> &'a str {
         self.text.get(self.at.offset..).unwrap_or("")
     }
 
-    /// The next character.
+    /// Returns the next character without consuming it.
     pub fn peek(&self) -> Option<char> {
         match self.text.as_bytes().get(self.at.offset) {
             Some(byte) if byte.is_ascii() => Some(char::from(*byte)),
@@ -51,7 +50,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// Skips characters of one byte that are neither blank nor line end nor one of `stops`.
+    /// Skips printable ASCII characters up to the next whitespace or byte in `stops`.
     pub fn skip_plain(&mut self, stops: &[u8]) {
         let bytes = self.text.as_bytes().get(self.at.offset..).unwrap_or(&[]);
         let plain = |b: &u8| matches!(b, b'!'..=b'~') && !stops.contains(b);
@@ -61,12 +60,12 @@ impl<'a> Walker<'a> {
         self.at.line_start &= count == 0;
     }
 
-    /// The character behind the next one.
+    /// Returns the character after the next one without consuming anything.
     pub fn peek_second(&self) -> Option<char> {
         self.rest().chars().nth(1)
     }
 
-    /// Takes the next character.
+    /// Consumes and returns the next character.
     pub fn bump(&mut self) -> Option<char> {
         let c = self.peek()?;
         let at = &mut self.at;
@@ -85,7 +84,7 @@ impl<'a> Walker<'a> {
         Some(c)
     }
 
-    /// Skips spaces and line ends.
+    /// Skips spaces and newlines.
     pub fn skip_blanks(&mut self) {
         let bytes = self.text.as_bytes().get(self.at.offset..).unwrap_or(&[]);
         let at = &mut self.at;
@@ -107,7 +106,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// Goes to the start of the next line, or to the end.
+    /// Advances to the start of the next line, or to the end of the text.
     pub fn skip_line(&mut self) {
         let rest = self.rest();
         let length = rest.find('\n').unwrap_or(rest.len());

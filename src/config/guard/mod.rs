@@ -1,16 +1,15 @@
-//! What stands between a user's text and quire: refuses what would make quire abort and rewrites what it
-//! lacks.
+//! Preprocesses YAML text for the quire parser. Rejects input that would crash quire and rewrites syntax that
+//! quire does not support.
 //!
-//! quire recurses along the nesting of a document, copies a node for every anchor and alias, and takes some
-//! broken texts for impossible (it panics at an unclosed bracket, at a line of a literal block that is
-//! indented less than the first). So `scan` follows quire's own tokenizer, character by character, and
-//! refuses such texts with an ordinary message; `count` bounds depth and size with aliases expanded, without
-//! expanding them.
+//! quire recurses into nested nodes, copies a node for every anchor and alias, and panics on some malformed
+//! input, such as an unclosed bracket or an under-indented line in a literal block. `scan` therefore mirrors
+//! quire's tokenizer and rejects such input with a normal error message. `count` bounds the depth and size
+//! that the document would have with aliases expanded, without expanding them.
 //!
-//! quire then builds the tree. It lacks some standard syntax (folded and indicated blocks, doubled quotes,
-//! numeric escapes): `rewrite` replaces such scalars by a quoted text or a placeholder, whose value
-//! [`Scalars`] puts into the tree. Every line stays where it is, and [`Shift`]s lead from the columns of the
-//! rewritten text back to the original.
+//! quire does not support some standard syntax: folded blocks, block indicators, doubled quotes and numeric
+//! escapes. `rewrite` replaces such scalars with a quoted string or a placeholder, and [`Scalars`] restores
+//! the values after parsing. Line numbers are preserved, and [`Shift`]s map the columns of the rewritten text
+//! back to the original.
 
 mod block;
 mod count;
@@ -26,44 +25,46 @@ use super::source::Shift;
 
 pub use scalars::Scalars;
 
-/// Largest file, in bytes.
+/// Maximum size of a YAML file.
 pub const MAX_SIZE: usize = 1 << 20;
-/// Deepest nesting, counting block levels and brackets.
+/// Maximum nesting depth of a YAML file, counting both indentation levels and brackets.
 pub const MAX_DEPTH: usize = 100;
-/// Most tokens of one file, aliases expanded.
+/// Maximum number of tokens in one YAML file, with aliases expanded.
 pub const MAX_NODES: usize = 300_000;
 
-/// Why a text is not given to quire.
+/// An error that rejects YAML text before it reaches the parser.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// Kind of the message.
+    /// The processing stage named in the error message.
     pub stage: Stage,
-    /// Line of the original, from 1.
+    /// One-based line number in the original text.
     pub line: usize,
-    /// Column of the original, from 1.
+    /// One-based column in the original text.
     pub column: usize,
-    /// One line.
+    /// The single-line error message.
     pub text: String,
 }
 
-/// A text that quire can parse safely, or the reason why not.
+/// The result of preprocessing YAML: text that quire can parse safely, or an error.
 #[derive(Debug)]
 pub struct Guarded {
-    /// What the user wrote, with line ends `\n`.
+    /// The user's original text, with line endings normalized to `\n`.
     pub original: String,
-    /// What quire is given, with the same lines; empty when there is a refusal.
+    /// The rewritten text to pass to quire, with the same line numbers as the original. Empty if the input
+    /// was rejected.
     pub text: String,
-    /// Differences of columns between the text for quire and the original.
+    /// Corrections that map columns of the rewritten text to the original.
     pub shifts: Vec<Shift>,
-    /// Upper bound of the number of nodes, aliases expanded.
+    /// Upper bound on the number of nodes, with aliases expanded.
     pub nodes: usize,
-    /// Upper bound of the depth.
+    /// Upper bound on the nesting depth.
     pub depth: usize,
-    /// Set when the text must not be given to quire.
+    /// The error, if the text was rejected and must not be passed to quire.
     pub refusal: Option<Refusal>,
 }
 
-/// Checks the bytes of a file and rewrites them for quire. The values of placeholders go to `scalars`.
+/// Checks the contents of a YAML file and rewrites them for quire. Stores the values of any placeholders in
+/// `scalars`.
 pub fn guard(bytes: &[u8], scalars: &mut Scalars) -> Guarded {
     let (original, refusal) = normalise(bytes);
     let refused = |original: String, refusal: Refusal| Guarded {
@@ -96,7 +97,8 @@ pub fn guard(bytes: &[u8], scalars: &mut Scalars) -> Guarded {
     }
 }
 
-/// The text without byte order mark and with line ends `\n`.
+/// Decodes `bytes`, removes the byte-order mark and normalizes line endings to `\n`. Also returns an error if
+/// the input is too large or not UTF-8.
 fn normalise(bytes: &[u8]) -> (String, Option<Refusal>) {
     if bytes.len() > MAX_SIZE {
         let text = format!("the file is larger than {} KiB", MAX_SIZE / 1024);
@@ -119,10 +121,10 @@ fn normalise(bytes: &[u8]) -> (String, Option<Refusal>) {
     (text.replace("\r\n", "\n").replace('\r', "\n"), refusal)
 }
 
-/// The first character that YAML does not allow. The mark of [`Scalars`] is a noncharacter and refused as
-/// well.
+/// Returns an error for the first character that YAML does not allow. The noncharacter that marks
+/// placeholders is also rejected.
 fn unprintable(text: &str) -> Option<Refusal> {
-    // Without an early end within a piece, so that the compiler looks at many bytes at once.
+    // Fast path for ASCII. The loop has no early exit so that the compiler can vectorize it.
     let plain = |b: &u8| (b' '..=b'~').contains(b) | (*b == b'\n') | (*b == b'\t');
     let pieces = text.as_bytes().chunks(256);
     if pieces.fold(true, |all, piece| piece.iter().fold(all, |all, b| all & plain(b))) {

@@ -1,13 +1,14 @@
-//! Decodes quoted scalars: escapes, doubled quotes, folding of lines.
+//! Decodes quoted and plain YAML scalars: escape sequences, doubled quotes and line folding.
 
-/// The value of a single-quoted scalar, given what stands between its quotes.
+/// Decodes a single-quoted scalar. `inner` is the text between the quotes.
 pub fn single(inner: &str) -> String {
     let mut value = String::with_capacity(inner.len());
     let mut chars = inner.chars().peekable();
     while let Some(c) = chars.next() {
         match c {
             '\'' => {
-                // The scanner ends the scalar at a quote that is not doubled.
+                // Skip the second quote. Every quote in `inner` is doubled, because a single one would end
+                // the scalar.
                 chars.next();
                 value.push('\'');
             }
@@ -18,8 +19,8 @@ pub fn single(inner: &str) -> String {
     value
 }
 
-/// The value of a plain scalar. Blanks at its end, which only the end of a file can leave there, stay:
-/// version hashes of older builds have them.
+/// Decodes a plain scalar. Trailing spaces, which can only occur at the end of a file, are kept because
+/// existing version hashes include them.
 pub fn plain(text: &str) -> String {
     if !text.contains('\n') {
         return text.to_string();
@@ -35,13 +36,12 @@ pub fn plain(text: &str) -> String {
     value
 }
 
-/// The value of a double-quoted scalar, given what stands between its quotes.
-///
-/// Errors: what is wrong with an escape.
+/// Decodes a double-quoted scalar. `inner` is the text between the quotes. Fails on an invalid escape
+/// sequence.
 pub fn double(inner: &str) -> Result<String, String> {
     let mut value = String::with_capacity(inner.len());
     let mut chars = inner.chars().peekable();
-    // What came from escapes is not trimmed at the end of a line.
+    // Length of the prefix that line folding must not trim, because it ends with an escaped character.
     let mut keep = 0;
     while let Some(c) = chars.next() {
         match c {
@@ -66,7 +66,8 @@ pub fn double(inner: &str) -> Result<String, String> {
     }
 }
 
-/// One line end within a scalar becomes a space, more become one less; blanks around them vanish.
+/// Folds line breaks in a scalar. One newline becomes a space, and n newlines become n - 1. Surrounding
+/// whitespace is removed, except in the first `keep` bytes of `value`.
 fn fold(chars: &mut std::iter::Peekable<std::str::Chars<'_>>, value: &mut String, keep: usize) {
     while value.len() > keep && value.ends_with([' ', '\t']) {
         value.pop();
@@ -131,7 +132,8 @@ fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -
     char::from_u32(code).ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character"))
 }
 
-/// Four digits; a pair of surrogates, as JSON writes it, is one character.
+/// Decodes the four hex digits of a `\u` escape. A UTF-16 surrogate pair, as used in JSON, yields one
+/// character.
 fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let high = digits(4, chars)?;
     if !(0xd800..0xdc00).contains(&high) {

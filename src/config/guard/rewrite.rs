@@ -1,28 +1,28 @@
-//! Writes the text for quire: the original with some scalars replaced.
+//! Produces the text that is passed to quire: the original YAML with unsupported scalars replaced.
 
 use super::cursor::Cursor;
 use super::scalars::{Scalar, Scalars};
 use super::token::Token;
 use crate::config::source::Shift;
 
-/// A difference between the original and the text for quire.
+/// A change to apply to YAML text before quire parses it.
 #[derive(Debug)]
 pub enum Edit {
-    /// A scalar that is decoded already.
+    /// Replaces a scalar with its already decoded value.
     Scalar {
-        /// Its first character.
+        /// Position of the scalar's first character.
         start: Cursor,
-        /// Behind its last one.
+        /// Position just after the scalar's last character.
         end: Cursor,
-        /// What it stands for.
+        /// The decoded value.
         value: Scalar,
     },
-    /// A null is written behind this token.
+    /// Inserts a null placeholder after the token.
     Null(Token),
 }
 
-/// The text for quire, and where its columns differ from the original's. The values of placeholders go to
-/// `scalars`.
+/// Applies `edits` to `text` and returns the result with its column corrections. Stores the values of any
+/// placeholders in `scalars`.
 pub fn rewrite(text: &str, edits: Vec<Edit>, scalars: &mut Scalars) -> (String, Vec<Shift>) {
     let mut out = Rewriter {
         text,
@@ -42,16 +42,16 @@ pub fn rewrite(text: &str, edits: Vec<Edit>, scalars: &mut Scalars) -> (String, 
     (out.result, out.shifts)
 }
 
-/// The text for quire in the making.
+/// Builds the rewritten YAML text for quire.
 struct Rewriter<'a, 's> {
     text: &'a str,
-    /// The original is taken over up to here.
+    /// Byte offset up to which the original text has been consumed.
     copied: usize,
-    /// What is written so far.
+    /// The rewritten text so far.
     result: String,
-    /// Column at the end of `result`, from 0.
+    /// Zero-based column at the end of `result`.
     column: usize,
-    /// Moved columns.
+    /// Corrections that map columns of `result` to the original text.
     shifts: Vec<Shift>,
     scalars: &'s mut Scalars,
 }
@@ -65,14 +65,14 @@ impl Rewriter<'_, '_> {
         self.result.push_str(piece);
     }
 
-    /// Takes the original over up to `offset`.
+    /// Copies the original text up to `offset` into the result.
     fn copy(&mut self, offset: usize) {
         let piece = self.text.get(self.copied..offset).unwrap_or("");
         self.append(piece);
         self.copied = self.copied.max(offset);
     }
 
-    /// Writes something else for a scalar and keeps the lines.
+    /// Replaces the scalar between `start` and `end` with `value`, preserving line numbers.
     fn replace(&mut self, start: Cursor, end: Cursor, value: Scalar) {
         self.copy(start.offset);
         let scalar = self.scalars.write(value);
@@ -87,7 +87,7 @@ impl Rewriter<'_, '_> {
         self.shift(end.line, end.column);
     }
 
-    /// Writes a null behind a token.
+    /// Inserts a null placeholder after `token`.
     fn insert_null(&mut self, token: Token) {
         self.copy(token.end);
         let null = self.scalars.write(Scalar::Null);

@@ -1,35 +1,36 @@
-//! Values that quire does not read itself stand in its text as placeholders; they are put into its tree
-//! afterwards.
+//! Placeholders for scalars that quire cannot parse correctly. The real values are restored in the tree after
+//! parsing.
 
 use std::collections::BTreeMap;
 
 use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 
-/// First character of a placeholder: a noncharacter that [`super::guard`] refuses in texts.
+/// First character of every placeholder. It is a Unicode noncharacter that is rejected in user input.
 pub const MARK: char = '\u{fdd0}';
 
-/// What a placeholder stands for.
+/// The value that a placeholder in rewritten YAML represents.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scalar {
-    /// A text in quotes, or a block.
+    /// A quoted string or a block scalar.
     Quoted(String),
-    /// A text without quotes.
+    /// An unquoted string.
     Plain(String),
-    /// Nothing, in a place where quire insists on something.
+    /// An empty value in a position where quire requires a value.
     Null,
 }
 
-/// The values behind the placeholders of one document, its includes among them.
+/// The values of all placeholders in one YAML document and its includes.
 #[derive(Debug, Clone, Default)]
 pub struct Scalars {
     list: Vec<Scalar>,
-    /// Equal scalars share a placeholder, so that quire sees equal keys as equal.
+    /// Index of each value in `list`. Equal scalars share a placeholder, so that quire still sees equal keys
+    /// as equal.
     known: BTreeMap<Scalar, usize>,
 }
 
 impl Scalars {
-    /// What to write for a scalar: its text in double quotes if quire reads that right, otherwise a
-    /// placeholder.
+    /// Returns the YAML text to write for `scalar`: a double-quoted string if quire parses that correctly, or
+    /// else a placeholder.
     pub fn write(&mut self, scalar: Scalar) -> String {
         let special = |c: char| c.is_control() || c == '"' || c == '\\';
         match &scalar {
@@ -44,7 +45,7 @@ impl Scalars {
         format!("\"{MARK}{index}\"")
     }
 
-    /// The text that a scalar of quire stands for.
+    /// Returns the value of the placeholder `written`, or `written` itself if it is not a placeholder.
     pub fn text(&self, written: &str) -> String {
         match self.find(written) {
             Some(Scalar::Quoted(text) | Scalar::Plain(text)) => text.clone(),
@@ -53,7 +54,8 @@ impl Scalars {
         }
     }
 
-    /// Puts the values into a tree. The guard limits its depth.
+    /// Replaces all placeholders in `ast` with their values. The recursion is bounded by the depth limit of
+    /// the YAML guard.
     pub fn restore(&self, ast: &mut Ast) {
         match ast {
             Ast::Map(_, _, entries) => {

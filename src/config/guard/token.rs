@@ -1,45 +1,44 @@
-//! Tokens of the original text, as far as brackets, levels and anchors are concerned.
+//! YAML tokens, with just enough detail to track brackets, indentation levels and anchors.
 
-/// Kind of a token.
+/// The kind of a YAML token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sign {
     /// A scalar of any style.
     Scalar,
-    /// `-` of a sequence.
+    /// The `-` that starts a sequence item.
     Dash,
-    /// `:` behind a key.
+    /// The `:` after a key.
     Colon,
-    /// `[` or `{`.
+    /// An opening `[` or `{`.
     Open,
-    /// `]` or `}`.
+    /// A closing `]` or `}`.
     Close,
-    /// `!tag`.
+    /// A tag, such as `!Sh`.
     Tag,
-    /// `&anchor`.
+    /// An anchor, such as `&name`.
     Anchor,
-    /// `*alias`.
+    /// An alias, such as `*name`.
     Alias,
-    /// From `#` to the end of the line.
+    /// A comment from `#` to the end of the line.
     Comment,
-    /// `,` between brackets, `?`, directives, document markers.
+    /// A `,` inside brackets, a `?`, a directive or a document marker.
     Other,
 }
 
-/// A token of the original text.
+/// A token in the original YAML text.
 #[derive(Debug, Clone, Copy)]
 pub struct Token {
-    /// Kind.
     pub sign: Sign,
-    /// Where it begins and ends, in bytes.
+    /// Byte offset of the start of the token.
     pub start: usize,
-    /// Behind its last byte.
+    /// Byte offset just past the end of the token.
     pub end: usize,
-    /// Line, from 1.
+    /// One-based line number.
     pub line: usize,
-    /// Column in characters, from 0.
+    /// Zero-based column, in characters.
     pub column: usize,
-    /// Open levels of indentation with this token.
+    /// Number of open indentation levels, including one that this token opens.
     pub level: usize,
-    /// Open brackets before this token.
+    /// Number of open brackets before this token.
     pub flow: usize,
 }

@@ -1,19 +1,20 @@
-//! What users can do about an operation that failed, at the place where it did.
+//! Hints that help users fix a failed mount operation.
 
 use std::io;
 use std::path::Path;
 
 use crate::container::plan::{Op, Source};
 
-/// Files of the host that every container gets, unless it says otherwise.
+/// Name resolution files that every container gets from the host, unless it is configured otherwise.
 const RESOLVER: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
 
-/// The hint for the operation `op`, which comes after `before`.
+/// Returns a hint for the `error` with which `op` failed. `previous_ops` are the operations that ran before
+/// `op`.
 pub(super) fn of(before: &[Op], op: &Op, error: &io::Error) -> Option<String> {
     if !mounts(op) {
         return None;
     }
-    // What was being copied is named in the error, which has no number then.
+    // A copy error includes the name of the file and therefore has no errno, so match on its kind.
     if matches!(op, Op::Snapshot { .. }) && error.kind() == io::ErrorKind::PermissionDenied {
         return Some(
             "the path belongs to a user that is not mapped into this container; check the container's \
@@ -36,7 +37,7 @@ pub(super) fn of(before: &[Op], op: &Op, error: &io::Error) -> Option<String> {
     Some(text.into())
 }
 
-/// A mount point that is missing, and cannot be made.
+/// Returns the hint for a mount point that is missing and cannot be created.
 fn missing(above: Option<&Path>) -> String {
     match above {
         Some(volume) => format!(
@@ -49,7 +50,8 @@ fn missing(above: Option<&Path>) -> String {
     }
 }
 
-/// What has been mounted last on a directory above `target`; `None`: that is the image.
+/// Returns the most recent mount point that is an ancestor of `target`, or `None` if `target` is in the image
+/// itself.
 fn above<'a>(before: &'a [Op], target: &Path) -> Option<&'a Path> {
     let all = before.iter().rev().filter(|op| mounts(op)).map(Op::target);
     all.into_iter()

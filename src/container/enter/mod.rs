@@ -1,5 +1,5 @@
-//! The interpreter of a [`Plan`]: runs in a child's fresh mount namespace and ends with the plan's root as
-//! `/`.
+//! Executes a `MountPlan`. The code runs in a child process with a new mount namespace, builds the planned
+//! root file system and makes it `/`.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -17,23 +17,23 @@ use prepare::SYSFS_FLAGS;
 pub use prepare::{Prepared, CGROUPS};
 pub use snapshot::in_memory;
 
-/// Where the new root is mounted until it becomes `/`: a directory that every host has, and below which nothing is needed once all sources are open.
+/// Temporary mount point of the new root until it becomes `/`. Every host has `/dev`, and nothing below it is
+/// needed once all sources are open.
 const STAGE: &str = "/dev";
-/// Parts of procfs through which the real root, even without capabilities, would change the host.
+/// Entries of `/proc` through which the host's root user could modify the host, even without capabilities.
 const GUARDED: [&str; 5] = ["sys", "sysrq-trigger", "irq", "bus", "fs"];
 
-/// An operation that failed.
+/// The error returned when an operation of a mount plan fails.
 #[derive(Debug)]
 pub struct OpError {
-    /// The operation as the plan prints it.
+    /// The failed operation, in the format in which the plan is printed.
     pub operation: String,
-    /// The path it failed on: of the host for sources, else of the new root.
+    /// The path that caused the error: a host path for a mount source, otherwise a path in the new root.
     pub path: PathBuf,
-    /// Why.
     pub error: io::Error,
-    /// What to do about it.
+    /// A suggestion that helps the user fix the error.
     pub hint: Option<String>,
-    /// Nothing has been mounted yet, so that another base can be tried.
+    /// True if the base file system failed. Nothing has been mounted yet, so the caller can try another base.
     pub is_base: bool,
 }
 
@@ -55,27 +55,29 @@ impl fmt::Display for OpError {
 
 impl std::error::Error for OpError {}
 
-/// What an operation takes from the host, opened before anything is mounted.
+/// The host resource that a mount operation uses. All sources are opened before anything is mounted.
 #[derive(Debug)]
 enum Input {
     Nothing,
-    /// A mount that is attached nowhere.
+    /// A detached mount.
     Tree(OwnedFd),
-    /// A path to bind or a root to copy from.
+    /// A path to bind-mount, or the root directory from which a snapshot is copied.
     Path(OwnedFd),
 }
 
 type Failed = (PathBuf, io::Error);
 
 impl Plan {
-    /// Builds the root and moves this process into it; the working directory becomes `/`.
+    /// Builds the root file system and pivots this process into it. The working directory becomes `/`.
     ///
-    /// Descriptors of the host stay open (close-on-exec): a process that goes on without exec closes what it
-    /// does not know, see [`crate::sys::descriptors::close_all_but`].
+    /// The process must be alone in a new mount namespace and hold `CAP_SYS_ADMIN` in its user namespace.
+    /// Host mounts stop propagating into the namespace.
     ///
-    /// The process must be alone in a new mount namespace (and hold CAP_SYS_ADMIN in its user namespace).
-    /// Mounts of the host no longer propagate into it. Errors name the operation, the path and the errno; the
-    /// process is then only good for ending, unless [`OpError::is_base`].
+    /// File descriptors for host paths stay open (close-on-exec). A process that continues without `exec`
+    /// should close unknown descriptors with [`crate::sys::descriptors::close_all_but`].
+    ///
+    /// An error includes the operation, the path and the errno. After an error the process can only exit,
+    /// unless `MountOpError::is_base_failure` is set.
     pub fn enter(&self) -> Result<(), OpError> {
         let mask = umask(Mode::empty());
         let result = self.build();
@@ -100,7 +102,7 @@ impl Plan {
         for (n, input) in inputs.iter().enumerate() {
             self.run(&mut builder, n, input)?;
         }
-        // Left to exec, or to the caller's closing of everything at once: there are many.
+        // There are many descriptors, so leave them to be closed all at once by `exec` or by the caller.
         std::mem::forget(inputs);
         mount::pivot_root(builder.root.as_fd()).map_err(|e| OpError {
             is_base: false,
@@ -108,7 +110,7 @@ impl Plan {
         })
     }
 
-    /// Carries out the operation `n`; the error has a hint.
+    /// Executes the operation at index `n` and adds a hint to any error.
     fn run(&self, builder: &mut Builder, n: usize, input: &Input) -> Result<(), OpError> {
         let (before, rest) = self.ops.split_at(n.min(self.ops.len()));
         let Some(op) = rest.first() else {
@@ -141,22 +143,22 @@ fn op_error(op: &Op, (path, error): Failed) -> OpError {
     }
 }
 
-/// A failure at a path.
+/// Returns a closure for `map_err` that pairs an I/O error with `path`.
 fn at(path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Failed {
     |error| (path.into(), error)
 }
 
-/// Opens a path of the host without reading it; links are followed.
+/// Opens a host path with `O_PATH`, following symlinks.
 fn open_host(path: &Path) -> Result<OwnedFd, Failed> {
     nix::fcntl::open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())
         .map_err(|e| (path.into(), e.into()))
 }
 
-/// Opens what a source of the host names; its messages show the path as the plan prints it.
+/// Opens a mount source on the host with `O_PATH`. An error includes the path of the source.
 fn open_source(source: &Source) -> Result<OwnedFd, Failed> {
     match source {
         Source::Host(path) => open_host(path),
-        // The directory itself, as trusted as its name.
+        // The source is `dir` itself, which is a trusted path.
         Source::Beneath { dir, path } if path.as_os_str().is_empty() => {
             let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
             nix::fcntl::open(dir, flags, Mode::empty()).map_err(|e| (dir.clone(), e.into()))
@@ -164,9 +166,9 @@ fn open_source(source: &Source) -> Result<OwnedFd, Failed> {
         Source::Beneath { dir, path } => Root::open(dir)
             .and_then(|root| root.open_with(path, OFlag::O_PATH, 0))
             .map_err(at(dir.join(path.strip_prefix("/").unwrap_or(path)))),
-        // A base cannot come from the root it is the base of.
+        // A path inside the new root cannot be the base of that root.
         Source::Root(path) => Err((path.clone(), io::ErrorKind::InvalidInput.into())),
-        // Nothing that could be opened anew.
+        // A detached mount has no path that could be opened.
         Source::Detached(_) => Err(("/".into(), io::ErrorKind::InvalidInput.into())),
     }
 }
@@ -185,7 +187,8 @@ fn open_input(op: &Op) -> Result<Input, Failed> {
             let fd = open_source(source)?;
             match mount::detach(fd.as_fd(), access(*write)) {
                 Ok(tree) => Input::Tree(tree),
-                // Before Linux 5.12 the host's root is still usable, except for its `/dev`.
+                // Before Linux 5.12 the mount cannot be detached. The host's root is still usable, except for
+                // its `/dev`.
                 Err(_) if path == Path::new("/") => Input::Path(fd),
                 Err(e) => return Err((path.clone(), e)),
             }
@@ -206,8 +209,8 @@ fn open_input(op: &Op) -> Result<Input, Failed> {
     })
 }
 
-/// Whether a recursive bind of this host path would include the new root, once that is mounted at [`STAGE`]. Such a
-/// source has to be copied first.
+/// Returns whether a recursive bind mount of the host path `path` would include the new root once that is
+/// mounted at `STAGING_DIR`. The mount tree of such a source must be cloned first.
 fn contains_stage(path: &Path) -> bool {
     Path::new(STAGE).starts_with(path)
 }
@@ -219,7 +222,7 @@ fn open_device(path: &Path) -> Result<Input, Failed> {
     }
 }
 
-/// Mounts the base at [`STAGE`] and opens it.
+/// Mounts the base file system at `STAGING_DIR` and opens it.
 fn attach_base(base: &Base) -> Result<Root, Failed> {
     let host = Root::open("/").map_err(at("/"))?;
     match base {
@@ -247,16 +250,17 @@ fn access(write: bool) -> Flags {
     }
 }
 
-/// Executes operations one by one.
+/// Builds a root file system by executing mount operations one by one.
 struct Builder {
     root: Root,
-    /// The directory in which the last entry was made: `/dev` has many.
+    /// The most recently used parent directory. It stays open because consecutive entries often share a
+    /// parent, as in `/dev`.
     near: Option<(PathBuf, Root)>,
-    /// The image is hostile and the host must not be seen, see [`Prepared`].
+    /// True if the image is untrusted and the host must not be exposed. See `PreparedMountPlan`.
     strict: bool,
-    /// A mount of the null device, and whether it is attached already.
+    /// A mount of `/dev/null` for masking files, and whether that mount is already attached.
     null: Option<(OwnedFd, bool)>,
-    /// The first directory that was hidden.
+    /// The first directory that was masked. Its empty tmpfs is reused to mask other directories.
     hidden: Option<PathBuf>,
 }
 
@@ -276,7 +280,8 @@ impl Builder {
                 let done = match self.mount(op, input) {
                     Err(e) if missing(&e) && !self.strict => match self.make_target(op, input) {
                         Ok(()) => self.mount(op, input),
-                        // There it cannot be made.
+                        // The mount point cannot be created on a read-only file system, so report the
+                        // original error.
                         Err(other) if is_read_only(&other) => Err(e),
                         Err(other) => Err(other),
                     },
@@ -363,8 +368,9 @@ impl Builder {
         }
     }
 
-    /// Makes what an operation mounts on, where nothing is: an empty file for a file, else a directory; behind a link
-    /// (as to a resolver's file in `/run`) where it leads.
+    /// Creates the missing mount point for `op`: an empty file if the source is a file, otherwise a
+    /// directory. If the target of a file mount is a symlink (such as `/etc/resolv.conf` pointing into
+    /// `/run`), the file is created at the symlink's destination.
     fn make_target(&self, op: &Op, input: &Input) -> io::Result<()> {
         let target = op.target();
         let kind = match (op, input) {
@@ -390,8 +396,9 @@ impl Builder {
 
     fn proc(&mut self, target: &Path, guard: bool) -> io::Result<()> {
         match mount::proc(&self.root, target) {
-            // The procfs we see has parts hidden (we are in a container ourselves), and the kernel does not
-            // let us uncover them. The outer one shows more processes, but serves.
+            // The current procfs has masked paths because this process is itself in a container, and the
+            // kernel refuses a new procfs that would expose them. The outer procfs shows more processes, but
+            // it works.
             Err(e) if e.raw_os_error() == Some(libc::EPERM) && !self.strict => {
                 log::info!("mounting a new procfs is not permitted; using the host's /proc");
                 let outer = open_host(Path::new("/proc")).map_err(|(_, e)| e)?;
@@ -409,12 +416,13 @@ impl Builder {
                 result => result?,
             }
         }
-        // What is masked comes next, and is here too.
+        // The mask operations that follow are also in `/proc`, so keep the directory open.
         self.near = Some((target.to_path_buf(), proc));
         Ok(())
     }
 
-    /// Terminals belong to the group `tty` (5 everywhere) where that group exists.
+    /// Mounts a new devpts instance. If `tty` is set, terminals belong to the `tty` group (GID 5 on all
+    /// distributions), provided that the group exists in the container.
     fn devpts(&self, target: &Path, tty: bool) -> io::Result<()> {
         match mount::devpts(&self.root, target, tty.then_some(5)) {
             Err(e) if tty && e.raw_os_error() == Some(libc::EINVAL) => {
@@ -434,7 +442,7 @@ impl Builder {
             let stat = dir.lstat(name)?;
             dir.chown(name, owner.uid.unwrap_or(stat.uid), owner.gid.unwrap_or(stat.gid))?;
         }
-        // mkdir(2) does not take the setuid and setgid bits.
+        // mkdir(2) ignores the setuid and setgid bits.
         if mode & 0o6000 != 0 || owner != Owner::default() {
             dir.chmod(name, mode)?;
         }
@@ -469,7 +477,8 @@ impl Builder {
         }
     }
 
-    /// The directory of `path`, which must not be a link in an image, and the name in it.
+    /// Returns the opened parent directory of `path` and the file name within it. The parent must not be a
+    /// symlink in an image.
     fn beside<'a>(&'a mut self, path: &'a Path) -> io::Result<(&'a Root, &'a Path)> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(io::ErrorKind::InvalidInput.into());

@@ -1,9 +1,9 @@
-//! Plans in two halves, for images that are not trusted and processes with fewer rights than the one that
-//! starts them.
+//! Executes a mount plan in two phases. This is for untrusted images, and for container processes that have
+//! fewer privileges than their parent.
 //!
-//! [`Plan::prepare`] runs in a process of the host and takes everything from it as mounts that are attached
-//! nowhere, with their restrictions. [`Prepared::enter`] runs in the container's own user and mount
-//! namespaces and only puts them together: it needs no right on the host and opens nothing of it.
+//! `MountPlan::prepare` runs in a host process and opens every source as a detached mount with its
+//! restrictions applied. `PreparedMountPlan::enter` runs in the container's user and mount namespaces and
+//! only attaches these mounts. It needs no privileges on the host and opens no host paths.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -19,34 +19,38 @@ use crate::sys::fs::Kind;
 use crate::sys::mount::{self, Flags};
 use crate::sys::path::Root;
 
-/// Of every sysfs.
+/// Mount flags for every sysfs.
 pub(super) const SYSFS_FLAGS: Flags = Flags::READ_ONLY
     .and(Flags::NOSUID)
     .and(Flags::NODEV)
     .and(Flags::NOEXEC);
-/// The device that hides files.
+/// The device that is mounted over files to mask them.
 const NULL: &str = "/dev/null";
-/// Where programs look for their control group, see cgroups(7).
+/// The path at which programs expect the cgroup file system. See cgroups(7).
 pub const CGROUPS: &str = "/sys/fs/cgroup";
-/// Device number of `/dev/null`, see null(4).
+/// Major and minor device number of `/dev/null`. See null(4).
 const NULL_DEVICE: (u32, u32) = (1, 3);
 
-/// A plan whose sources are open. Descriptors are close-on-exec and kept by children made with fork.
+/// A mount plan whose sources are open. The file descriptors are close-on-exec and are inherited by forked
+/// children.
 #[derive(Debug)]
 pub struct Prepared<'a> {
     plan: &'a Plan,
     base: OwnedFd,
     inputs: Vec<Input>,
-    /// For all masks.
+    /// A detached mount of `/dev/null`, shared by all mask operations.
     null: Option<OwnedFd>,
 }
 
 impl Plan {
-    /// Opens all sources on the host but that of the base, which must be a bind: `base` is what it names, as
-    /// a mount that is attached nowhere. It becomes `nosuid,nodev`, with all below it. Sources of binds that
-    /// are not [`Op::Volume`] are not supported, nor are overlays and copies.
+    /// Opens the sources of all operations on the host as detached mounts.
     ///
-    /// Errors as [`Plan::enter`]; without the calls of Linux 5.12 it is ENOSYS.
+    /// The plan's base must be a bind mount, and the caller passes its source in `base` as a detached mount.
+    /// `base` and its submounts are made `nosuid,nodev`. Overlays, snapshots and bind mounts other than
+    /// `MountOp::Volume` are not supported.
+    ///
+    /// Errors are reported as in `MountPlan::enter`. Fails with `ENOSYS` if the kernel lacks the mount system
+    /// calls of Linux 5.12.
     pub fn prepare(&self, base: OwnedFd) -> Result<Prepared<'_>, OpError> {
         restrict_base(&self.base, base.as_fd()).map_err(|e| self.base_error(at("/")(e)))?;
         let mut inputs = Vec::with_capacity(self.ops.len());
@@ -68,8 +72,10 @@ impl Plan {
 }
 
 impl Prepared<'_> {
-    /// The null device, open for reading, for a plan with masks. Its mount is read-only: a process that has
-    /// the descriptor, even as the real root, cannot change the owner or the mode of the host's device.
+    /// Opens `/dev/null` for reading. Only available if the plan has mask operations.
+    ///
+    /// The device is opened through a read-only mount. A process that holds the descriptor therefore cannot
+    /// change the owner or mode of the host's device, even as the host's root user.
     pub fn null_device(&self) -> io::Result<OwnedFd> {
         let tree = self.null.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let path = crate::sys::at::handle(tree.as_fd());
@@ -80,11 +86,14 @@ impl Prepared<'_> {
         )?)
     }
 
-    /// Builds the root and moves this process into it, as [`Plan::enter`] does. Beyond that: `/proc`, `/sys`
-    /// and `/dev` must be ordinary directories of the image, not links; nothing is mounted over parts of
-    /// procfs and sysfs (CVE-2019-19921 and successors); there is no fallback to the host's procfs.
+    /// Builds the root file system and pivots this process into it, like `MountPlan::enter` but with extra
+    /// restrictions:
     ///
-    /// Nothing is made in it, so that the umask does not matter.
+    /// * `/proc`, `/sys` and `/dev` must be real directories in the image, not symlinks.
+    /// * No volume is mounted inside procfs or sysfs (CVE-2019-19921 and its successors).
+    /// * There is no fallback to the host's procfs.
+    ///
+    /// No files are created in the new root, so the umask does not matter.
     pub fn enter(self) -> Result<(), OpError> {
         let fail = |e| self.plan.base_error(e);
         mount::make_private().map_err(|e| fail((STAGE.into(), e)))?;
@@ -99,7 +108,7 @@ impl Prepared<'_> {
         for (n, input) in self.inputs.iter().enumerate() {
             self.plan.run(&mut builder, n, input)?;
         }
-        // Left to the caller's closing of everything at once: there are many.
+        // There are many descriptors, so leave them to be closed all at once by the caller.
         std::mem::forget(self.inputs);
         mount::pivot_root(builder.root.as_fd()).map_err(|e| self.plan.base_error(("/".into(), e)))
     }
@@ -115,7 +124,7 @@ fn restrict_base(base: &Base, tree: BorrowedFd<'_>) -> io::Result<()> {
 
 fn attach_base(tree: OwnedFd) -> Result<Root, Failed> {
     mount::attach_to_path(tree.as_fd(), STAGE).map_err(at(STAGE))?;
-    // What it is open on is mounted now.
+    // After attaching, `tree` refers to the mounted root.
     Ok(Root::from_fd(tree, STAGE.into()))
 }
 
@@ -140,7 +149,8 @@ fn detach_input(op: &Op) -> Result<Input, Failed> {
     tree.map(Input::Tree).map_err(at(op.target()))
 }
 
-/// The host's null device: the one of the image, or of a devfs, may be anything (CVE-2025-31133).
+/// Returns a read-only detached mount of the host's `/dev/null`. The `/dev/null` of the image or of a devfs
+/// cannot be trusted (CVE-2025-31133).
 fn null() -> io::Result<OwnedFd> {
     let source = open_host(Path::new(NULL)).map_err(|(_, e)| e)?;
     let stat = crate::sys::at::fstat(source.as_fd())?;
@@ -155,7 +165,8 @@ fn null() -> io::Result<OwnedFd> {
 }
 
 impl Builder {
-    /// Refuses targets through which an image would redirect what confines it.
+    /// Rejects `/proc`, `/sys` and `/dev` targets that are not real directories. An image could otherwise use
+    /// a symlink to redirect the mounts that confine it.
     pub(super) fn examine(&self, op: &Op) -> io::Result<()> {
         let target = op.target();
         match op {
@@ -176,8 +187,9 @@ impl Builder {
         }
     }
 
-    /// Opens a target, which is not resolved again: it may lie in a volume that other containers change at
-    /// the same time.
+    /// Opens the mount point `target`, and fails if it is in procfs or sysfs. Callers use the descriptor
+    /// instead of resolving the path again, because the path may be in a volume that other containers modify
+    /// concurrently.
     pub(super) fn outside_of_the_kernel(&self, target: &Path) -> io::Result<OwnedFd> {
         let place = self.root.open_with(target, OFlag::O_PATH, 0)?;
         let kind: FsType = fstatfs(&place)?.filesystem_type();
@@ -190,23 +202,26 @@ impl Builder {
         }
     }
 
-    /// `is_ours`: no image has named the source or the target.
+    /// Attaches the detached mount `input` at `target`. `is_trusted` means that neither the source nor the
+    /// target was chosen by an image.
     pub(super) fn attach(&self, input: &Input, target: &Path, is_ours: bool) -> io::Result<()> {
         let Input::Tree(tree) = input else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let place = match is_ours && target == Path::new(CGROUPS) {
-            // Below the sysfs that was mounted before, where no link leads.
+            // The target is in the sysfs that was mounted earlier, so no symlink can redirect it.
             true => self.root.open_with(target, OFlag::O_PATH, 0)?,
             false => self.outside_of_the_kernel(target)?,
         };
         mount::attach(tree.as_fd(), place.as_fd())
     }
 
-    /// The target is opened once: what is hidden is what was looked at.
+    /// Masks `target` with `/dev/null` or an empty directory. The target is opened only once, so it cannot be
+    /// swapped between the type check and the mount.
     pub(super) fn mask(&mut self, target: &Path) -> io::Result<()> {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
-        // Most are beside each other: one look at each is a good part of them all.
+        // Most masked paths share a parent directory. Reusing the open parent saves much of the path lookup
+        // cost.
         let place = self
             .beside(target)
             .and_then(|(dir, name)| dir.open_with(name, flags, 0));
@@ -220,7 +235,7 @@ impl Builder {
         match &mut self.null {
             None => Err(io::ErrorKind::Unsupported.into()),
             Some((tree, true)) => {
-                // Now that it is mounted here it can be copied, with its flags.
+                // The mount is now attached in this namespace, so it can be cloned together with its flags.
                 let copy = mount::copy(tree.as_fd())?;
                 mount::attach(copy.as_fd(), place.as_fd())
             }
@@ -231,7 +246,7 @@ impl Builder {
         }
     }
 
-    /// All hidden directories show the same empty one.
+    /// Masks a directory. All masked directories share one empty read-only tmpfs.
     fn hide_directory(&mut self, target: &Path, place: OwnedFd) -> io::Result<()> {
         let Some(first) = &self.hidden else {
             self.hidden = Some(target.to_path_buf());

@@ -1,5 +1,7 @@
-//! A private view of a directory in memory: an overlay whose changes lie in a tmpfs, which costs no copy, or
-//! else a copy. Nothing here may write to the directory itself.
+//! Snapshot volumes, which are private, writable, in-memory views of a directory.
+//!
+//! A snapshot is an overlay with its upper layer on a tmpfs, which avoids copying. The fallback is a full
+//! copy in the tmpfs. This module must never write to the source directory.
 
 use std::ffi::OsStr;
 use std::io;
@@ -14,13 +16,15 @@ use crate::sys::fs::{copy_tree, xattr, CopyOptions, Stat};
 use crate::sys::mount::{self, Flags};
 use crate::sys::path::Root;
 
-/// Directories of the tmpfs: what is changed, and where the overlay prepares it.
+/// Names of the overlay's upper and work directories in the tmpfs.
 const UPPER: &str = "upper";
 const WORK: &str = "work";
-/// Whiteouts need attributes like this one, which the overlay hides. Since Linux 6.6 a tmpfs takes them.
+/// Extended attribute that tests whether the tmpfs supports the `user.overlay.*` attributes needed for
+/// whiteouts (Linux 6.6 and later). The overlay hides this attribute.
 const PROBE: &str = "user.overlay.vagga";
 
-/// Mounts at `target` a tmpfs of at most `size` bytes with what is there, or at the same path of `input`.
+/// Mounts a snapshot of at most `size` bytes at `target`. The contents come from `target` itself, or from the
+/// same path below `input` if that is a directory.
 pub(super) fn mount(root: &Root, target: &Path, input: &Input, size: u64, owner: Owner) -> io::Result<()> {
     let source = match input {
         Input::Path(fd) => Root::from_fd(fd.try_clone()?, "/".into()).sub(target)?,
@@ -30,7 +34,7 @@ pub(super) fn mount(root: &Root, target: &Path, input: &Input, size: u64, owner:
     let (uid, gid) = (owner.uid.unwrap_or(stat.uid), owner.gid.unwrap_or(stat.gid));
     mount::tmpfs(root, target, Some(size), stat.mode & 0o7777, Some(uid), Some(gid))?;
     let memory = root.sub(target)?;
-    // Owners of one's own are a change of every file: nothing would be left to share.
+    // An explicit owner changes every file, so an overlay would share nothing with the source.
     if owner == Owner::default() && layered(root, target, &source, &memory, &stat).is_ok() {
         return Ok(());
     }
@@ -48,8 +52,10 @@ pub(super) fn mount(root: &Root, target: &Path, input: &Input, size: u64, owner:
     copy_tree(&source, Path::new("/"), &memory, Path::new("/"), &options).map(drop)
 }
 
-/// Lets a directory of this root be changed, in memory: `target` keeps what is there, and what is mounted at
-/// the paths `below` it. Errors: the kernel cannot do it without a copy (before Linux 6.6).
+/// Makes the directory `target` writable by mounting an in-memory overlay on it. The contents of `target` and
+/// the mounts at `submounts` stay visible.
+///
+/// Fails before Linux 6.6, where this would require a copy.
 pub fn in_memory(root: &Root, target: &Path, below: &[&Path]) -> io::Result<()> {
     let mut mounted = Vec::new();
     for path in below {
@@ -77,8 +83,8 @@ pub fn in_memory(root: &Root, target: &Path, below: &[&Path]) -> io::Result<()> 
         .try_for_each(|(path, fd)| mount::bind(fd.as_fd(), root, path, true, Flags::empty()))
 }
 
-/// Mounts an overlay over the tmpfs. The directory of the changes shows its own mode and owner, so it gets
-/// the source's.
+/// Mounts an overlay on top of the tmpfs at `target`. The overlay's root shows the mode and owner of the
+/// upper directory, so these are copied from the source.
 fn layered(root: &Root, target: &Path, source: &Root, memory: &Root, stat: &Stat) -> io::Result<()> {
     for dir in [UPPER, WORK] {
         memory.mkdir(dir, 0o700)?;

@@ -1,5 +1,5 @@
-//! Plans that are really entered, in namespaces of their own; without the right to have some nothing is
-//! checked.
+//! Tests that execute mount plans in new namespaces. They are skipped without permission to create
+//! namespaces.
 
 use std::fs;
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
@@ -11,8 +11,8 @@ use crate::skip::skip;
 use crate::sys::fs::tests::{isolated, Temp};
 use crate::sys::seccomp;
 
-/// A tree for a root, with `dev proc tmp mnt etc work`, beside a directory `host` with a file; kept, since
-/// it cannot be removed from inside.
+/// Creates a temporary directory with a root file system in `root` and a bind mount source in `host`. The
+/// directory is not removed, because it is unreachable from inside the new root.
 fn stage() -> Option<PathBuf> {
     if unshare(CloneFlags::CLONE_NEWNS).is_err() {
         skip("needs root");
@@ -132,7 +132,7 @@ fn every_operation_does_its_work_by_mount_2() {
     });
 }
 
-/// Links of the image and of the bound directory lead somewhere in their own tree, or nowhere.
+/// Checks that symlinks in the image and in a bind-mounted directory cannot resolve outside their own tree.
 fn hostile_links() {
     let Some(dir) = stage() else { return };
     let root = dir.join("root");
@@ -183,7 +183,7 @@ fn missing_base() {
     let Some(dir) = stage() else { return };
     let e = plan(&dir.join("nosuch"), Vec::new()).enter().unwrap_err();
     assert!(e.is_base, "{e}");
-    // The process is still where it was, and may try another base.
+    // The process still has its original root and can try another base.
     plan(&dir, Vec::new()).enter().unwrap();
 }
 
@@ -192,7 +192,8 @@ fn another_base_may_be_tried() {
     isolated(module_path!(), "another_base_may_be_tried", missing_base);
 }
 
-/// A resolver's file behind a link into a tmpfs, as in images with systemd-resolved.
+/// Checks a bind mount on a `resolv.conf` that is a dangling symlink into a tmpfs, as in images with
+/// systemd-resolved.
 fn linked_file() {
     let Some(dir) = stage() else { return };
     symlink("../tmp/resolve/stub", dir.join("root/etc/resolv.conf")).unwrap();
@@ -214,7 +215,8 @@ fn missing_file_behind_a_link_is_made() {
     isolated(module_path!(), "missing_file_behind_a_link_is_made", linked_file);
 }
 
-/// An image with a link in place of `/sys`, a volume that a link leads into procfs, and one that is fine.
+/// Checks three prepared plans. A valid plan must succeed. A plan whose `/sys` is a symlink and a plan with a
+/// volume that a symlink redirects into procfs must fail.
 fn prepared() {
     let Some(dir) = stage() else { return };
     let root = dir.join("root");
@@ -272,7 +274,7 @@ fn prepared() {
     });
 }
 
-/// Runs `test` as the first process of a container that has no rights outside.
+/// Runs `test` as PID 1 of a container that has no privileges on the host.
 fn in_user_namespace(test: impl FnOnce() -> bool) {
     use crate::sys::namespace::{write_maps, IdMap, MapMethod};
     use crate::sys::process::{exit_now, fork, pipe, wait, Fork, Namespaces, WaitOptions};

@@ -1,18 +1,21 @@
-//! One connection of a server as a state machine: bytes and answers in, requests, messages and bytes out. No
-//! clock, no descriptor: `now` is milliseconds of a clock that never goes back, [`Connection::deadline`] is
-//! when to call again.
+//! The state machine for one server connection. It consumes received bytes and responses, and produces
+//! requests, WebSocket messages and bytes to send.
 //!
-//! | state     | bytes               | answer    | time     | all is written       |
-//! |-----------|---------------------|-----------|----------|----------------------|
-//! | head      | head, body or asked | –         | closed   | –                    |
-//! | body      | body or asked       | –         | closed   | –                    |
-//! | asked     | kept for later      | answering | 503      | –                    |
-//! | answering | kept for later      | –         | closed   | head, or last        |
-//! | socket    | messages            | messages  | ping     | –                    |
-//! | last      | dropped             | –         | closed   | closed after the end |
+//! The state machine uses no clock and no descriptor. `now` is monotonic time in milliseconds, and
+//! `HttpServerConnection::deadline` returns the time of the next timeout.
 //!
-//! One request at a time is with the program, and the next is looked at when its answer is written: so a
-//! client that sends many and reads nothing costs what a quiet one does.
+//! | State | On input | On response | On timeout | When all output is written |
+//! |---|---|---|---|---|
+//! | `ReadingHead` | stay, `ReadingBody` or `AwaitingResponse` | – | close | – |
+//! | `ReadingBody` | stay or `AwaitingResponse` | – | close | – |
+//! | `AwaitingResponse` | buffer | `WritingResponse` | send 503 | – |
+//! | `WritingResponse` | buffer | – | close | `ReadingHead` or `Closing` |
+//! | `WebSocket` | decode messages | send messages | send ping | – |
+//! | `Closing` | discard | – | close | close after EOF |
+//!
+//! The application handles one request at a time, and the next request is parsed only after the response has
+//! been written. A client that pipelines many requests without reading therefore costs no more than an idle
+//! client.
 
 #[cfg(test)]
 mod tests;
@@ -26,37 +29,37 @@ use super::websocket::{self, Incoming, Message, Opcode};
 use super::{Limits, Refusal, Response};
 use crate::sys::calendar::mail_date;
 
-/// How long the rest of what a refused client sends is read and dropped, so that it sees the answer rather
-/// than a reset.
+/// Time for which input from a rejected client is read and discarded, so that the client receives the
+/// response instead of a TCP reset.
 const LINGER: u64 = 2000;
-/// Written bytes that earn a slow reader more time.
+/// The write timeout restarts each time a client has read this many bytes.
 const PROGRESS: u64 = 64 << 10;
 
-/// What came out of the bytes.
+/// An event that a server connection reports to the application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// To be answered once, now or later.
+    /// A complete request. The application must respond exactly once, immediately or later.
     Request(Request),
-    /// From a WebSocket.
+    /// A message received on a WebSocket.
     Message(Message),
-    /// The client of a request that was not answered yet, or of a WebSocket, is gone.
+    /// The connection was closed while a response was pending or a WebSocket was open.
     Closed,
 }
 
-/// What the connection waits for.
+/// The I/O that a server connection needs next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
-    /// Bytes of the client.
+    /// Read from the client.
     Read,
-    /// [`Connection::output`] to be written.
+    /// Write the pending output.
     Write,
-    /// Both.
+    /// Read and write.
     Both,
-    /// The program.
+    /// Do no I/O until the application responds.
     Wait,
-    /// The sending side to be shut, and what comes to be dropped, until the client closes.
+    /// Shut down the sending side, and discard input until the client closes the connection.
     Linger,
-    /// The end.
+    /// Close the socket.
     Close,
 }
 
@@ -70,31 +73,33 @@ enum State {
     Last { linger: bool },
 }
 
-/// See the module.
+/// The HTTP and WebSocket state machine for one server connection. It performs no I/O.
 #[derive(Debug)]
 pub struct Connection {
     limits: Limits,
     state: State,
     input: Input,
-    /// Bytes of the input without an end of head.
+    /// The number of input bytes that were already searched for the end of the request head.
     seen: usize,
     output: Output,
     asked: Asked,
     deadline: u64,
-    /// Bytes written since the deadline was last moved.
+    /// The number of bytes written since the deadline was last extended.
     written: u64,
-    /// When it was opened, or had its last answer.
+    /// The time at which the connection was opened or finished its last response.
     since: u64,
-    /// A ping has not been answered, so many times.
+    /// The number of consecutive pings that the client has not answered.
     pings: u8,
-    /// The program is to hear of the end: it owes an answer, or has a WebSocket.
+    /// True if the application must be notified when the connection closes, because a response is pending or
+    /// a WebSocket is open.
     awaited: bool,
-    /// See [`Connection::dated`].
+    /// The clock for the `Date` header, in seconds since the Unix epoch. The header is omitted if this is
+    /// `None`.
     calendar: Option<fn() -> i64>,
 }
 
 impl Connection {
-    /// A client has connected.
+    /// Creates the state for a newly accepted connection.
     pub fn new(limits: Limits, now: u64) -> Connection {
         Connection {
             limits,
@@ -112,13 +117,13 @@ impl Connection {
         }
     }
 
-    /// Its answers have a `Date`. `calendar` tells the seconds since the epoch.
+    /// Adds a `Date` header to all responses. `wall_clock` returns the seconds since the Unix epoch.
     pub fn dated(mut self, calendar: fn() -> i64) -> Connection {
         self.calendar = Some(calendar);
         self
     }
 
-    /// Bytes of the client. Ask for [`Connection::next`] until it has nothing.
+    /// Buffers bytes received from the client. Afterwards, call `next_event` until it returns `None`.
     pub fn receive(&mut self, bytes: &[u8], now: u64) {
         match self.state {
             State::Last { .. } => return,
@@ -134,7 +139,7 @@ impl Connection {
         self.input.push(bytes);
     }
 
-    /// What has become complete.
+    /// Parses the buffered input and returns the next event, if there is one.
     pub fn next(&mut self, now: u64) -> Option<Event> {
         let step = match &mut self.state {
             State::Head => self.head(now),
@@ -162,7 +167,7 @@ impl Connection {
             self.seen = 0;
         }
         let rest = self.input.rest();
-        // Another protocol, such as TLS, might never send an end of line.
+        // Reject other protocols such as TLS early, because they might never send a line ending.
         if !matches!(rest.first(), None | Some(b'A'..=b'Z' | b'\r' | b'\n')) {
             return Err(Refusal(400, "this is not an HTTP request"));
         }
@@ -181,7 +186,7 @@ impl Connection {
             other => other,
         };
         let body = Body::new(framing, self.limits.body)?;
-        // A client of HTTP/1.0 would take "100 Continue" for the answer.
+        // An HTTP/1.0 client would treat "100 Continue" as the final response.
         match request.headers.get("expect").filter(|_| !self.asked.is_old) {
             None => {}
             Some(what) if !what.eq_ignore_ascii_case("100-continue") => {
@@ -215,7 +220,7 @@ impl Connection {
         }
     }
 
-    /// The program's answer. `false`: no client waits for one.
+    /// Queues the response to the pending request. Returns `false` if no request is pending.
     pub fn answer(&mut self, response: Response, now: u64) -> bool {
         if !matches!(self.state, State::Asked) {
             return false;
@@ -228,9 +233,11 @@ impl Connection {
         true
     }
 
-    /// Instead of an answer: from here on there are messages. `protocol`: what they are, told to a client
-    /// that asked for it. `false`: no client waits, or the request was no sound handshake, which has been
-    /// answered with 400.
+    /// Accepts the pending request as a WebSocket handshake. The subprotocol `protocol` is confirmed only if
+    /// the client offered it.
+    ///
+    /// Returns `false` if no request is pending, or if the request is not a valid handshake. In the second
+    /// case, a 400 response is sent.
     pub fn upgrade(&mut self, protocol: Option<&str>, now: u64) -> bool {
         if !matches!(self.state, State::Asked) {
             return false;
@@ -247,7 +254,7 @@ impl Connection {
             .header("Sec-WebSocket-Accept", websocket::accept(&key));
         let offered = self.asked.protocols.take().unwrap_or_default();
         let offers = |protocol: &&str| offered.split(',').any(|o| o.trim() == *protocol);
-        // A browser gives up when it is told of one that it did not offer.
+        // Browsers abort the connection if the server selects a subprotocol that they did not offer.
         if let Some(protocol) = protocol.filter(offers) {
             response = response.header("Sec-WebSocket-Protocol", protocol);
         }
@@ -257,8 +264,8 @@ impl Connection {
         true
     }
 
-    /// Sends a message through a WebSocket. `false`: there is none, or its client reads too slowly and is
-    /// given up.
+    /// Queues a WebSocket message. Returns `false` if the connection is not a WebSocket, or if the client
+    /// reads too slowly and is disconnected.
     pub fn send(&mut self, message: &Message) -> bool {
         if !matches!(self.state, State::Socket(_)) {
             return false;
@@ -270,7 +277,7 @@ impl Connection {
         self.put_frame(opcode, payload)
     }
 
-    /// Says goodbye through a WebSocket.
+    /// Closes the WebSocket with the close code `code`.
     pub fn close(&mut self, code: u16, now: u64) {
         if matches!(self.state, State::Socket(_)) {
             self.awaited = false;
@@ -325,24 +332,24 @@ impl Connection {
         response.send(&self.asked, &mut self.output);
     }
 
-    /// What is in the output is the last.
+    /// Starts closing the connection. The queued output is still sent, and further input is discarded.
     fn end(&mut self, now: u64) {
         self.state = State::Last { linger: true };
         self.input = Input::default();
         self.deadline = now + LINGER;
     }
 
-    /// What is to be written next.
+    /// Returns the next segment to write.
     pub fn output(&self) -> Option<&Piece> {
         self.output.front()
     }
 
-    /// Memory of what is to be written, bytes.
+    /// Returns the number of bytes of memory that the queued output uses.
     pub fn waiting(&self) -> usize {
         self.output.memory()
     }
 
-    /// So many bytes of [`Connection::output`] were written. Ask for [`Connection::next`] afterwards.
+    /// Records that `count` bytes of the output were written. Call `next_event` afterwards.
     pub fn sent(&mut self, count: u64, now: u64) {
         self.output.sent(count);
         self.written += count;
@@ -363,7 +370,8 @@ impl Connection {
             return;
         }
         self.state = State::Head;
-        // It says nothing about the next request, which may be refused before it is understood.
+        // Reset the negotiated options. They must not apply to the next request, which may be rejected before
+        // it is parsed.
         self.asked = Asked::default();
         self.since = now;
         let time = match self.input.is_empty() {
@@ -373,7 +381,7 @@ impl Connection {
         self.deadline = now + time;
     }
 
-    /// What it waits for.
+    /// Returns the I/O that the connection needs next.
     pub fn wish(&self) -> Wish {
         match (&self.state, self.output.is_empty()) {
             (State::Last { linger: false }, true) => Wish::Close,
@@ -386,12 +394,13 @@ impl Connection {
         }
     }
 
-    /// When to call [`Connection::expire`], milliseconds.
+    /// Returns the time at which `handle_timeout` must be called, in monotonic milliseconds.
     pub fn deadline(&self) -> u64 {
         self.deadline
     }
 
-    /// The deadline has passed.
+    /// Handles an expired deadline by sending a 503 response, sending a WebSocket ping, or closing the
+    /// connection.
     pub fn expire(&mut self, now: u64) {
         match self.state {
             State::Asked => self.refuse(
@@ -407,14 +416,15 @@ impl Connection {
         }
     }
 
-    /// The client is gone, or has to go.
+    /// Closes the connection immediately and discards all buffered input and output.
     pub fn hang_up(&mut self) {
         self.state = State::Last { linger: false };
         self.input = Input::default();
         self.output = Output::default();
     }
 
-    /// Between two requests, when it can be closed without harm: since when.
+    /// Returns the time at which the connection became idle, or `None` if it is busy. An idle connection is
+    /// between requests and can be closed safely.
     pub fn idle_since(&self) -> Option<u64> {
         let idle = matches!(self.state, State::Head) && self.input.is_empty();
         idle.then_some(self.since)

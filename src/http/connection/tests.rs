@@ -1,4 +1,5 @@
-//! The machine without a socket: what becomes of time, of slow and of rude clients.
+//! Tests for the connection state machine without sockets. They cover timeouts, slow clients and misbehaving
+//! clients.
 
 use super::*;
 
@@ -19,7 +20,7 @@ const LIMITS: Limits = Limits {
 const HANDSHAKE: &str = "GET /s HTTP/1.1\r\nUpgrade: WebSocket\r\nConnection: keep-alive, Upgrade\r\n\
     Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: x, graphql-ws\r\n\r\n";
 
-/// Writes everything; what it was.
+/// Drains the connection's output and returns it as a string.
 fn written(machine: &mut Connection, now: u64) -> String {
     let mut out = Vec::new();
     while let Some(bytes) = machine.output().and_then(Piece::bytes) {
@@ -41,7 +42,7 @@ fn socket(now: u64) -> Connection {
     assert!(machine.upgrade(Some("graphql-ws"), now));
     let answer = written(&mut machine, now);
     assert!(answer.starts_with("HTTP/1.1 101 ") && answer.contains("Sec-WebSocket-Protocol: graphql-ws\r\n"));
-    // The example of RFC 6455.
+    // The expected value is the example from RFC 6455.
     assert!(answer.contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
     machine
 }
@@ -62,7 +63,7 @@ fn protocols_may_be_offered_in_several_lines() {
 
 #[test]
 fn answers_and_refusals_have_a_date() {
-    // The example of RFC 9110.
+    // The date is the example from RFC 9110.
     let date = "\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\n";
     let mut machine = asked("GET / HTTP/1.1\r\n\r\nnonsense", 0).dated(|| 784_111_777);
     machine.answer(Response::new(204), 0);
@@ -207,7 +208,7 @@ fn a_silent_socket_is_pinged_and_given_up() {
         machine.expire(now);
         assert_eq!(written(&mut machine, now), "\u{fffd}\0");
     }
-    // A pong of nothing, masked with zeros.
+    // An empty pong frame with an all-zero mask.
     machine.receive(b"\x8a\x80\0\0\0\0", 120);
     assert!(machine.next(120).is_none());
     for now in [170, 220, 270] {

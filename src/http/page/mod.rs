@@ -1,27 +1,30 @@
-//! The frame, style and script that the embedded pages of all daemons share, so that they look like one
+//! The layout, stylesheet and scripts that the web UIs of all daemons share, so that they look like one
 //! product.
 //!
-//! A page is a frame with a script of the tool, which draws into `<main>` with the functions of `/live.js`
-//! (its first lines show how), `/plot.js` for curves over time and `/table.js` for long lists. Nothing is
-//! built, nothing comes from elsewhere, and no code stands in the page itself.
+//! A page consists of the layout and a tool-specific script that renders into `<main>`. The script uses
+//! `/live.js` (see the top of that file for usage), `/plot.js` for time series charts and `/table.js` for
+//! long lists. There is no build step, no external resource and no inline code.
 
 use std::sync::OnceLock;
 
 use super::{Method, Ready, Response, Route, Routes};
 
-/// What stands around the content of all pages of a tool.
+/// The header and navigation menu that surround every page of a tool's web UI.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
-    /// Its name.
+    /// The name of the tool.
     pub tool: &'a str,
-    /// Paths and names of its pages.
+    /// The path and title of each page in the menu.
     pub menu: &'a [(&'a str, &'a str)],
 }
 
 impl Frame<'_> {
-    /// A page. `path`: where it stands in the menu, with a slash at the end if all pages below it are this one; `script`:
-    /// the path of its module, or empty; `content`: HTML, in which everything that comes from outside has been
-    /// [escaped](escape). Paths are relative, since a proxy may show all pages below one.
+    /// Renders a page. All links are relative, because a reverse proxy may serve the UI under a path prefix.
+    ///
+    /// * `path` is the page's path in the menu. It ends with a slash if the page also serves all paths below
+    ///   it.
+    /// * `script` is the path of the page's JavaScript module, or empty.
+    /// * `content` is HTML in which all untrusted text has been [escaped](escape).
     pub fn page(&self, path: &str, script: &str, content: &str) -> Ready {
         let (tool, mut menu, mut title) = (escape(self.tool), String::new(), String::new());
         for (to, name) in self.menu {
@@ -51,7 +54,7 @@ impl Frame<'_> {
         Ready::new("text/html; charset=utf-8", html.into_bytes()).packed()
     }
 
-    /// The page about the API, printed from the table of routes.
+    /// Renders the API reference page from `routes`.
     pub fn api<H>(&self, path: &str, routes: &Routes<H>) -> Ready {
         let row = |route: &Route<H>| {
             let cells =
@@ -74,7 +77,7 @@ impl Frame<'_> {
     }
 }
 
-/// The files that all pages share, by their paths.
+/// The path, content type and contents of each static file that all pages share.
 const ASSETS: [(&str, &str, &str); 4] = [
     ("/style.css", "text/css", include_str!("style.css")),
     ("/live.js", "text/javascript", include_str!("live.js")),
@@ -82,7 +85,7 @@ const ASSETS: [(&str, &str, &str); 4] = [
     ("/table.js", "text/javascript", include_str!("table.js")),
 ];
 
-/// One of the files that all pages share. `None`: another path.
+/// Returns the shared static file at `path`, or `None` if there is no such file.
 pub fn asset(path: &str) -> Option<Response> {
     static READY: [OnceLock<Ready>; ASSETS.len()] = [const { OnceLock::new() }; ASSETS.len()];
     let found = ASSETS.iter().zip(&READY).find(|((known, ..), _)| *known == path);
@@ -91,15 +94,14 @@ pub fn asset(path: &str) -> Option<Response> {
     Some(Response::ready(ready))
 }
 
-/// The path `to` as a page at `from` has to write it, as HTML.
+/// Returns an HTML-escaped relative URL for the path `to`, as seen from the page at `from`.
 fn relative(from: &str, to: &str) -> String {
     let up = "../".repeat(from.matches('/').count().saturating_sub(1));
     escape(&format!("./{up}{}", to.trim_start_matches('/')))
 }
 
-/// What a user gives as the path below which a proxy shows the pages: `/tools/cantal`, without a slash at the end.
-///
-/// Errors are for the user.
+/// Parses the path prefix under which a reverse proxy serves the web UI, such as `/tools/cantal`. Trailing
+/// slashes are removed. The error is a user-facing message.
 pub fn path_of_proxy(text: &str) -> Result<String, String> {
     let path = text.trim_end_matches('/');
     let is_part = |part: &str| {
@@ -114,7 +116,7 @@ pub fn path_of_proxy(text: &str) -> Result<String, String> {
     }
 }
 
-/// A text of the table as HTML; code stands in backquotes.
+/// Converts `text` to HTML and renders spans in backticks as `<code>`.
 fn marked(text: &str) -> String {
     let part = |(index, part): (usize, &str)| match index % 2 {
         0 => escape(part),
@@ -123,7 +125,7 @@ fn marked(text: &str) -> String {
     text.split('`').enumerate().map(part).collect()
 }
 
-/// Text as HTML, also within quotes.
+/// Escapes `text` for use in HTML content or in a quoted attribute.
 pub fn escape(text: &str) -> String {
     let mut html = String::with_capacity(text.len());
     for c in text.chars() {
@@ -193,7 +195,7 @@ mod tests {
         }
     }
 
-    /// With node, where there is one; nothing else here needs it.
+    /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else requires it.
     #[test]
     fn the_script_does_what_it_says() {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/page");

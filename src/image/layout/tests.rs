@@ -49,7 +49,7 @@ fn what_is_written_is_read_back() {
     assert_eq!(layout.blocks_of(big), 2..5);
 }
 
-/// The texts after a change of the first one, with a last line that fits.
+/// Replaces `from` with `to` in the index and in the attribute list, and recomputes the index footer.
 fn changed(texts: &str, from: &str, to: &str) -> String {
     let (index, attributes) = texts.split_at(texts.find(MAGIC).unwrap());
     let without = index.trim_end().rsplit_once('\n').unwrap().0;

@@ -1,8 +1,9 @@
-//! Follows quire's tokenizer through a text, refuses what it could not stand and rewrites what it lacks.
+//! A YAML scanner that mirrors quire's tokenizer, rejects input that would crash quire, and records edits for
+//! syntax that quire does not support.
 //!
-//! The rules of tokens, also the odd ones, are those of quire 0.4 (its `tokenizer.rs`): both have to see the
-//! same brackets and the same levels of indentation. Where this scanner reads more than quire does, it
-//! rewrites the text so that quire sees something that it knows.
+//! The token rules, including their quirks, are those of `tokenizer.rs` in quire 0.4, because both scanners
+//! must see the same brackets and indentation levels. Where this scanner accepts more than quire, the text is
+//! rewritten into a form that quire supports.
 
 mod scalar;
 
@@ -13,28 +14,27 @@ use super::token::{Sign, Token};
 use super::Refusal;
 use crate::config::problem::Stage;
 
-/// What a scan makes of a text.
+/// The tokens of a YAML text and the edits that make it parsable by quire.
 #[derive(Debug, Default)]
 pub struct Scanned {
-    /// All tokens.
     pub tokens: Vec<Token>,
-    /// How the text for quire differs from the original, in its order.
+    /// The edits to apply before quire parses the text, in source order.
     pub edits: Vec<Edit>,
 }
 
-/// An open bracket.
+/// An opening `[` or `{` that has not been closed yet.
 #[derive(Debug, Clone, Copy)]
 struct Bracket {
     sign: char,
     at: Cursor,
 }
 
-/// The state of a scan.
+/// A tokenizer that checks YAML text before quire parses it.
 struct Scanner<'a> {
     walk: Walker<'a>,
     levels: Vec<usize>,
     flow: Vec<Bracket>,
-    /// Nothing but comments and the document marker so far.
+    /// Whether only comments and the document start marker have been seen so far.
     fresh: bool,
     /// Column of the key or dash that the next value belongs to.
     parent: Option<usize>,
@@ -44,9 +44,8 @@ struct Scanner<'a> {
 
 type Scan<T> = Result<T, Refusal>;
 
-/// Scans a text without unprintable characters and carriage returns.
-///
-/// Errors: the first thing that is wrong.
+/// Tokenizes `text`, which must not contain carriage returns or unprintable characters. Stops at the first
+/// error.
 pub fn scan(text: &str) -> Scan<Scanned> {
     let mut scanner = Scanner::new(text);
     while let Some(c) = scanner.walk.peek() {
@@ -66,7 +65,7 @@ fn at(stage: Stage, cursor: Cursor, text: impl Into<String>) -> Refusal {
     refusal(stage, cursor.line, cursor.column + 1, text)
 }
 
-/// A refusal of the kind that quire's tokenizer has.
+/// Creates a tokenizer error at `cursor`.
 fn bad(cursor: Cursor, text: &str) -> Refusal {
     at(Stage::Tokenizer, cursor, text)
 }
@@ -79,7 +78,7 @@ fn is_flow(c: char) -> bool {
     matches!(c, '[' | ']' | '{' | '}' | ',')
 }
 
-/// True for a character that may end a plain scalar.
+/// Returns whether `c` can end a plain scalar.
 fn means_something(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\n' | ':' | '#') || is_flow(c)
 }
@@ -88,7 +87,7 @@ fn is_tag_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || "-%#;/?:@&=+$_.~*'()".contains(c)
 }
 
-/// What quire says about tabs, and the remedy.
+/// Error message for a tab character outside a quoted string.
 pub const UNQUOTED_TAB: &str = "tab characters are allowed only in quoted strings; use spaces";
 
 impl<'a> Scanner<'a> {
@@ -104,7 +103,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Notes a token that ends here, and the levels of indentation that it opens or closes.
+    /// Records a token that ends at the current position, and opens or closes indentation levels as needed.
     fn push(&mut self, sign: Sign, start: Cursor) -> Scan<()> {
         if self.flow.is_empty() {
             self.fresh = false;
@@ -123,7 +122,8 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Notes a token that has no indentation: comments and document starts.
+    /// Records a token without changing the indentation levels, as needed for comments and document start
+    /// markers.
     fn note(&mut self, sign: Sign, start: Cursor) {
         self.tokens.push(Token {
             sign,
@@ -192,19 +192,19 @@ impl<'a> Scanner<'a> {
             }
             return Ok(());
         }
-        // What is no dash belongs to the text or ends it: `[a, -]`, `[sh, --]`.
+        // Three dashes start a document. Fewer begin a plain scalar, as in `[a, -]` or `[sh, --]`.
         if self.dashes() == 2 {
             self.note(Sign::Other, start);
             return Ok(());
         }
-        // Quire takes the next character unseen.
+        // quire would consume the next character without checking whether it ends the scalar.
         if self.walk.peek().is_some_and(means_something) {
             return self.replace_plain(start);
         }
         self.plain(start)
     }
 
-    /// Takes at most two dashes; the result is how many.
+    /// Consumes up to two dashes and returns their number.
     fn dashes(&mut self) -> usize {
         let mut count = 0;
         while count < 2 && self.walk.peek() == Some('-') {
@@ -243,14 +243,14 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// A colon behind a key outside of brackets.
+    /// Records a colon that follows a key outside brackets.
     fn block_colon(&mut self, start: Cursor) -> Scan<()> {
         self.push(Sign::Colon, start)?;
         self.parent = self.levels.last().copied();
         Ok(())
     }
 
-    /// Notes a token that ended before blanks that are already skipped.
+    /// Records a token that ends at `end`, when the whitespace after it has already been skipped.
     fn push_until(&mut self, sign: Sign, start: Cursor, end: Cursor) -> Scan<()> {
         self.push(sign, start)?;
         if let Some(token) = self.tokens.last_mut() {
@@ -259,7 +259,8 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// A tag ends at a blank; between brackets also at the next comma or bracket, unlike in quire.
+    /// Scans a tag. A tag ends at whitespace. Inside brackets it also ends at a comma or bracket, unlike in
+    /// quire.
     fn tag(&mut self, start: Cursor) -> Scan<()> {
         self.walk.bump();
         while let Some(c) = self.walk.peek() {
@@ -357,7 +358,8 @@ impl<'a> Scanner<'a> {
         self.push(Sign::Other, start)
     }
 
-    /// quire wants a value behind a tag and a colon between brackets, YAML does not.
+    /// Inserts a null after a tag or colon that has no value inside brackets. YAML allows the omission, but
+    /// quire does not.
     fn fill_null(&mut self) {
         let last = self
             .tokens

@@ -1,4 +1,4 @@
-//! Scalars: where they end, and which of them are decoded here instead of in quire.
+//! Scans YAML scalars, and decodes the ones that quire would parse incorrectly.
 
 use super::{at, bad, is_flow, Scan, Scanner, UNQUOTED_TAB};
 use crate::config::guard::block;
@@ -10,19 +10,19 @@ use crate::config::guard::scalars::Scalar;
 use crate::config::guard::token::Sign;
 use crate::config::problem::Stage;
 
-/// quire folds lines without regard to the tabs around their ends.
+/// Returns whether a multi-line scalar contains tabs. quire does not strip tabs when it folds lines.
 fn has_folded_tabs(inner: &str) -> bool {
     inner.contains('\n') && inner.contains('\t')
 }
 
 impl<'a> Scanner<'a> {
-    /// Notes a scalar from `start` to here that is decoded here.
+    /// Records an edit that replaces the text from `start` to the current position with the decoded `value`.
     fn replace(&mut self, start: Cursor, value: String) {
         let (end, value) = (self.walk.at, Scalar::Quoted(value));
         self.edits.push(Edit::Scalar { start, end, value });
     }
 
-    /// Reads a plain scalar that quire would misread.
+    /// Scans a plain scalar that quire would parse incorrectly, and records an edit to replace it.
     pub(super) fn replace_plain(&mut self, start: Cursor) -> Scan<()> {
         let end = self.plain_end()?;
         let value = quoted::plain(self.walk.text.get(start.offset..end.offset).unwrap_or(""));
@@ -31,8 +31,10 @@ impl<'a> Scanner<'a> {
         self.push_until(Sign::Scalar, start, end)
     }
 
-    /// A dot at the start of a scalar on a line without indentation: `...` ends the document. Otherwise quire
-    /// takes the next two characters unseen, which is wrong if they mean something.
+    /// Scans a token that starts with a dot on an unindented line. `...` ends the document.
+    ///
+    /// Otherwise, quire consumes the next two characters without checking them, so the scalar must be
+    /// replaced if either of them could end it.
     pub(super) fn dot(&mut self, start: Cursor) -> Scan<()> {
         let rest = self.walk.rest();
         if rest.starts_with("...") && (rest.len() == 3 || super::is_blank(rest.chars().nth(3))) {
@@ -58,7 +60,8 @@ impl<'a> Scanner<'a> {
         self.push_until(Sign::Scalar, start, end)
     }
 
-    /// Goes behind a plain scalar and the blanks after it; returns where the scalar itself ends.
+    /// Advances past a plain scalar and the whitespace after it. Returns the position where the scalar itself
+    /// ends.
     fn plain_end(&mut self) -> Scan<Cursor> {
         let least = self.levels.last().copied().unwrap_or(0) + usize::from(!self.fresh);
         let in_flow = !self.flow.is_empty();
@@ -117,7 +120,7 @@ impl<'a> Scanner<'a> {
             }
         }
         let inner = self.inner(start);
-        // quire takes the quote behind an escaped backslash for an escaped one.
+        // quire mistakes a closing quote after an escaped backslash for an escaped quote.
         let swallowed = inner.ends_with('\\') && last_escape == Some(self.walk.at.offset - 1);
         if numeric || swallowed || has_folded_tabs(inner) {
             let value = quoted::double(inner).map_err(|text| at(Stage::Parse, start, text))?;
@@ -158,7 +161,7 @@ impl<'a> Scanner<'a> {
         self.push(Sign::Scalar, start)
     }
 
-    /// What stands between the quotes of the scalar that ends here.
+    /// Returns the text between the quotes of the scalar that extends from `start` to the current position.
     fn inner(&self, start: Cursor) -> &'a str {
         let end = self.walk.at.offset.saturating_sub(1);
         self.walk.text.get(start.offset + 1..end).unwrap_or("")
@@ -192,8 +195,8 @@ impl<'a> Scanner<'a> {
         })?;
         let value = found.value(folded, header.chomp);
         let end = self.walk.at.offset + (first.len() + 1).min(rest.len()) + found.length;
-        // A text that ends in blanks without a line end: quire counts one more line, and so do version
-        // hashes.
+        // If the input ends in spaces without a newline, quire counts one extra line. Keep this quirk,
+        // because existing version hashes depend on it.
         let odd = found.next_indent.is_none() && found.lines.last().is_some_and(|line| line.ends_with(' '));
         let least = self.levels.last().copied().unwrap_or(0) + usize::from(!start.line_start);
         let leave = odd && !folded && header.bare && found.indent >= least.max(1) && found.starts_clean();
