@@ -25,9 +25,10 @@ fn check(known: Reasons, advice: &str, is_door: impl Fn(&str) -> bool) {
             if !is_door(&line) {
                 continue;
             }
-            match known.iter().any(|(known, _)| *known == name) {
-                true => met.push(name.clone()),
-                false => wrong.push(format!("src/{name}:{number}: {}", line.trim())),
+            if known.iter().any(|(exempt_file, _)| *exempt_file == name) {
+                met.push(name.clone());
+            } else {
+                wrong.push(format!("src/{name}:{number}: {}", line.trim()));
             }
         }
     }

@@ -40,8 +40,9 @@ pub fn announced(listens: SocketAddr) -> Vec<SocketAddr> {
     };
     let all = interfaces::addresses().unwrap_or_default();
     let found: Vec<_> = all.into_iter().filter(reaches).map(at).collect();
-    match found.is_empty() {
-        true => vec![at([127, 0, 0, 1].into())],
-        false => found,
+    if found.is_empty() {
+        vec![at([127, 0, 0, 1].into())]
+    } else {
+        found
     }
 }

@@ -37,7 +37,11 @@ pub fn read(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
 /// Parses a number that consists only of digits, without a sign.
 fn plain(text: &str) -> Option<usize> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| digits)
+    if digits {
+        text.parse().ok()
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -23,9 +23,10 @@ pub fn holder(address: &SocketAddr) -> Holder {
         // A container that cannot mount its own procfs also sees processes outside the container.
         let own = std::fs::read_link("/proc/self")? == Path::new(&std::process::id().to_string());
         let ours = proc.pids()?;
-        match own {
-            true => listeners::holder(&mut proc, address, &ours),
-            false => Ok(Holder::Unknown),
+        if own {
+            listeners::holder(&mut proc, address, &ours)
+        } else {
+            Ok(Holder::Unknown)
         }
     };
     look().unwrap_or(Holder::Unknown)

@@ -89,13 +89,13 @@ pub fn plan(schema: &Schema, question: &Json) -> Result<Plan, Problem> {
         steps: 0,
     };
     let fields = planner.select(root, &[fields], 0)?;
-    match fields.len() > MOST_AT_TOP {
-        true => Err(format!(
+    if fields.len() > MOST_AT_TOP {
+        return Err(format!(
             "the query has more than {MOST_AT_TOP} top-level fields; split it into several requests"
         )
-        .into()),
-        false => Ok(Plan { root, fields }),
+        .into());
     }
+    Ok(Plan { root, fields })
 }
 
 fn parse(text: &str) -> Result<Query<'_>, Problem> {

@@ -72,9 +72,10 @@ impl Headers {
                 None => Err(Refusal(400, "Content-Length is not a number")),
             },
             (None, Some(coding)) if codings.next().is_none() && version == 1 => {
-                match coding.eq_ignore_ascii_case("chunked") {
-                    true => Ok(Framing::Chunked),
-                    false => Err(Refusal(501, "Transfer-Encoding: only chunked is supported")),
+                if coding.eq_ignore_ascii_case("chunked") {
+                    Ok(Framing::Chunked)
+                } else {
+                    Err(Refusal(501, "Transfer-Encoding: only chunked is supported"))
                 }
             }
             _ => Err(Refusal(
@@ -87,10 +88,11 @@ impl Headers {
 
 /// Parses a number that consists only of decimal digits. `str::parse` alone would also accept a sign.
 pub(super) fn number(text: &str) -> Option<u64> {
-    text.bytes()
-        .all(|b| b.is_ascii_digit())
-        .then(|| text.parse().ok())
-        .flatten()
+    if text.bytes().all(|b| b.is_ascii_digit()) {
+        text.parse().ok()
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -176,9 +176,10 @@ impl Reader {
             self.partial = Some((opcode, bytes));
             return Ok(None);
         }
-        let message = match opcode == Opcode::Text as u8 {
-            true => Message::Text(String::from_utf8(bytes).map_err(|_| code::NO_TEXT)?),
-            false => Message::Binary(bytes),
+        let message = if opcode == Opcode::Text as u8 {
+            Message::Text(String::from_utf8(bytes).map_err(|_| code::NO_TEXT)?)
+        } else {
+            Message::Binary(bytes)
         };
         Ok(Some(Incoming::Message(message)))
     }

@@ -233,10 +233,10 @@ fn unescape(text: &str) -> Option<OsString> {
             }
         };
     }
-    match out.contains(&0) {
-        true => None,
-        false => Some(OsString::from_vec(out)),
+    if out.contains(&0) {
+        return None;
     }
+    Some(OsString::from_vec(out))
 }
 
 /// Escapes a name for the index. Spaces, control characters, backslashes and non-ASCII bytes are written as

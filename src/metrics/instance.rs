@@ -181,9 +181,10 @@ pub fn parse(text: &str) -> Option<Instance> {
             ),
         };
         let number = number.parse().ok()?;
-        match is_pace {
-            true => instance.pace = number,
-            false => instance.restarts = number,
+        if is_pace {
+            instance.pace = number;
+        } else {
+            instance.restarts = number;
         }
     }
     Some(instance)

@@ -64,10 +64,10 @@ fn bytes(path: &Path, most: u64) -> io::Result<Vec<u8>> {
     // Reserve one extra byte so that the read that detects EOF does not reallocate.
     let mut bytes = Vec::with_capacity(about.len().min(most) as usize + 1);
     file.take(most + 1).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 > most {
-        true => Err(io::ErrorKind::InvalidData.into()),
-        false => Ok(bytes),
+    if bytes.len() as u64 > most {
+        return Err(io::ErrorKind::InvalidData.into());
     }
+    Ok(bytes)
 }
 
 /// Returns the path prefixes of the `.values` files that a process has memory-mapped. `maps` is the content

@@ -95,10 +95,10 @@ pub fn text(file: &File) -> Result<Zeroizing<String>, BadFile> {
             io::ErrorKind::InvalidData => BadFile::Key(BadKey::NoKey),
             _ => BadFile::Io(e),
         })?;
-    match text.len() as u64 > LARGEST {
-        true => Err(BadFile::Shape),
-        false => Ok(text),
+    if text.len() as u64 > LARGEST {
+        return Err(BadFile::Shape);
     }
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -97,10 +97,10 @@ pub fn close_at_exec(first: i32) {
 /// by processes that hold it or can inspect a process that does. Other file types are left unchanged.
 pub fn share_pipe(fd: BorrowedFd<'_>) -> io::Result<()> {
     const PIPES: statfs::FsType = statfs::FsType(0x5049_5045);
-    match statfs::fstatfs(fd)?.filesystem_type() == PIPES {
-        true => Ok(fchmod(fd, Mode::from_bits_truncate(0o666))?),
-        false => Ok(()),
+    if statfs::fstatfs(fd)?.filesystem_type() == PIPES {
+        fchmod(fd, Mode::from_bits_truncate(0o666))?;
     }
+    Ok(())
 }
 
 /// Closes the descriptors in the range `from..to`.

@@ -86,7 +86,11 @@ pub fn listens_at(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
     let v6 = address
         .as_sockaddr_in6()
         .map(|a| SocketAddr::from((a.ip(), a.port())));
-    v4.or(v6).filter(|_| listens)
+    if listens {
+        v4.or(v6)
+    } else {
+        None
+    }
 }
 
 /// Creates a listening socket like [`tcp`], with its inode owned by the host IDs `uid` and `gid`.

@@ -103,8 +103,10 @@ pub fn problems(schedule: &Map<String, Value>) -> impl Iterator<Item = (String, 
 fn misspelt(schedule: &Map<String, Value>) -> Option<String> {
     let near = |all: &Map<String, Value>, key: &str| {
         let names = all.keys().map(String::as_str);
-        let found =
-            (!all.contains_key(key)).then(|| closest(key, names.filter(|name| *name != "roles")))??;
+        if all.contains_key(key) {
+            return None;
+        }
+        let found = closest(key, names.filter(|name| *name != "roles"))?;
         Some(format!("{found} instead of {key}, so nothing is scheduled there"))
     };
     let mut nodes = schedule

@@ -41,7 +41,11 @@ pub fn tokenize(source: &str, comment: &str) -> Vec<Token> {
         } else if ")]}".contains(first) {
             stack.pop().map(|(bracket, tokens)| Token::Group(bracket, tokens))
         } else {
-            Some(Token::Punct(first)).filter(|_| !first.is_whitespace())
+            if first.is_whitespace() {
+                None
+            } else {
+                Some(Token::Punct(first))
+            }
         };
         let (_, tokens) = stack
             .last_mut()

@@ -125,7 +125,10 @@ pub(super) fn is_found_anew(alert: &Alert) -> bool {
 /// Returns the severity and the free percentage if `free` out of `total` is below one of the `limits`, or
 /// `None` if enough is free.
 fn shortage(left: u64, all: u64, limits: &[(Severity, f64, u64)]) -> Option<(Severity, f64)> {
-    let percent = (all > 0).then(|| 100.0 * left as f64 / all as f64)?;
+    if all == 0 {
+        return None;
+    }
+    let percent = 100.0 * left as f64 / all as f64;
     let limit = limits
         .iter()
         .find(|(_, share, most)| percent < *share && left < *most)?;
@@ -325,23 +328,25 @@ fn not_applied(state: &State) -> Option<Alert> {
 }
 
 fn instances_missing(state: &State) -> Option<Alert> {
-    (state.since > 0).then(|| {
-        let text = format!(
-            "lithos reports no instances of {}, although they are scheduled on this node; see systemctl status lithos",
-            state.text
+    if state.since == 0 {
+        return None;
+    }
+    let text = format!(
+        "lithos reports no instances of {}, although they are scheduled on this node; see systemctl status lithos",
+        state.text
         );
-        alert(INSTANCES_MISSING, &VERWALTER, Critical, 1.0, (1, 1), text)
-    })
+    Some(alert(INSTANCES_MISSING, &VERWALTER, Critical, 1.0, (1, 1), text))
 }
 
 fn scheduling_problem(state: &State) -> Option<Alert> {
-    (state.since > 0).then(|| {
-        let text = format!(
-            "the scheduler reports a problem ({}); see verwalter status",
-            state.text
-        );
-        alert(SCHEDULING_PROBLEM, &VERWALTER, Warning, 1.0, (1, 1), text)
-    })
+    if state.since == 0 {
+        return None;
+    }
+    let text = format!(
+        "the scheduler reports a problem ({}); see verwalter status",
+        state.text
+    );
+    Some(alert(SCHEDULING_PROBLEM, &VERWALTER, Warning, 1.0, (1, 1), text))
 }
 
 fn disk(disk: &Disk) -> [Option<Alert>; 2] {

@@ -130,10 +130,10 @@ impl Place {
         }
         if key.get("pid").is_some() {
             let (_, name) = PROCESSES.into_iter().find(|(from, _)| *from == metric)?;
-            return Some(Place::Process(
-                cgroup.filter(|_| config.enable_cgroup_stats)?,
-                name,
-            ));
+            if !config.enable_cgroup_stats {
+                return None;
+            }
+            return Some(Place::Process(cgroup?, name));
         }
         // Skip info metrics, which only carry the names of sensors, disks and interfaces.
         let is_name = matches!(metric, "sensor.chip" | "sensor.label")

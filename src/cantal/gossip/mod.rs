@@ -261,8 +261,10 @@ impl Gossip {
             // The sender is leaving the cluster and would not read a pong.
             return;
         }
-        for id in packet.gone.iter().filter(|_| is_confirmed) {
-            self.remove_peer(id, now);
+        if is_confirmed {
+            for id in packet.gone.iter() {
+                self.remove_peer(id, now);
+            }
         }
         for friend in &packet.friends {
             self.hear_of(friend, from, packet.time(), now);

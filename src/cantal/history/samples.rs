@@ -193,7 +193,10 @@ impl Samples {
         let is_whole = reader.used == bytes.len() && is_there && found == u64::from(count);
         let mut own = Bytes::default();
         own.extend(bytes.iter().copied());
-        is_whole.then_some(Samples {
+        if !is_whole {
+            return None;
+        }
+        Some(Samples {
             bytes: own,
             first,
             last: reader.place,

@@ -184,7 +184,7 @@ fn is_begun_alone(name: &str) -> bool {
 /// applications.
 #[test]
 fn memory_keeps_to_its_limit_while_processes_come_and_go() {
-    if is_begun_alone("memory_keeps_to_its_limit_while_processes_come_and_go") {
+    if is_begun_alone("memory_stays_within_limit_under_process_churn") {
         return;
     }
     let limits = Limits {

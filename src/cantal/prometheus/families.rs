@@ -164,14 +164,15 @@ pub fn write_labels<'a>(
         known.push(text.len()..text.len() + name.len());
         text.push_str(&name);
         text.push_str("=\"");
-        match value.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
-            true => text.push_str(
+        if value.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+            text.push_str(
                 &value
                     .replace('\\', "\\\\")
                     .replace('"', "\\\"")
                     .replace('\n', "\\n"),
-            ),
-            false => text.push_str(value),
+            );
+        } else {
+            text.push_str(value);
         }
         text.push('"');
     }

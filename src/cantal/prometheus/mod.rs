@@ -56,9 +56,10 @@ pub enum Format {
 impl Format {
     /// Selects the format from the `Accept` header of a request.
     pub fn of(accept: Option<&str>) -> Format {
-        match accept.is_some_and(|types| types.contains("application/openmetrics-text")) {
-            true => Format::OpenMetrics,
-            false => Format::Text,
+        if accept.is_some_and(|types| types.contains("application/openmetrics-text")) {
+            Format::OpenMetrics
+        } else {
+            Format::Text
         }
     }
 
@@ -234,9 +235,11 @@ fn add_series(
             write_labels(&mut text, &mut Vec::new(), labels);
             histograms.add(&metric.name, &text, bound, &view);
         } else if let Some(place) = metric.place {
-            let now = (!names.2)
-                .then(|| machine.fresh.get(view.key()).copied())
-                .flatten();
+            let now = if names.2 {
+                None
+            } else {
+                machine.fresh.get(view.key()).copied()
+            };
             // Ignore a live counter value of zero. Only the scan decides whether a counter was really reset.
             let now = now.filter(|now| *now != 0.0 || kind != Kind::Counter);
             let value = now.unwrap_or_else(|| Number::new(kind, view.last().0).float());

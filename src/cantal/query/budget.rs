@@ -36,11 +36,12 @@ impl Budget {
 
     /// Returns an error if the CPU time is used up. Long computations must call this periodically.
     pub fn check(&self) -> Result<(), String> {
-        match monotonic::processor_millis() <= self.until {
-            true => Ok(()),
-            false => Err(format!(
+        if monotonic::processor_millis() <= self.until {
+            Ok(())
+        } else {
+            Err(format!(
                 "the query timed out after {TIME} ms; select fewer series or use simpler conditions"
-            )),
+            ))
         }
     }
 }

@@ -106,8 +106,11 @@ impl Applications {
         let end = path.iter().rposition(|b| *b != b'/').map_or(0, |at| at + 1);
         let prefix = Path::new(OsStr::from_bytes(path.get(..end).unwrap_or_default()));
         let is_name = name.is_ascii() && !name.is_empty();
-        let wrong = (!is_name && !name.is_empty())
-            .then(|| "CANTAL_APPNAME must contain only ASCII characters".to_string());
+        let wrong = if !is_name && !name.is_empty() {
+            Some("CANTAL_APPNAME must contain only ASCII characters".to_string())
+        } else {
+            None
+        };
         let name = std::str::from_utf8(name).ok().filter(|_| is_name);
         let known = self.known.get(&process.pid);
         let known = known.filter(|known| known.start_time == process.start_time);
@@ -299,9 +302,10 @@ impl Application {
     fn take(&mut self, found: io::Result<Found>, process: &Process, pass: u64) -> io::Result<()> {
         (self.is_asked, self.taken) = (false, pass);
         let is_silent = found.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::TimedOut);
-        self.pause = match is_silent {
-            true => longer_pause(self.pause),
-            false => (self.pause + 1).min(OFTEN),
+        self.pause = if is_silent {
+            longer_pause(self.pause)
+        } else {
+            (self.pause + 1).min(OFTEN)
         };
         self.next = pass + self.pause;
         let is_known = |files: &Files| {
@@ -322,7 +326,7 @@ impl Application {
 
     /// Returns a log message for `problem`, unless the same problem was reported last time.
     fn remark(&mut self, process: &Process, wrong: Option<String>) -> Option<String> {
-        let news = wrong.clone().filter(|_| wrong != self.wrong);
+        let news = if wrong != self.wrong { wrong.clone() } else { None };
         self.wrong = wrong;
         let (pid, name, prefix) = (process.pid, &process.name, &self.prefix);
         news.map(|why| format!("process {pid} ({name:?}), CANTAL_PATH {prefix:?}: {why}"))

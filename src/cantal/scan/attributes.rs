@@ -263,8 +263,12 @@ impl Attributes {
                 found.add(&dir, file, Whole, &[("metric", metric), ("power_supply", &name)]);
             }
         }
-        let processors = (!self.lacks_processors).then(|| entries(&sys.join(PROCESSORS), "cpu"));
-        for (core, dir) in processors.unwrap_or_default() {
+        let processors = if self.lacks_processors {
+            Vec::new()
+        } else {
+            entries(&sys.join(PROCESSORS), "cpu")
+        };
+        for (core, dir) in processors {
             let dir = dir.join("cpufreq");
             if !dir.exists() {
                 continue;
@@ -325,7 +329,11 @@ impl Attribute {
         };
         if matches!(self.unit, Word) && self.key.get(&self.file).unwrap_or_default() != text {
             let others = self.key.pairs().filter(|(name, _)| **name != *self.file);
-            let word = Some((&*self.file, text)).filter(|_| !text.is_empty());
+            let word = if text.is_empty() {
+                None
+            } else {
+                Some((&*self.file, text))
+            };
             let key = Key::new(&others.chain(word).collect::<Vec<_>>());
             (self.key, self.slot) = (key, Slot::default());
         }

@@ -141,9 +141,10 @@ fn larger(mode: Mode, highest: u64, new: u64) -> u64 {
         Mode::Stolen => highest / 8,
         _ => CORRECTION.min(highest / 8),
     };
-    match new < highest && highest - new <= most {
-        true => highest,
-        false => new,
+    if new < highest && highest - new <= most {
+        highest
+    } else {
+        new
     }
 }
 

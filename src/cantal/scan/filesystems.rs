@@ -129,9 +129,10 @@ impl Filesystems {
                 ];
                 history.record(&key, Value::Integer(i64::try_from(value).unwrap_or(i64::MAX)));
             };
-            let space = match disk.may_hang {
-                true => self.remote.take(&disk.place),
-                false => Some(space(&disk.place).ok()),
+            let space = if disk.may_hang {
+                self.remote.take(&disk.place)
+            } else {
+                Some(space(&disk.place).ok())
             };
             let Some(space) = space else { continue };
             record("filesystem.error", u64::from(space.is_none()));
@@ -287,7 +288,10 @@ fn disks(mountinfo: &[u8], first: &[u8]) -> Vec<Mounted> {
         // Skip systemd credentials, which use one small file system per service.
         let is_small = line.place == b"/run/credentials" || line.place.starts_with(b"/run/credentials/");
         let is_hidden = || (line.place == b"/" && !is_root) || tree.is_covered(line);
-        (is_local && !is_small && !is_of(&IMAGES) && !is_hidden()).then(|| Mounted {
+        if !is_local || is_small || is_of(&IMAGES) || is_hidden() {
+            return None;
+        }
+        Some(Mounted {
             may_hang: is_asking(line) || tree.way(line).any(is_asking),
             number: text(line.number),
             is_readonly: line.is_all_readonly || is_sealed.get(line.number) == Some(&true),

@@ -116,9 +116,10 @@ fn sum(text: &[u8], name: &[u8]) -> u64 {
     let mut words = words(text).peekable();
     let mut sum = 0u64;
     while let Some(word) = words.next() {
-        let value = match word == name {
-            true => words.peek().copied(),
-            false => word.strip_prefix(name).and_then(|rest| rest.strip_prefix(b"=")),
+        let value = if word == name {
+            words.peek().copied()
+        } else {
+            word.strip_prefix(name).and_then(|rest| rest.strip_prefix(b"="))
         };
         sum = sum.saturating_add(value.and_then(number).unwrap_or(0));
     }
@@ -190,7 +191,11 @@ impl GroupFile {
         let is_gone = text
             .as_ref()
             .is_err_and(|e| e.raw_os_error() == Some(libc::ENODEV));
-        let new = is_gone.then(|| Kept::open(&self.path).ok()).flatten();
+        let new = if is_gone {
+            Kept::open(&self.path).ok()
+        } else {
+            None
+        };
         let is_new = new.is_some();
         if let Some(new) = new {
             self.file = new;

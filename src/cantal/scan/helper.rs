@@ -95,9 +95,10 @@ impl Helper {
     /// Queues a request. Each request gets exactly one response, in this scan or a later one. Set `may_hang`
     /// if the request timed out last time.
     pub fn ask(&mut self, question: Question, is_doubtful: bool) {
-        match is_doubtful {
-            true => self.doubtful.push_back(question),
-            false => self.waiting.push_back(question),
+        if is_doubtful {
+            self.doubtful.push_back(question);
+        } else {
+            self.waiting.push_back(question);
         }
     }
 

@@ -53,8 +53,9 @@ fn machines_of_strangers_have_the_right_numbers() {
             };
             let name = line.trim_start_matches("no ").split(['{', ' ']).next().unwrap();
             let found: Vec<&str> = shown.lines().filter(|known| known.starts_with(name)).collect();
-            wrong
-                .extend((!is_right).then(|| format!("{}: {line}: {found:#?}", text.lines().next().unwrap())));
+            if !is_right {
+                wrong.push(format!("{}: {line}: {found:#?}", text.lines().next().unwrap()));
+            }
         }
     }
     assert!(wrong.is_empty() && all.len() > 15, "{}", wrong.join("\n"));

@@ -136,9 +136,10 @@ impl Sources {
             if known.any(|(name, _)| *name == source.0) {
                 continue;
             }
-            match places.has(Path::new("/proc").join(source.0)) {
-                true => served.push(source),
-                false => self.kept.extend(proc.keep(source.0).map(|file| (file, source))),
+            if places.has(Path::new("/proc").join(source.0)) {
+                served.push(source);
+            } else {
+                self.kept.extend(proc.keep(source.0).map(|file| (file, source)));
             }
         }
     }

@@ -281,9 +281,10 @@ fn values(series: &Json) -> Vec<Option<f64>> {
 
 /// Returns the function that formats the values of a series, as byte sizes or as plain numbers.
 fn writer(key: &Json) -> fn(f64) -> String {
-    match key["metric"].as_str().is_some_and(is_size) {
-        true => bytes,
-        false => amount,
+    if key["metric"].as_str().is_some_and(is_size) {
+        bytes
+    } else {
+        amount
     }
 }
 

@@ -24,15 +24,15 @@ pub fn run(words: &[String], as_json: bool) -> Result<i32, String> {
             }
         }
     }
-    let text: String = match as_json {
-        true => format!(
+    let text: String = if as_json {
+        format!(
             "{}\n",
             Json::from_iter(all.iter().map(|(word, text, value)| object(word, text, value)))
-        ),
-        false => all
-            .iter()
+        )
+    } else {
+        all.iter()
             .map(|(word, json, value)| format!("{word}: {json} {}\n", plain(value)))
-            .collect(),
+            .collect()
     };
     print(&text)
         .map(|()| exit)

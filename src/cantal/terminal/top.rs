@@ -124,7 +124,10 @@ fn means(answer: &Json, name: &str) -> BTreeMap<String, f64> {
     let one = |series: &Json| {
         let there: Vec<f64> = values(series).into_iter().flatten().collect();
         let mean = there.iter().sum::<f64>() / there.len() as f64;
-        Some((series["key"][name].as_str()?.to_string(), mean)).filter(|_| !there.is_empty())
+        if there.is_empty() {
+            return None;
+        }
+        Some((series["key"][name].as_str()?.to_string(), mean))
     };
     list(answer, "series").iter().filter_map(one).collect()
 }
@@ -177,9 +180,10 @@ fn groups(figures: &Json) -> String {
         let percent = time.map_or("-".into(), |time| format!("{:.1}", time / 10_000.0));
         [percent, size.map_or("-".into(), bytes), clean(name)]
     };
-    let hint = match sizes.is_empty() {
-        true => " (memory accounting is disabled; on a Raspberry Pi, boot with cgroup_enable=memory)",
-        false => "",
+    let hint = if sizes.is_empty() {
+        " (memory accounting is disabled; on a Raspberry Pi, boot with cgroup_enable=memory)"
+    } else {
+        ""
     };
     if all.is_empty() {
         return String::new();

@@ -29,8 +29,8 @@ fn path(ask: &Ask) -> String {
     }
 }
 
-pub(super) fn ask(carrier: &mut Carrier, ask: Ask, now: Now) {
-    let (method, body, limit) = match &ask {
+pub(super) fn ask(carrier: &mut Carrier, request: Ask, now: Now) {
+    let (method, body, limit) = match &request {
         Ask::News(..) => (
             Method::Post,
             serde_json::to_vec(carrier.exchange.ours()).unwrap_or_default(),
@@ -41,7 +41,7 @@ pub(super) fn ask(carrier: &mut Carrier, ask: Ask, now: Now) {
         Ask::Blocks(_, image, share) => {
             let wanted = share.among(carrier.stock.missing(image).ok().flatten().unwrap_or_default());
             if wanted.is_empty() {
-                return carrier.exchange.done(&ask, Came::Nothing, now.steady);
+                return carrier.exchange.done(&request, Came::Nothing, now.steady);
             }
             let from =
                 random::bytes().map_or(0, usize::from_ne_bytes) % wanted.len().div_ceil(OFFERED) * OFFERED;
@@ -53,12 +53,12 @@ pub(super) fn ask(carrier: &mut Carrier, ask: Ask, now: Now) {
         }
     };
     let (Some(address), Some(key)) = (
-        carrier.exchange.address(ask.machine()),
+        carrier.exchange.address(request.machine()),
         carrier.keys.all().first(),
     ) else {
-        return carrier.exchange.done(&ask, Came::Silence, now.steady);
+        return carrier.exchange.done(&request, Came::Silence, now.steady);
     };
-    let path = path(&ask);
+    let path = path(&request);
     let asked = cluster::Asked {
         method: &method.to_string(),
         path: &path,
@@ -70,7 +70,7 @@ pub(super) fn ask(carrier: &mut Carrier, ask: Ask, now: Now) {
         .body("application/octet-stream", body)
         .limit(limit)
         .silence(SILENCE);
-    carrier.questions.insert(carrier.client.send(call), ask);
+    carrier.questions.insert(carrier.client.send(call), request);
 }
 
 pub(super) fn answered(carrier: &mut Carrier, id: CallId, answer: io::Result<Answer>, now: Now) {

@@ -57,12 +57,13 @@ pub fn notices(sent: &[String], terms: &Terms) -> Vec<String> {
     let omitted = terms.directories.keys().filter(|name| !sent.contains(name));
     let notice = |name: &String| {
         let kept = files(terms, name);
-        (!kept.is_empty()).then(|| {
-            format!(
-                "{name}: not sent, keeping {} (an empty {name}/ would remove everything)",
-                kept.join(", ")
-            )
-        })
+        if kept.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "{name}: not sent, keeping {} (an empty {name}/ would remove everything)",
+            kept.join(", ")
+        ))
     };
     omitted.filter_map(notice).collect()
 }

@@ -270,7 +270,8 @@ impl Follower {
         }
         let former = match given_up {
             Some(upgrade) => &upgrade.to,
-            None => scheduled.first().filter(|_| self.was_scheduled)?,
+            None if self.was_scheduled => scheduled.first()?,
+            None => return None,
         };
         let (well, all) = running(course, former);
         if well < all && !is_late {

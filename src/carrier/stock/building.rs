@@ -282,9 +282,12 @@ impl Building {
     }
 
     fn write(&mut self, number: usize, block: &[u8]) -> io::Result<()> {
-        let Some(place) = self.layout.place(number).filter(|_| !self.has(number)) else {
+        let Some(place) = self.layout.place(number) else {
             return Ok(());
         };
+        if self.has(number) {
+            return Ok(());
+        }
         let file = self
             .dir
             .open_with(place.path, OFlag::O_WRONLY | OFlag::O_NOFOLLOW, 0)?;

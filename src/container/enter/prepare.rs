@@ -193,13 +193,13 @@ impl Builder {
     pub(super) fn outside_of_the_kernel(&self, target: &Path) -> io::Result<OwnedFd> {
         let place = self.root.open_with(target, OFlag::O_PATH, 0)?;
         let kind: FsType = fstatfs(&place)?.filesystem_type();
-        match kind == PROC_SUPER_MAGIC || kind == SYSFS_MAGIC {
-            true => Err(io::Error::new(
+        if kind == PROC_SUPER_MAGIC || kind == SYSFS_MAGIC {
+            return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 "volumes cannot be mounted inside /proc or /sys; choose another mount point",
-            )),
-            false => Ok(place),
+            ));
         }
+        Ok(place)
     }
 
     /// Attaches the detached mount `input` at `target`. `is_trusted` means that neither the source nor the

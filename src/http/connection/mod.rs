@@ -374,9 +374,10 @@ impl Connection {
         // it is parsed.
         self.asked = Asked::default();
         self.since = now;
-        let time = match self.input.is_empty() {
-            true => self.limits.idle_time,
-            false => self.limits.head_time,
+        let time = if self.input.is_empty() {
+            self.limits.idle_time
+        } else {
+            self.limits.head_time
         };
         self.deadline = now + time;
     }

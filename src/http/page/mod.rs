@@ -60,9 +60,10 @@ impl Frame<'_> {
             let cells =
                 [route.about, route.takes, route.gives].map(|text| format!("<td>{}</td>", marked(text)));
             let (method, example) = (route.method, escape(&route.example()));
-            let path = match method == Method::Get && !example.contains('{') {
-                true => format!("<a href=\"{}\">{example}</a>", relative(path, &route.example())),
-                false => example,
+            let path = if method == Method::Get && !example.contains('{') {
+                format!("<a href=\"{}\">{example}</a>", relative(path, &route.example()))
+            } else {
+                example
             };
             let cells = cells.concat();
             format!("<tr><td><code>{method}&nbsp;{path}</code></td>{cells}</tr>\n")

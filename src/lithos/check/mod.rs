@@ -403,9 +403,10 @@ impl Checker<'_> {
     /// Opens an image. The contents of a signed image are fully verified only the first time, and afterwards
     /// only its signature is checked.
     fn open(&mut self, image: &str) -> Result<Image, String> {
-        let look = match self.images.insert(image.to_string()) {
-            true => Look::Everything,
-            false => Look::Signature,
+        let look = if self.images.insert(image.to_string()) {
+            Look::Everything
+        } else {
+            Look::Signature
         };
         image::open(self.master, self.sandbox, image, look)
     }
@@ -433,12 +434,14 @@ impl Checker<'_> {
         };
         let has_files = !loaded.container.secret_files.is_empty();
         // Only root has access to the key that decrypts secrets.
-        let secrets = nix::unistd::geteuid()
-            .is_root()
-            .then(|| decrypted::open(&loaded).err());
+        let secrets = if nix::unistd::geteuid().is_root() {
+            decrypted::open(&loaded).err()
+        } else {
+            None
+        };
         let root = loaded.image.root;
         let mut found = places::look(&design, root, &entry.image, has_files);
-        found.extend(secrets.flatten().map(Fault::Wrong));
+        found.extend(secrets.map(Fault::Wrong));
         found
     }
 }

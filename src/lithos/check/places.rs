@@ -41,8 +41,10 @@ pub fn look(design: &Design, image: Root, name: &str, has_secrets: bool) -> Vec<
             .err(),
     );
     faults.extend(directory(&view, &process.workdir).map_err(about("workdir")).err());
-    if let Some(file) = process.output.as_ref().filter(|_| !process.interactive) {
-        faults.extend(output(&view, file).map_err(about("stdout-stderr-file")).err());
+    if !process.interactive {
+        if let Some(file) = &process.output {
+            faults.extend(output(&view, file).map_err(about("stdout-stderr-file")).err());
+        }
     }
     faults.extend(open_files(process.open_files));
     faults.extend(
@@ -210,16 +212,17 @@ fn unwritable_volume(view: &View<'_>, op: &Op, design: &Design) -> Option<Fault>
     let is_owner_unmapped = owner != 0 && ids.is_mapped() && ids.uid_map.to_inside(owner).is_none();
     let is_owner_unexpected = is_owner_unmapped || design.directories.iter().any(is_declared_owner);
     let is_unusable = || is_owner_unexpected || !view.may_execute(&found) || found.is_empty();
-    (is_meant && !view.may_write(&found) && is_unusable()).then(|| {
-        let host = dir.join(path.strip_prefix("/").unwrap_or(path));
-        Fault::Odd(format!(
-            "volume {}: container user {} (host user {uid}) cannot write to {}, which is owned by {owner}; \
-             run chown -R {uid} on it",
-            target.display(),
-            ids.uid,
-            host.display()
-        ))
-    })
+    if !is_meant || view.may_write(&found) || !is_unusable() {
+        return None;
+    }
+    let host = dir.join(path.strip_prefix("/").unwrap_or(path));
+    Some(Fault::Odd(format!(
+        "volume {}: container user {} (host user {uid}) cannot write to {}, which is owned by {owner}; \
+        run chown -R {uid} on it",
+        target.display(),
+        ids.uid,
+        host.display()
+    )))
 }
 
 /// Checks that `path` is a directory that the container's user can enter.
@@ -256,9 +259,11 @@ fn output(view: &View<'_>, path: &Path) -> Result<(), Fault> {
 fn open_files(wanted: u64) -> Option<Fault> {
     let text = std::fs::read_to_string("/proc/sys/fs/nr_open").ok()?;
     let most: u64 = text.trim().parse().ok()?;
-    (wanted > most).then(|| {
-        let text =
-            format!("fileno-limit: {wanted} exceeds the host's limit of {most}; lower it, or raise the sysctl fs.nr_open");
-        Fault::Wrong(text)
-    })
+    if wanted <= most {
+        return None;
+    }
+    let text = format!(
+        "fileno-limit: {wanted} exceeds the host's limit of {most}; lower it, or raise the sysctl fs.nr_open"
+    );
+    Some(Fault::Wrong(text))
 }

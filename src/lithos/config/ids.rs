@@ -54,9 +54,11 @@ impl IdMap {
     /// Maps a container ID to its host ID. Returns `None` if `id` is outside this mapping.
     pub fn to_outside(self, id: u32) -> Option<u32> {
         let offset = id.checked_sub(self.inside)?;
-        (offset < self.count)
-            .then(|| self.outside.checked_add(offset))
-            .flatten()
+        if offset < self.count {
+            self.outside.checked_add(offset)
+        } else {
+            None
+        }
     }
 
     /// Returns the highest mapped host ID, or `None` if the mapping is empty or overflows 32 bits.

@@ -140,7 +140,7 @@ impl Work<'_> {
             return None;
         }
         let digits = !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit());
-        let port = digits.then(|| value.parse().ok()).flatten();
+        let port = if digits { value.parse().ok() } else { None };
         if port.is_none() {
             self.wrong
                 .push(format!("{key}: {value:?} is not a port (0 to 65535)"));

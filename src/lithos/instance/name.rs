@@ -47,7 +47,10 @@ impl InstanceName {
         let (sandbox, rest) = text.split_once('/')?;
         let (process, number) = rest.rsplit_once('.')?;
         let digits = !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit());
-        let number = digits.then(|| number.parse().ok()).flatten()?;
+        if !digits {
+            return None;
+        }
+        let number = number.parse().ok()?;
         let name = match process.strip_prefix("cmd.") {
             Some(command) => InstanceName::command(sandbox, command, number),
             None => InstanceName::daemon(sandbox, process, number),

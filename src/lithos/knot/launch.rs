@@ -388,7 +388,7 @@ impl Launch {
             logs: self.intake.as_ref().map(Intake::logs),
             ..self.design.supervision.living()
         };
-        let record = Record::begin(has_tree.then(|| self.record()).transpose()?, living);
+        let record = Record::begin(if has_tree { Some(self.record()?) } else { None }, living);
         Ok(Made { files, scope, record })
     }
 

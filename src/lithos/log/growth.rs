@@ -73,7 +73,7 @@ impl Growth {
         if !is_time && !was_written {
             return false;
         }
-        self.looks_at = now.checked_add(PAUSE).filter(|_| was_written);
+        self.looks_at = if was_written { now.checked_add(PAUSE) } else { None };
         true
     }
 

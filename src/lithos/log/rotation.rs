@@ -177,8 +177,10 @@ fn put_one_aside(path: &Path, rule: &Rule) -> io::Result<u64> {
     };
     let file = lock.file();
     let size = file.metadata()?.size();
-    let most = rule.size.filter(|_| rule.keep > 0);
-    let most = most.map_or(u64::MAX, |size| size.saturating_mul(MOST));
+    let most = match rule.size {
+        Some(size) if rule.keep > 0 => size.saturating_mul(MOST),
+        _ => u64::MAX,
+    };
     let mut lost = size.saturating_sub(most) / BLOCK * BLOCK;
     loop {
         let Err(e) = move_aside(path, file, lost, rule.keep) else {

@@ -137,9 +137,11 @@ mod tests {
     }
 
     fn must(holds: bool, what: &str) -> io::Result<()> {
-        holds
-            .then_some(())
-            .ok_or_else(|| io::Error::other(what.to_string()))
+        if holds {
+            Ok(())
+        } else {
+            Err(io::Error::other(what.to_string()))
+        }
     }
 
     #[test]

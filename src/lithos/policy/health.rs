@@ -25,10 +25,11 @@ pub(super) fn check(container: &Container) -> Option<Violation> {
         ));
     }
     let file = health.file.as_ref()?;
-    (!is_own(container, file)).then(|| {
-        let text = format!("{} must be in a !Statedir or !Tmpfs volume", file.display());
-        Violation::new("health.file", text)
-    })
+    if is_own(container, file) {
+        return None;
+    }
+    let text = format!("{} must be in a !Statedir or !Tmpfs volume", file.display());
+    Some(Violation::new("health.file", text))
 }
 
 /// Returns whether `file` is in a `!Statedir` or `!Tmpfs` volume.

@@ -125,12 +125,13 @@ fn check_map(key: &str, map: &[IdMap]) -> Option<Violation> {
             .skip(i + 1)
             .any(|b| overlaps(a.inside, b.inside, a, b) || overlaps(a.outside, b.outside, a, b))
     });
-    (broken || overlap).then(|| {
-        Violation::new(
-            key,
-            "contains a range that is empty, overlaps another, or is too large",
-        )
-    })
+    if !broken && !overlap {
+        return None;
+    }
+    Some(Violation::new(
+        key,
+        "contains a range that is empty, overlaps another, or is too large",
+    ))
 }
 
 fn overlaps(a_start: u32, b_start: u32, a: &IdMap, b: &IdMap) -> bool {

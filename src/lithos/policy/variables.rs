@@ -104,7 +104,8 @@ fn fault(sandbox: &Sandbox, kind: &VariableType, value: &str) -> Option<String> 
 
 fn port_fault(sandbox: &Sandbox, value: &str) -> Option<String> {
     let digits = !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit());
-    let Some(port) = digits.then(|| value.parse::<u16>().ok()).flatten() else {
+    let port = if digits { value.parse::<u16>().ok() } else { None };
+    let Some(port) = port else {
         return Some("is not a port (0 to 65535)".into());
     };
     let free = sandbox.bridged_network.is_some() || is_within(&sandbox.allow_tcp_ports, port.into());

@@ -123,7 +123,10 @@ pub fn instances(snapshot: &Snapshot) -> Vec<(String, String)> {
 fn tree(all: &BTreeMap<u32, Process>, pid: u32, process: &Process) -> Option<Tree> {
     let forked = all.get(&process.parent).is_some_and(|p| p.name == TREE);
     let is_one_shot = |word: &String| ["--check", "--dry-run", "--reload"].contains(&word.as_str());
-    (process.name == TREE && !forked && !process.words.iter().any(is_one_shot)).then(|| Tree {
+    if process.name != TREE || forked || process.words.iter().any(is_one_shot) {
+        return None;
+    }
+    Some(Tree {
         pid,
         master: after(&process.words, &["-C", "--config"])
             .unwrap_or(MASTER)

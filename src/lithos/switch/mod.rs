@@ -80,7 +80,7 @@ fn run(parsed: &Parsed<Opt>) -> Result<i32, String> {
         )));
     }
     let arrival = Arrival::of(name, &processes, &master.runtime_dir, &master_path, patience);
-    let arrival = Some(arrival).filter(|_| parsed.has(Opt::Wait));
+    let arrival = parsed.has(Opt::Wait).then_some(arrival);
     if parsed.has(Opt::Verbose) {
         complain(&format!("lithos_switch: replaced {}\n", target.display()));
     }

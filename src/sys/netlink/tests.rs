@@ -28,9 +28,10 @@ fn alone(test: impl FnOnce() -> io::Result<()>) {
 }
 
 fn must(condition: bool, what: &str) -> io::Result<()> {
-    match condition {
-        true => Ok(()),
-        false => Err(io::Error::other(what.to_string())),
+    if condition {
+        Ok(())
+    } else {
+        Err(io::Error::other(what.to_string()))
     }
 }
 

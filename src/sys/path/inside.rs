@@ -30,9 +30,10 @@ impl Root {
         let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
         let fd = nix::fcntl::openat(&self.fd, path, flags, Mode::empty())?;
         let place = whereabouts(fd.as_fd())?;
-        match place.starts_with(whereabouts(self.fd.as_fd())?) {
-            true => Ok((fd, place)),
-            false => Err(Errno::EXDEV.into()),
+        if place.starts_with(whereabouts(self.fd.as_fd())?) {
+            Ok((fd, place))
+        } else {
+            Err(Errno::EXDEV.into())
         }
     }
 

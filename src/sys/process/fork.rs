@@ -83,16 +83,13 @@ pub fn fork<'a>(options: impl Into<Options<'a>>) -> io::Result<Fork> {
     keep_children()?;
     // A child in a different PID namespace cannot see its parent's PID.
     let apart = options.in_entered_pids || options.namespaces.contains(Namespaces::PID);
-    let (parent, watch) = match options.clone_parent {
-        true => {
-            // SAFETY: no arguments, cannot fail.
-            let parent = unsafe { libc::getppid() };
-            (parent, apart.then(|| pidfd::open(parent).ok()).flatten())
-        }
-        false => {
-            let parent = std::process::id() as i32;
-            (parent, apart.then(|| watch_self(parent)).transpose()?)
-        }
+    let (parent, watch) = if options.clone_parent {
+        // SAFETY: no arguments, cannot fail.
+        let parent = unsafe { libc::getppid() };
+        (parent, if apart { pidfd::open(parent).ok() } else { None })
+    } else {
+        let parent = std::process::id() as i32;
+        (parent, if apart { Some(watch_self(parent)?) } else { None })
     };
     let old = set_mask(u64::MAX)?;
     let result = clone_process(&options);
@@ -108,9 +105,10 @@ pub fn fork<'a>(options: impl Into<Options<'a>>) -> io::Result<Fork> {
 /// Resets `SIGCHLD` to its default action, once per process. If the signal was inherited as ignored, the
 /// kernel would reap children automatically and discard their exit status.
 pub(super) fn keep_children() -> io::Result<()> {
-    match REAPS.swap(true, Ordering::Relaxed) {
-        true => Ok(()),
-        false => default_action(libc::SIGCHLD),
+    if REAPS.swap(true, Ordering::Relaxed) {
+        Ok(())
+    } else {
+        default_action(libc::SIGCHLD)
     }
 }
 

@@ -56,13 +56,13 @@ impl Whiteouts {
                 hidden => drop(self.gone.insert(dir.join(OsStr::from_bytes(hidden)))),
             }
         }
-        match self.gone.len() + self.emptied.len() > MAX {
-            true => Err(ArchiveError::new(
+        if self.gone.len() + self.emptied.len() > MAX {
+            return Err(ArchiveError::new(
                 "the layer has too many whiteout (file deletion) entries; the limit is 1048576, so \
                  flatten the image into a single layer",
-            )),
-            false => Ok(()),
+            ));
         }
+        Ok(())
     }
 
     /// Deletes the whited-out paths from `root`, ignoring paths that do not exist.

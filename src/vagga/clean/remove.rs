@@ -66,7 +66,10 @@ impl Remover {
 
     /// Prints the removed paths unless `quiet` is set.
     fn tell(&self, paths: &[PathBuf]) {
-        for path in paths.iter().filter(|_| !self.quiet) {
+        if self.quiet {
+            return;
+        }
+        for path in paths {
             crate::tell!("Removed {path:?}");
         }
     }

@@ -159,9 +159,10 @@ pub fn read_files(found: &Found, salvage: bool) -> Reading {
 /// their paths do not come from the project's contents.
 pub fn document(found: &Found, path: &Path) -> Document {
     let own = found.main.iter().chain(&found.local).any(|own| own == path);
-    let bytes = match own {
-        true => read_limited(path),
-        false => read_inside(&found.top, path),
+    let bytes = if own {
+        read_limited(path)
+    } else {
+        read_inside(&found.top, path)
     };
     Document::read_within(&found.top, path, bytes)
 }

@@ -114,7 +114,9 @@ impl<'a> Reader<'a> {
             }
         };
         self.rest = self.rest.trim_start_matches([' ', '\t']);
-        self.takes("=").then_some(())?;
+        if !self.takes("=") {
+            return None;
+        }
         self.rest = self.rest.trim_start_matches([' ', '\t']);
         let value = self.value()?;
         tables.last_mut()?.entries.push((key, value));
@@ -150,7 +152,9 @@ impl<'a> Reader<'a> {
         if self.takes("'") {
             return self.before('\'').map(str::to_string);
         }
-        self.takes("\"").then_some(())?;
+        if !self.takes("\"") {
+            return None;
+        }
         let mut text = String::new();
         let mut chars = self.rest.char_indices();
         while let Some((at, c)) = chars.next() {

@@ -251,9 +251,11 @@ fn old_schedule(daemon: &Daemon, name: &str, request: &Request) -> Result<Respon
 fn module(daemon: &Daemon, name: &str) -> Result<Response, Response> {
     let is_known = ["scheduler.wasm", "query.wasm"].contains(&name);
     let root = Root::open(daemon.options.config.join("scheduler/v1")).ok();
-    let file = root
-        .filter(|_| is_known)
-        .and_then(|root| root.open_read(name).ok());
+    let file = if is_known {
+        root.and_then(|root| root.open_read(name).ok())
+    } else {
+        None
+    };
     let file = file.ok_or_else(|| {
         missing("no such WebAssembly module; only scheduler.wasm and query.wasm in scheduler/v1 are served")
     })?;

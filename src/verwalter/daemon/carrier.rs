@@ -280,13 +280,14 @@ impl Carrier {
     pub fn image_dir_warning(&self) -> Option<String> {
         let open = self.known.image_dirs.iter().filter(|dir| image_dir::is_open(dir));
         let open: Vec<String> = open.map(|dir| dir.display().to_string()).collect();
-        (!open.is_empty()).then(|| {
-            format!(
-                "run `chmod 700 {}` on this node; other users can enter an image-dir, so images with setuid files or \
-                 file capabilities are refused, and existing ones are exposed",
-                open.join(" ")
-            )
-        })
+        if open.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "run `chmod 700 {}` on this node; other users can enter an image-dir, so images with setuid files or \
+            file capabilities are refused, and existing ones are exposed",
+            open.join(" ")
+            ))
     }
 
     /// Returns a warning if release variables are withheld from the scheduler.

@@ -48,7 +48,11 @@ pub fn index(config: &Path, name: &str) -> Response {
 
 fn file(config: &Path, name: &str, path: &str) -> Response {
     let is_name = !name.is_empty() && !name.starts_with('.') && !name.contains('/');
-    let found = Some(config.join("frontend").join(name)).filter(|_| is_name);
+    let found = if is_name {
+        Some(config.join("frontend").join(name))
+    } else {
+        None
+    };
     let file = found.and_then(|folder| Root::open(folder).ok()?.open_read(path).ok());
     let file = file.filter(|file| file.metadata().is_ok_and(|m| m.is_file()));
     let answer = file.and_then(|file| served(kind(path), file).ok());

@@ -237,7 +237,11 @@ impl InForce {
 
     /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self, now: u64) -> Option<u64> {
-        let adopted = self.adopted.as_ref().filter(|_| self.knows_images).map(|_| now);
+        let adopted = if self.adopted.is_some() && self.knows_images {
+            Some(now)
+        } else {
+            None
+        };
         let save = self.unsaved.as_ref().map(|unsaved| unsaved.again);
         let all = [
             adopted,
@@ -299,7 +303,11 @@ impl InForce {
     pub fn current_schedule(&self) -> Option<&str> {
         let is_reading =
             self.adopted.is_some() || self.query_module.finds_roles() || self.apply.has_template_changes();
-        self.hash.as_deref().filter(|_| !is_reading)
+        if is_reading {
+            None
+        } else {
+            self.hash.as_deref()
+        }
     }
 
     /// Returns the status of each role on this node.

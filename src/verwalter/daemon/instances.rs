@@ -241,7 +241,10 @@ impl Instances {
     fn find_ailing(&self, network: &Network) -> BTreeSet<String> {
         let ails = |member: &Member| {
             let errors = network.exchange().report(member.id)?.errors as usize;
-            let name = &network.peers().get(&member.id).filter(|_| errors > 0)?.hostname;
+            if errors == 0 {
+                return None;
+            }
+            let name = &network.peers().get(&member.id)?.hostname;
             let said = self.heard.get(&member.id).map(|(_, said)| &said.instances);
             let ails = match self.is_up_to_date(member.id, network) {
                 true => errors > said.map_or(0, |said| instances::troubles(name, said).count()),

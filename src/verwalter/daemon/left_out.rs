@@ -56,9 +56,11 @@ impl LeftOut {
 
     /// Evaluates the status response from the node at `peer`. `local_ip` is this node's listen address.
     pub fn answered(&mut self, status: &[u8], other: SocketAddr, own: IpAddr, now: u64) {
-        let own = Some(own)
-            .filter(|own| !own.is_unspecified())
-            .or_else(|| source(other));
+        let own = if own.is_unspecified() {
+            source(other)
+        } else {
+            Some(own)
+        };
         let status = serde_json::from_slice(status).ok();
         self.why = status.and_then(|status| Some((reason(&status, other, own)?, now)));
     }
@@ -85,14 +87,15 @@ fn reason(status: &Status, other: SocketAddr, own: Option<IpAddr>) -> Option<Str
              own /etc/machine-id and restart it"
         ));
     }
-    status.leader.is_object().then(|| {
-        format!(
-            "{} has a leader, but no election packets arrive from that node; open UDP port {} in both \
-             directions, and check that /etc/orchestration.key and the cluster name match",
-            other.ip(),
-            other.port()
-        )
-    })
+    if !status.leader.is_object() {
+        return None;
+    }
+    Some(format!(
+        "{} has a leader, but no election packets arrive from that node; open UDP port {} in both \
+        directions, and check that /etc/orchestration.key and the cluster name match",
+        other.ip(),
+        other.port()
+    ))
 }
 
 #[cfg(test)]

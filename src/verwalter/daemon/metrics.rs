@@ -103,7 +103,11 @@ impl Metrics {
     /// Returns the latest error, but only if no node has recent results.
     pub fn error(&self, now: Now) -> Option<&str> {
         let nobody = self.answers.values().all(|(at, _)| now.steady >= at + FRESH);
-        self.error.as_deref().filter(|_| nobody)
+        if nobody {
+            self.error.as_deref()
+        } else {
+            None
+        }
     }
 }
 

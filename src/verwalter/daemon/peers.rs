@@ -88,27 +88,30 @@ impl Peers {
     /// Returns the number of join addresses that have not responded, or 0 if any peer is known. Instances
     /// that this node would start may already be running on those nodes.
     pub fn unanswered(&self) -> usize {
-        match self.all.is_empty() {
-            true => self.unanswered.len(),
-            false => 0,
+        if self.all.is_empty() {
+            self.unanswered.len()
+        } else {
+            0
         }
     }
 
     /// Returns a message if this node has join addresses but has reached no peer. A node that has had peers
     /// before does not become the leader in this situation.
     pub fn alone(&self, leads: impl FnOnce() -> bool) -> Option<String> {
-        (self.unanswered() > 0).then(|| {
-            let addresses = self.unanswered.join(", ");
-            match leads() {
-                true => format!(
-                    "this node is scheduling alone, because the cantal agents at {addresses} (from --join) \
-                    are unreachable; if there are no other nodes, start the cantal agent without --join"
-                ),
-                false => format!(
-                    "no cantal agent is reachable at {addresses}; add a new address with \"cantal add-host \
-                    IP:PORT\", or remove an old one with \"cantal remove-host IP:PORT\""
-                ),
-            }
+        if self.unanswered() == 0 {
+            return None;
+        }
+        let addresses = self.unanswered.join(", ");
+        Some(if leads() {
+            format!(
+                "this node is scheduling alone, because the cantal agents at {addresses} (from --join) \
+            are unreachable; if there are no other nodes, start the cantal agent without --join"
+            )
+        } else {
+            format!(
+                "no cantal agent is reachable at {addresses}; add a new address with \"cantal add-host \
+            IP:PORT\", or remove an old one with \"cantal remove-host IP:PORT\""
+            )
         })
     }
 

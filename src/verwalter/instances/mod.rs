@@ -99,9 +99,10 @@ pub enum Kind {
 impl Trouble {
     /// Returns the affected object, such as `shop/web on beta` or `beta`.
     pub fn subject(&self) -> String {
-        match self.role.is_empty() {
-            true => self.node.clone(),
-            false => format!("{}/{} on {}", self.role, self.daemon, self.node),
+        if self.role.is_empty() {
+            self.node.clone()
+        } else {
+            format!("{}/{} on {}", self.role, self.daemon, self.node)
         }
     }
 
@@ -221,7 +222,11 @@ mod tests {
         Instance {
             state: state.to_string().into(),
             restarts,
-            cause: Some(cause.to_string().into()).filter(|_| restarts > 0),
+            cause: if restarts > 0 {
+                Some(cause.to_string().into())
+            } else {
+                None
+            },
             crashes: restarts > 1,
             ..Instance::default()
         }

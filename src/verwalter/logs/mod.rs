@@ -101,11 +101,10 @@ impl Text {
     /// Returns the file size in bytes, or 0 if there is no log directory.
     pub fn size(&self) -> u64 {
         let is_file = self.segment != DRY_RUN;
-        self.file
-            .metadata()
-            .ok()
-            .filter(|_| is_file)
-            .map_or(0, |m| m.len())
+        match self.file.metadata() {
+            Ok(metadata) if is_file => metadata.len(),
+            _ => 0,
+        }
     }
 
     /// Returns the last complete lines written after the byte offset `start`, up to 1000 bytes.

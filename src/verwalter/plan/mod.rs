@@ -55,7 +55,10 @@ pub fn main() -> i32 {
 
 /// Adds `actions` to the scheduler input, as if they had just been submitted.
 fn press(state: &mut Value, actions: &[String]) -> Result<(), String> {
-    let Some(state) = state.as_object_mut().filter(|_| !actions.is_empty()) else {
+    if actions.is_empty() {
+        return Ok(());
+    }
+    let Some(state) = state.as_object_mut() else {
         return Ok(());
     };
     let now = state.get("now").and_then(Value::as_u64).unwrap_or_default();
@@ -74,7 +77,10 @@ fn press(state: &mut Value, actions: &[String]) -> Result<(), String> {
 /// there is any. The leader would read the same metadata from the same files.
 fn look(state: &mut Value, config: &Path) {
     let root = runtime::open(config);
-    let Some(state) = state.as_object_mut().filter(|_| !matches!(root, Ok(None))) else {
+    if matches!(root, Ok(None)) {
+        return;
+    }
+    let Some(state) = state.as_object_mut() else {
         return;
     };
     let before = state.remove("runtime");

@@ -28,7 +28,7 @@ pub const CODES: &[(&str, &str)] = &[
 /// Describes an exit code for use in a log message.
 pub fn meaning(code: i32) -> String {
     let text = code.to_string();
-    let known = CODES.iter().find(|(known, _)| *known == text);
+    let known = CODES.iter().find(|(candidate, _)| *candidate == text);
     let meaning = known.map_or("unknown", |(_, meaning)| meaning.trim_end_matches('.'));
     format!("exit code {code}, {meaning}")
 }

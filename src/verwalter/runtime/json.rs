@@ -15,10 +15,10 @@ pub(super) fn read_with_remark(text: &str) -> Result<(Value, Option<String>), St
 
 fn place(error: serde_json::Error) -> String {
     let message = error.to_string();
-    let what = message
+    let description = message
         .rsplit_once(" at line ")
-        .map_or(&*message, |(what, _)| what);
-    format!("{}:{}: {what}", error.line(), error.column())
+        .map_or(&*message, |(description, _)| description);
+    format!("{}:{}: {description}", error.line(), error.column())
 }
 
 /// A type that deserializes from any JSON value and fails if an object has a duplicate key.

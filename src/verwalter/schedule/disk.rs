@@ -145,7 +145,7 @@ mod tests {
     /// `RLIMIT_FSIZE` simulates a full disk by making the write fail partway.
     #[test]
     fn without_room_the_old_copy_stays() {
-        crate::sys::fs::tests::isolated(module_path!(), "without_room_the_old_copy_stays", || {
+        crate::sys::fs::tests::isolated(module_path!(), "full_disk_keeps_previous_schedule", || {
             let t = Temp::new();
             store(&t.0, &schedule(1)).unwrap();
             // Block SIGXFSZ, so that the write fails instead of killing the process.

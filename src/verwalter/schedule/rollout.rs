@@ -45,14 +45,14 @@ pub struct RolloutState {
     #[serde(
         rename = "done",
         deserialize_with = "by_node",
-        skip_serializing_if = "ByNode::is_empty"
+        skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub updated_nodes: ByNode<Number>,
     /// The time at which each node received version `to`.
     #[serde(
         rename = "at",
         deserialize_with = "by_node",
-        skip_serializing_if = "ByNode::is_empty"
+        skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub updated_at: ByNode<Number>,
     /// The time at which the most recent node received version `to`, or 0 before the first node.
@@ -62,7 +62,7 @@ pub struct RolloutState {
     #[serde(
         rename = "well",
         deserialize_with = "by_node",
-        skip_serializing_if = "ByNode::is_empty"
+        skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub ready_since: ByNode<Number>,
     /// For each failing updated node, the time since which it has been unreachable or has had more errors
@@ -70,14 +70,14 @@ pub struct RolloutState {
     #[serde(
         rename = "failing",
         deserialize_with = "by_node",
-        skip_serializing_if = "ByNode::is_empty"
+        skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub failing_since: ByNode<Number>,
     /// Nodes that still run the version of a superseded rollout.
     #[serde(
         rename = "between",
         deserialize_with = "by_node",
-        skip_serializing_if = "ByNode::is_empty"
+        skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub superseded_nodes: ByNode<SupersededVersion>,
     /// True if this rollout is the automatic retry after `unreachable_nodes` came up again.

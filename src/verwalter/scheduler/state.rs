@@ -131,11 +131,11 @@ struct Text<'a> {
 struct Partition {
     reachable: usize,
     known: usize,
-    #[serde(skip_serializing_if = "is_none")]
+    #[serde(skip_serializing_if = "is_zero")]
     unanswered: usize,
 }
 
-fn is_none(number: &usize) -> bool {
+fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 

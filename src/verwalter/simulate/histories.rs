@@ -61,9 +61,11 @@ impl Rules<'_> {
                     let (lines, why) = shorten(lines, why, &mut |lines| {
                         // After the deadline, all remaining events are treated as necessary.
                         let in_time = millis() < end;
-                        in_time
-                            .then(|| self.go_on(&mut start.clone(), lines, run).err())
-                            .flatten()
+                        if in_time {
+                            self.go_on(&mut start.clone(), lines, run).err()
+                        } else {
+                            None
+                        }
                     });
                     return Err(Broken { seed, why, lines });
                 }

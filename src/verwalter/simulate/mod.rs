@@ -239,8 +239,13 @@ impl Story<'_> {
     }
 
     fn in_force(&self) -> Map<String, Value> {
-        let world = self.place.as_ref().filter(|_| self.output != Output::Quiet);
-        world.map(|(_, world)| world.in_force()).unwrap_or_default()
+        if self.output == Output::Quiet {
+            return Map::new();
+        }
+        self.place
+            .as_ref()
+            .map(|(_, world)| world.in_force())
+            .unwrap_or_default()
     }
 
     /// Reports the changes that a statement caused.

@@ -459,7 +459,9 @@ impl Machine {
         if is_same {
             self.ending.clear();
         } else {
-            self.ending.extend(before.filter(|_| self.is_told));
+            if self.is_told {
+                self.ending.extend(before);
+            }
         }
         (self.is_settled, self.is_told) = (is_same, true);
     }

@@ -53,7 +53,11 @@ impl Files {
         let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         let described = at::fstat(found.meta.as_fd())?;
         let (meta, values) = (File::from(found.meta), File::from(found.values));
-        let made = (!found.is_copy).then(|| made(&meta, &values, is_first)).flatten();
+        let made = if found.is_copy {
+            None
+        } else {
+            made(&meta, &values, is_first)
+        };
         let meta = Kept::from(meta);
         let mut text = Vec::new();
         let most = usize::try_from(described.size).unwrap_or(MAX_TEXT).min(MAX_TEXT);

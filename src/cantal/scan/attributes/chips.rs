@@ -164,9 +164,10 @@ impl Found {
             let is_unique =
                 !chip.name.is_empty() && twins().filter(|twin| twin.name == chip.name).count() == 1;
             let ending = label(if is_unique { &chip.name } else { &chip.number });
-            let ours = match self.chips.contains_key(&chip.ours) {
-                true => format!("{}_{}", chip.ours, plain(&ending, '_')),
-                false => chip.ours.clone(),
+            let ours = if self.chips.contains_key(&chip.ours) {
+                format!("{}_{}", chip.ours, plain(&ending, '_'))
+            } else {
+                chip.ours.clone()
             };
             let theirs = match twins().count() {
                 1 => chip.theirs.clone(),
@@ -182,12 +183,11 @@ impl Found {
         let mut names: Vec<String> = entries(dir, "").into_iter().map(|(name, _)| name).collect();
         // Older kernels put the sensor files in the directory of the chip's device.
         let device = dir.join("device");
-        let dir = match names.iter().any(|name| name.ends_with("_input")) {
-            true => dir,
-            false => {
-                names = entries(&device, "").into_iter().map(|(name, _)| name).collect();
-                &device
-            }
+        let dir = if names.iter().any(|name| name.ends_with("_input")) {
+            dir
+        } else {
+            names = entries(&device, "").into_iter().map(|(name, _)| name).collect();
+            &device
         };
         let driver = line(&dir.join("name"));
         let is_disk = ["drivetemp", "nvme"].contains(&&*driver);

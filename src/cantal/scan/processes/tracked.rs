@@ -107,9 +107,10 @@ impl Tracked {
         may_keep: bool,
         buffer: &mut Vec<u8>,
     ) {
-        match has_slept || self.is_kernel {
-            true => self.sizes = Sizes::default(),
-            false => self.is_in_exec = self.sizes.is_in_exec(proc, self.process.pid, may_keep, buffer),
+        if has_slept || self.is_kernel {
+            self.sizes = Sizes::default();
+        } else {
+            self.is_in_exec = self.sizes.is_in_exec(proc, self.process.pid, may_keep, buffer);
         }
     }
 

@@ -37,7 +37,11 @@ pub fn asks_systemd(text: &[u8]) -> bool {
     let text = String::from_utf8_lossy(text);
     let mut servers = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        (words.next() == Some("nameserver")).then(|| words.next())?
+        if words.next() == Some("nameserver") {
+            words.next()
+        } else {
+            None
+        }
     });
     let mut any = false;
     servers.all(|server| {
@@ -126,7 +130,10 @@ fn hosts(sandbox: &Sandbox, container: &Container, facts: &Facts, own: Option<St
         content.extend_from_slice(line.as_bytes());
         content.push(b'\n');
     }
-    (!content.is_empty()).then_some(Generated {
+    if content.is_empty() {
+        return None;
+    }
+    Some(Generated {
         name: "hosts",
         target: None,
         mode: 0o644,

@@ -24,7 +24,10 @@ const STICKY: [&str; 3] = ["/tmp", "/var/tmp", SHM];
 pub fn shared_memory(s: &Sources<'_>, ids: &Ids) -> Option<Op> {
     let wanted = s.facts.has_shm && !s.container.volumes.contains_key(Path::new(SHM));
     let memory = policy::ceilings(s.sandbox, s.container).memory;
-    wanted.then(|| Op::Tmpfs {
+    if !wanted {
+        return None;
+    }
+    Some(Op::Tmpfs {
         target: SHM.into(),
         // A size of 0 would mean unlimited.
         size: memory.map(|bytes| (bytes / 2).max(4096)),

@@ -149,7 +149,10 @@ fn enter_workdir(process: &Process) -> Result<(), Failed> {
 
 /// Opens `stdout-stderr-file`, if it is configured as a replacement for the output log.
 fn own_output(process: &Process) -> Result<Option<OwnedFd>, Failed> {
-    let path = process.output.as_ref().filter(|_| !process.interactive);
+    if process.interactive {
+        return Ok(None);
+    }
+    let path = process.output.as_ref();
     path.map(|path| open_output(path).map_err(step(format!("cannot open {}", path.display()))))
         .transpose()
 }

@@ -82,7 +82,7 @@ impl Relay {
     pub fn new(apart: bool) -> io::Result<Relay> {
         Ok(Relay {
             output: Stream::new("stdout")?,
-            error: apart.then(|| Stream::new("stderr")).transpose()?,
+            error: if apart { Some(Stream::new("stderr")?) } else { None },
         })
     }
 

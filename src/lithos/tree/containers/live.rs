@@ -98,7 +98,11 @@ impl Live {
     /// Returns a pidfd that becomes readable when the container exits. Returns `None` for a child process,
     /// whose exit is reported by SIGCHLD.
     pub fn end(&self) -> Option<BorrowedFd<'_>> {
-        self.pidfd.as_ref().filter(|_| !self.ours).map(AsFd::as_fd)
+        if self.ours {
+            None
+        } else {
+            self.pidfd.as_ref().map(AsFd::as_fd)
+        }
     }
 
     /// Returns whether no process remains that could finish the container's setup. This state arises only in

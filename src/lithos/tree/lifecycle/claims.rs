@@ -102,14 +102,18 @@ fn leaves(group: &Group, index: u32, slot: &Slot) -> Option<Result<Claims, ()>> 
         .claims
         .as_ref()
         .is_none_or(|claims| *claims != Claims::default());
-    slot.json().filter(|_| has_any)?;
+    if slot.json().is_none() || !has_any {
+        return None;
+    }
     let next = group.entry().and_then(|entry| entry.instance(index));
     let goes = match group.wanted {
         // A previous supervisor may have asked the container to stop before dying.
         Wanted::Unknown | Wanted::Removed => true,
         Wanted::Is(_) => next.is_none_or(|next| !slot.is(next)),
     };
-    (goes || slot.is_stopping()).then_some(())?;
+    if !goes && !slot.is_stopping() {
+        return None;
+    }
     match (&slot.claims, next) {
         (Some(has), Some(next)) => Some(Ok(has.clone().without(&next.claims()?))),
         (Some(has), None) => Some(Ok(has.clone())),
@@ -164,7 +168,10 @@ impl Lifecycle {
             (0..).zip(&entry.instances).filter_map(move |(index, instance)| {
                 let slot = group.slots.get(&index);
                 let is_absent = slot.is_none_or(|slot| slot.json().is_none());
-                let behind = is_absent.then(|| behind(&self.groups, key, instance, slot))?;
+                if !is_absent {
+                    return None;
+                }
+                let behind = behind(&self.groups, key, instance, slot);
                 Some((instance.name.clone(), behind?))
             })
         });

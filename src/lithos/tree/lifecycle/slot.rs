@@ -155,7 +155,7 @@ impl Slot {
     pub fn set_ready(&mut self, is: bool, proves: Option<u64>) {
         if let State::Running { ready, .. } = &mut self.state {
             *ready = is;
-            self.proves = proves.filter(|_| is);
+            self.proves = if is { proves } else { None };
         }
     }
 

@@ -111,7 +111,9 @@ fn verify(record: &Record, boot: &str) -> Option<OwnedFd> {
             && proc::is_alive(record.pid)
             && (record.cgroup.is_empty() || proc::is_in_group(record.pid, &record.cgroup))
     };
-    (record.boot_id == boot && same()).then_some(())?;
+    if record.boot_id != boot || !same() {
+        return None;
+    }
     let fd = pidfd::open(record.pid).ok()?;
     // Check again, because the PID may have been reused just before the pidfd was opened.
     same().then_some(fd)

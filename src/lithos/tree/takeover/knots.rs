@@ -39,7 +39,9 @@ pub fn knot_like(pid: i32, master: &Path, program: &Path) -> Option<KnotLike> {
         true => (String::new(), String::new()),
         false => parse_command_line(&line, master)?,
     };
-    (proc::program(pid)? == program).then_some(())?;
+    if proc::program(pid)? != program {
+        return None;
+    }
     let role = match proc::namespace_pids(pid)?.as_slice() {
         [_] => Role::Setup,
         [_, 1] if former::is_standby(pid) => Role::Setup,

@@ -24,10 +24,11 @@ pub fn copy(from: &mut File, to: &mut File, stat: &Stat, try_share: &mut bool) -
             Err(_) => *try_share = false,
         }
     }
-    match stat.blocks.saturating_mul(512) < stat.size {
-        true => copy_sparse(from, to, stat.size)?,
-        // copy_file_range(2), sendfile(2), or a loop of our own: the library finds out which works.
-        false => drop(io::copy(from, to)?),
+    if stat.blocks.saturating_mul(512) < stat.size {
+        copy_sparse(from, to, stat.size)?;
+    } else {
+        // `io::copy` uses copy_file_range(2) or sendfile(2) if possible, and otherwise a read/write loop.
+        io::copy(from, to)?;
     }
     Ok(false)
 }

@@ -94,12 +94,12 @@ impl Apk {
         if wanted.is_empty() {
             return Err(invalid("its control section has no data checksum (datahash)"));
         }
-        match digest::sha256_hex(self.raw_data()?)?.eq_ignore_ascii_case(wanted) {
-            true => Ok(()),
-            false => Err(invalid(
+        if !digest::sha256_hex(self.raw_data()?)?.eq_ignore_ascii_case(wanted) {
+            return Err(invalid(
                 "its data does not match the checksum in its control section",
-            )),
+            ));
         }
+        Ok(())
     }
 
     /// Returns a reader for the compressed data section. It uses the file descriptor that was verified, so

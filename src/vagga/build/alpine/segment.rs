@@ -51,12 +51,12 @@ pub fn one<R: BufRead>(input: &mut Counter<R>, limit: u64) -> io::Result<Vec<u8>
     check_format(input.fill_buf()?)?;
     let mut plain = Vec::new();
     GzDecoder::new(input).take(limit + 1).read_to_end(&mut plain)?;
-    match plain.len() as u64 > limit {
-        true => Err(invalid(&format!(
+    if plain.len() as u64 > limit {
+        return Err(invalid(&format!(
             "an archive section is larger than {limit} bytes"
-        ))),
-        false => Ok(plain),
+        )));
     }
+    Ok(plain)
 }
 
 /// Returns whether the decompressed content of the first gzip stream starts with `prefix`.

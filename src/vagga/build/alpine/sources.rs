@@ -16,7 +16,11 @@ const LISTS: [&str; 2] = ["/etc/apk/repositories.d", "/lib/apk/repositories.d"];
 pub fn repositories(root: &Root, arch: &str) -> Result<Vec<Repository>, Failure> {
     let mut listing = Listing::new(arch);
     let lists = lists(root)?;
-    let main = Some(REPOSITORIES.to_string()).filter(|file| lists.is_empty() || root.exists(file));
+    let main = if lists.is_empty() || root.exists(REPOSITORIES) {
+        Some(REPOSITORIES.to_string())
+    } else {
+        None
+    };
     for file in main.into_iter().chain(lists) {
         let text = root
             .open_read(&file)

@@ -213,7 +213,7 @@ impl AlpineSystem {
                     repository.url
                 ));
             }
-            let keys = Some(keys).filter(|_| !trusted);
+            let keys = if trusted { None } else { Some(keys) };
             let (index, file) = cache.index(repository, &self.arch, keys, age)?;
             let dir = program::repository(self.known.len(), &self.arch);
             write(&b.root, &format!("{dir}/APKINDEX.tar.gz"), &file)?;

@@ -341,7 +341,7 @@ fn keyring_in_image(b: &mut Builder, release: &Release) -> Result<Option<String>
             false => TRUSTED_KEYS,
         };
         let target = write_key(b, release, dir, release.family.id(), &bytes)?;
-        return Ok(Some(target).filter(|_| separate));
+        return Ok(if separate { Some(target) } else { None });
     }
     let own = apt_files::keyring_in_image(release.family);
     let has_own = !release.trusted && separate && b.root.exists(own);

@@ -83,7 +83,9 @@ impl AptSystem {
 fn removals(plan: &str) -> impl Iterator<Item = &str> {
     plan.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        matches!(words.next(), Some("Remv" | "Purg")).then_some(())?;
+        if !matches!(words.next(), Some("Remv" | "Purg")) {
+            return None;
+        }
         let name = words.next()?;
         Some(name.split_once(':').map_or(name, |(name, _)| name))
     })

@@ -35,12 +35,12 @@ pub struct Source {
 pub fn read(project: &Root, path: &Path) -> io::Result<String> {
     let mut text = String::new();
     let file = project.read_inside(path)?;
-    match file.take(MAX + 1).read_to_string(&mut text)? as u64 > MAX {
-        true => Err(io::Error::other(format!(
+    if file.take(MAX + 1).read_to_string(&mut text)? as u64 > MAX {
+        return Err(io::Error::other(format!(
             "the file is larger than {MAX} bytes, which is the limit for a Dockerfile or .dockerignore"
-        ))),
-        false => Ok(text),
+        )));
     }
+    Ok(text)
 }
 
 impl Context {

@@ -131,11 +131,11 @@ pub fn absolute(dir: &str, text: &str) -> Result<PathBuf, Failure> {
             _ => {}
         }
     }
-    match path.starts_with("/work") {
-        true => Err(Failure::new("/work is reserved: vagga mounts the project there")
-            .with_hint("use another directory in the Dockerfile, such as /app")),
-        false => Ok(path),
+    if path.starts_with("/work") {
+        return Err(Failure::new("/work is reserved: vagga mounts the project there")
+            .with_hint("use another directory in the Dockerfile, such as /app"));
     }
+    Ok(path)
 }
 
 /// Executes a `COPY` or `ADD` instruction. `expand_word` and `expand_heredoc` substitute variables in

@@ -101,7 +101,10 @@ fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
         escaped = quote == b'"' && c == b'\\' && !escaped;
         ends
     });
-    let (value, behind) = inner.split_at(end.filter(|_| b"\"'".contains(&quote))?);
+    if !b"\"'".contains(&quote) {
+        return None;
+    }
+    let (value, behind) = inner.split_at(end?);
     let (tail, next) = cut_line(behind.get(1..)?);
     let comment = without_comment(tail).trim_ascii().is_empty();
     let value = match quote {

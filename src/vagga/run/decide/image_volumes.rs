@@ -59,10 +59,11 @@ pub fn find(
 pub fn unrecorded_warning(info: &CommandInfo, image: &Image) -> Option<String> {
     let is_affected = matches!(info.run, Run::Image(_)) && Startup::read(&image.dir).ok()?.may_lack_volumes();
     let name = &image.name;
-    is_affected.then(|| {
-        format!(
-            "container {name:?} was built by vagga 0.10 or earlier, so data in its VOLUMEs is not kept; \
-             rebuild it with `vagga _build --force {name}`"
-        )
-    })
+    if !is_affected {
+        return None;
+    }
+    Some(format!(
+        "container {name:?} was built by vagga 0.10 or earlier, so data in its VOLUMEs is not kept; \
+        rebuild it with `vagga _build --force {name}`"
+    ))
 }

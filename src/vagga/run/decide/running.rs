@@ -149,12 +149,13 @@ impl Running {
             .keys()
             .any(|child| self.children.contains_key(child));
         let Running { command, process, .. } = self;
-        (same_place && again).then(|| {
-            format!(
-                "{command:?} is already running as process {process}; starting another instance (`vagga \
-                 _ps` lists both)"
-            )
-        })
+        if !same_place || !again {
+            return None;
+        }
+        Some(format!(
+            "{command:?} is already running as process {process}; starting another instance (`vagga \
+            _ps` lists both)"
+        ))
     }
 
     fn volumes(&self) -> BTreeSet<&String> {

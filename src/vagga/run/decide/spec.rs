@@ -138,10 +138,11 @@ impl Context<'_> {
             has_vagga_binary(container, info),
             self.reads_storage(info, arguments),
         );
-        let cover = match changes {
-            // It builds there.
-            true => Cover::default(),
-            false => Cover::of(self.project),
+        let cover = if changes {
+            // A nested vagga builds images in the storage, so the storage must stay accessible.
+            Cover::default()
+        } else {
+            Cover::of(self.project)
         };
         let seen = (guard, &cover, reads, manner);
         let mut ops = self.operations(container, info, &image_volumes, seen, &chores, &fillings)?;

@@ -22,12 +22,12 @@ const COMMON: [&str; 5] = ["dumb", "linux", "vt100", "xterm", "xterm-256color"];
 /// after entering the container's root.
 pub fn instead_of(name: &OsStr) -> Option<&'static str> {
     let root = Root::open("/").ok()?;
-    match COMMON.iter().any(|common| name == *common) || knows(&root, name) {
-        true => None,
-        false => ["xterm-256color", "xterm"]
-            .into_iter()
-            .find(|other| knows(&root, other.as_ref())),
+    if COMMON.iter().any(|common| name == *common) || knows(&root, name) {
+        return None;
     }
+    ["xterm-256color", "xterm"]
+        .into_iter()
+        .find(|other| knows(&root, other.as_ref()))
 }
 
 /// Returns whether `root` has a terminfo entry for `name`. Entries are grouped in directories named after

@@ -58,10 +58,10 @@ pub fn open_anew() -> io::Result<()> {
 
 /// Returns the device number of `fd` if it is a terminal.
 fn terminal(fd: BorrowedFd<'_>) -> Option<u64> {
-    tty::is_terminal(fd)
-        .then(|| at::fstat(fd).ok())
-        .flatten()
-        .map(|stat| stat.rdev)
+    if !tty::is_terminal(fd) {
+        return None;
+    }
+    at::fstat(fd).ok().map(|stat| stat.rdev)
 }
 
 /// Returns the host path of the terminal `fd`.

@@ -92,15 +92,16 @@ fn live(process: &ProcessSpec, link: Link, terminal: &Terminal) -> Result<u8, Fa
     let reader = overlong::read_by_shell(&process.program, &mut environ)?;
     let program = reader.as_ref().unwrap_or(&process.program);
     let prober = start_prober(process, &environ, &link, terminal)?;
-    let signals = (process.pid1 != Pid1Mode::exec)
-        .then(|| Signals::new(&SIGNALS))
-        .transpose()
-        .map_err(|e| {
+    let signals = if process.pid1 == Pid1Mode::exec {
+        None
+    } else {
+        Some(Signals::new(&SIGNALS).map_err(|e| {
             fail(format!(
                 "cannot set up signal handling, so the command was not started: {e}; check the open \
-             file limit (`ulimit -n`)"
+                 file limit (`ulimit -n`)"
             ))
-        })?;
+        })?)
+    };
     terminal.reconsider();
     match signals {
         Some(signals) => Init {
@@ -142,7 +143,7 @@ fn build_root(process: &ProcessSpec, terminal: &Terminal) -> Result<(), Failure>
     // These mount sources must be resolved here, because mounts of another mount namespace cannot be
     // bind-mounted.
     let repository = process.project.as_deref().and_then(Repository::of);
-    let console = terminal.exists().then(console::mount).flatten();
+    let console = if terminal.exists() { console::mount() } else { None };
     let mut plan = Cow::Borrowed(&process.plan);
     if repository.is_some() || console.is_some() {
         let ops = repository.iter().flat_map(Repository::ops);
@@ -166,7 +167,11 @@ fn copied(mut plan: Plan, transient: &super::transient::Transient) -> Result<(),
 fn setup_error(e: OpError) -> Failure {
     let failure = fail(e.to_string());
     // If mounting is forbidden altogether, the first mount is the one that fails.
-    let forbidden = e.is_base.then(|| hint_for(Stage::Mount, &e.error)).flatten();
+    let forbidden = if e.is_base {
+        hint_for(Stage::Mount, &e.error)
+    } else {
+        None
+    };
     match e.hint.or(forbidden) {
         Some(hint) => failure.with_hint(hint),
         None => failure,

@@ -126,9 +126,10 @@ impl Door {
             }
         }
         let abandoned = !self.lasting && self.users.is_empty();
-        match abandoned {
-            true => self.last.extend(gone),
-            false => gone.iter().for_each(|user| drop(user.line.send(&[STAYS], &[]))),
+        if abandoned {
+            self.last.extend(gone);
+        } else {
+            gone.iter().for_each(|user| drop(user.line.send(&[STAYS], &[])));
         }
         abandoned
     }

@@ -94,9 +94,10 @@ impl Output {
             true => self.names.end_line(),
             false => to.as_raw_fd() == STDOUT && std::mem::take(&mut self.begun),
         };
-        match begun {
-            true => "\n",
-            false => "",
+        if begun {
+            "\n"
+        } else {
+            ""
         }
     }
 

@@ -47,9 +47,11 @@ pub fn run(
     // If services define their own networks, the group uses those instead of joining the network of its
     // prerequisites.
     let joined = behind.place.filter(|_| network.is_none());
-    let own = (isolate && joined.is_none())
-        .then(isolated::network)
-        .transpose()?;
+    let own = if isolate && joined.is_none() {
+        Some(isolated::network()?)
+    } else {
+        None
+    };
     let shared = joined.or(own.as_ref());
     if let (Some(door), Some(place)) = (&mut door, shared) {
         door.set_network(place)?;
@@ -72,7 +74,7 @@ pub fn run(
     // A prerequisite group leaves the terminal to the command that depends on it.
     let serves = door.as_ref().is_some_and(Door::is_of_services);
     let watched = !serves && context.project.settings.status_block;
-    let status = watched.then(|| Status::new(name)).flatten();
+    let status = if watched { Status::new(name) } else { None };
     let names: Vec<&str> = children.iter().map(|(child, _)| *child).collect();
     let mut launcher = Launcher::new(status, Some(Output::new(&names)))?;
     launcher.set_door(door);

@@ -366,7 +366,11 @@ impl Cluster {
             self.sent += 1;
             let number = u64::from_be_bytes(to.as_bytes()[..8].try_into().unwrap()) as usize - 1;
             let twin = (0..self.nodes.len().min(26)).find(|n| *n != number && self.nodes[*n].id == *to);
-            let to = twin.filter(|_| from % 2 == 1).unwrap_or(number);
+            let to = if from % 2 == 1 {
+                twin.unwrap_or(number)
+            } else {
+                number
+            };
             if to >= self.nodes.len() || self.random.between(0, 1000) < self.network.loss {
                 continue;
             }

@@ -52,7 +52,7 @@ fn packets() -> Vec<Packet> {
             sent: 1 << 53,
             body,
         },
-        schedule: Some(stamp.clone()).filter(|_| n != 3),
+        schedule: if n != 3 { Some(stamp.clone()) } else { None },
         applied: n % 2 == 0,
         errors: if n == 6 { u32::MAX } else { 0 },
         services: if n == 6 { u64::MAX } else { 0 },
@@ -259,7 +259,7 @@ fn write_corpus(dir: &Path) {
 
 proptest::proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused(
+    fn decoding_arbitrary_bytes_does_not_panic(
         mut bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..600),
         kind in 0..7usize,
         at in 0..300usize,

@@ -52,7 +52,11 @@ impl Signs {
         let speaks = notifies || rules.watchdog().is_some();
         Ok(Signs {
             rules: rules.clone(),
-            notices: speaks.then(|| Notices::listen(name)).transpose()?,
+            notices: if speaks {
+                Some(Notices::listen(name)?)
+            } else {
+                None
+            },
             before: match rules.ready.as_ref().map(|ready| &ready.condition) {
                 Some(Condition::Tcp(address)) => ready::strangers(address),
                 _ => Vec::new(),
@@ -139,8 +143,10 @@ impl Signs {
     }
 
     fn watch_over(&mut self, now: Instant) {
-        let wanted = self.rules.health.as_ref().filter(|_| !self.ends);
-        self.watch = wanted.map(|health| Watch::begin(health.clone(), now));
+        self.watch = match &self.rules.health {
+            Some(health) if !self.ends => Some(Watch::begin(health.clone(), now)),
+            _ => None,
+        };
     }
 
     fn speaks_every(&mut self, interval: Duration, now: Instant) {

@@ -26,7 +26,10 @@ impl World {
 
     fn random_pid(&mut self) -> Option<i32> {
         let n = self.knots.len() as u64;
-        let at = (n > 0).then(|| self.pick(n))?;
+        if n == 0 {
+            return None;
+        }
+        let at = self.pick(n);
         self.knots.keys().nth(at as usize).copied()
     }
 

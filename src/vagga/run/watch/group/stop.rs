@@ -107,7 +107,10 @@ impl Group {
             Next::Ask => libc::SIGTERM,
             Next::Kill | Next::KillAll => libc::SIGKILL,
         };
-        let mut actions: Vec<Action> = told.then_some(Action::Out(line)).into_iter().collect();
+        let mut actions: Vec<Action> = Vec::new();
+        if told {
+            actions.push(Action::Out(line));
+        }
         actions.extend(self.to_all(signal));
         actions
     }

@@ -33,7 +33,10 @@ impl Group {
     pub(super) fn asked(&mut self, child: usize, wish: Wish, now: Instant) -> Vec<Action> {
         let grace = self.grace();
         let is_over = self.is_stopping() || self.result().is_some();
-        let Some(member) = self.members.get_mut(child).filter(|_| !is_over) else {
+        if is_over {
+            return Vec::new();
+        }
+        let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
         if (member.life, wish) == (Life::Waiting, Wish::Restart) {

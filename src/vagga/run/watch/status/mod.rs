@@ -37,7 +37,10 @@ impl Status {
     pub fn new(name: &str) -> Option<Status> {
         let simple = |term: std::ffi::OsString| term.is_empty() || term == "dumb";
         let terminal = std::env::var_os("TERM").is_some_and(|term| !simple(term));
-        (terminal && tty::is_terminal(io::stderr().as_fd())).then(|| Status {
+        if !terminal || !tty::is_terminal(io::stderr().as_fd()) {
+            return None;
+        }
+        Some(Status {
             title: name.to_string(),
             screen: None,
             shown: Vec::new(),
